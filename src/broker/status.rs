@@ -230,7 +230,8 @@ impl ClusterStatus {
         let mut behind = self.behind(GroupId::METADATA).to_vec();
         behind.retain(|behind| copies.contains(&behind.node));
         if !behind.is_empty() {
-            health.under_replicated += 1;
+            // The metadata is none of the partitions. But clients take a count of 0 as healthy.
+            health.under_replicated = health.under_replicated.max(1);
             health.lacking.push(Lacking {
                 topic: METADATA_NAME.to_owned(),
                 partition: PartitionIndex(0),

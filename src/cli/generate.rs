@@ -26,7 +26,7 @@ enum What {
         /// Prometheus' scrape_interval for the nodes. The times in the rules are multiples of it.
         #[arg(long, value_name = "TIME", default_value = "15s", value_parser = parse_interval)]
         scrape_interval: Duration,
-        /// A group lags once a record has waited for it this long.
+        /// Alert on a group that has the hint lagging_group once a record has waited for it this long.
         #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
         lag: Duration,
         /// Where the manual's pages are, for the link in each alert.

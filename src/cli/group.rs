@@ -141,7 +141,7 @@ impl List {
         whole
     }
 
-    fn print(&self, groups: Vec<ListedGroup>, lags: &BTreeMap<String, i64>) -> Result<(), Failure> {
+    fn print(&self, groups: Vec<ListedGroup>, lags: &BTreeMap<String, u64>) -> Result<(), Failure> {
         if self.common.is_json() {
             let groups = groups.iter().map(|group| {
                 json!({

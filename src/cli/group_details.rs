@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use corelog_base::Offset;
 use corelog_client::{Client, DescribedGroup, Error, Isolation, OffsetAt, TopicPartition};
+use corelog_metrics::{has_left_topic, lag_records};
 use serde_json::json;
 
 use super::common::{
@@ -35,7 +36,7 @@ struct Looked {
 }
 
 /// One partition that a group has to do with.
-struct Row {
+pub(super) struct Row {
     partition: TopicPartition,
     committed: Option<Offset>,
     start: Option<Offset>,
@@ -43,14 +44,14 @@ struct Row {
     member: Option<String>,
     /// Its topic was deleted, so it has no lag. For any other partition, a missing end is a lag that is unknown.
     is_deleted: bool,
+    /// The members only read other topics now.
+    is_left: bool,
 }
 
 impl Row {
-    /// How many offsets the group has not read; all that there are if it has committed nothing.
-    fn lag(&self) -> Option<i64> {
-        let end = self.end?.0;
-        let from = self.committed.or(self.start)?;
-        Some((end - from.0).max(0))
+    fn lag(&self) -> Option<u64> {
+        let records = lag_records(self.committed.map(|at| at.0), self.start?.0..self.end?.0);
+        Some(if self.is_left { 0 } else { records })
     }
 
     fn is_unknown(&self) -> bool {
@@ -62,7 +63,7 @@ impl Row {
     }
 }
 
-pub(super) async fn positions(
+async fn positions(
     client: &Client,
     partitions: &BTreeSet<TopicPartition>,
     at: OffsetAt,
@@ -77,7 +78,7 @@ pub(super) async fn positions(
 
 /// The partitions that have a leader, and the topics that were deleted. Offline partitions are waited for here, and
 /// not once more with each later request.
-pub(super) async fn led(
+async fn led(
     client: &Client,
     partitions: &BTreeSet<TopicPartition>,
 ) -> Result<(BTreeSet<TopicPartition>, Vec<String>), Error> {
@@ -103,6 +104,17 @@ pub(super) async fn led(
 }
 
 async fn rows(client: &Client, group: &str, described: &DescribedGroup) -> Result<Vec<Row>, Error> {
+    let mut rows = commits(client, group, described).await?;
+    add_log_offsets(client, rows.iter_mut().collect()).await?;
+    Ok(rows)
+}
+
+/// The rows of a group, with what its coordinator knows.
+pub(super) async fn commits(
+    client: &Client,
+    group: &str,
+    described: &DescribedGroup,
+) -> Result<Vec<Row>, Error> {
     let committed = match described.kind {
         "share" => client.share_starts(group).await?,
         _ => client.committed(group).await?,
@@ -113,18 +125,31 @@ async fn rows(client: &Client, group: &str, described: &DescribedGroup) -> Resul
         holders.extend(assigned.map(|partition| (partition.clone(), member.id.clone())));
     }
     let all: BTreeSet<TopicPartition> = committed.keys().chain(holders.keys()).cloned().collect();
-    let (led, deleted) = led(client, &all).await?;
-    let starts = positions(client, &led, OffsetAt::Earliest).await;
-    let ends = positions(client, &led, OffsetAt::Latest).await;
+    let read: BTreeSet<&str> = holders.keys().map(|held| held.topic.as_str()).collect();
     let rows = all.into_iter().map(|partition| Row {
         committed: committed.get(&partition).copied(),
-        start: starts.get(&partition).copied(),
-        end: ends.get(&partition).copied(),
-        member: holders.remove(&partition),
-        is_deleted: deleted.contains(&partition.topic),
+        start: None,
+        end: None,
+        member: holders.get(&partition).cloned(),
+        is_deleted: false,
+        is_left: has_left_topic(&partition.topic, &read),
         partition,
     });
     Ok(rows.collect())
+}
+
+/// Asks the leaders, once for the rows of any number of groups.
+pub(super) async fn add_log_offsets(client: &Client, rows: Vec<&mut Row>) -> Result<(), Error> {
+    let all = rows.iter().map(|row| row.partition.clone()).collect();
+    let (led, deleted) = led(client, &all).await?;
+    let starts = positions(client, &led, OffsetAt::Earliest).await;
+    let ends = positions(client, &led, OffsetAt::Latest).await;
+    for row in rows {
+        row.start = starts.get(&row.partition).copied();
+        row.end = ends.get(&row.partition).copied();
+        row.is_deleted = deleted.contains(&row.partition.topic);
+    }
+    Ok(())
 }
 
 pub(super) fn shown<T: std::fmt::Display>(value: Option<T>) -> String {
@@ -233,7 +258,7 @@ fn warning(group: &str, row: &Row) -> Option<String> {
 }
 
 /// None if the lag of one partition is unknown.
-fn lag(rows: &[Row]) -> Option<i64> {
+pub(super) fn lag(rows: &[Row]) -> Option<u64> {
     let is_known = !rows.iter().any(Row::is_unknown);
     is_known.then(|| rows.iter().filter_map(Row::lag).sum())
 }

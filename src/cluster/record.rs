@@ -91,6 +91,9 @@ pub const LEVEL_OF_SAFETY_RULES: u16 = 5;
 /// From this level on, join tokens are counted and revoked, and the authority can be replaced while nodes run.
 pub const LEVEL_OF_JOIN_TOKENS: u16 = 6;
 
+/// From this level on, the figures that a node sends for the status may exceed 256 KiB.
+pub const LEVEL_OF_LONG_REPORTS: u16 = 6;
+
 /// From this level on, a cluster has users, ACLs and quotas.
 pub(crate) const LEVEL_OF_POLICY: u16 = 5;
 

@@ -1,8 +1,9 @@
 //! How far groups have read, for their lag. A coordinator may know millions of offsets, so it tells them page by page.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use corelog_base::{Offset, PartitionIndex, TopicId};
+use corelog_base::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 /// So many groups and partitions together are looked at for one page.
 pub const PAGE_STEPS: usize = 128;
@@ -15,8 +16,10 @@ pub struct Progress {
     pub members: Option<u32>,
     pub topic: TopicId,
     pub partition: PartitionIndex,
-    /// The first record that the group is not done with.
-    pub offset: Offset,
+    /// The first record that the group is not done with. None if it has committed nothing here.
+    pub offset: Option<Offset>,
+    /// None for a share group too.
+    pub committed_at: Option<TimestampMs>,
     /// Of the records after that one, so many are done with.
     pub done: u64,
 }
@@ -36,4 +39,6 @@ pub struct Bookmark {
     pub(crate) topic: String,
     pub(crate) topic_id: TopicId,
     pub(crate) partition: i32,
+    /// The topics that the members of `group` read. They are looked up once for all of its pages.
+    pub(crate) read: Option<Arc<BTreeSet<String>>>,
 }

@@ -70,6 +70,12 @@ impl Arrivals {
         Some(now - stretch.from - part * (stretch.until - stretch.from))
     }
 
+    /// The age of the oldest record that was seen to arrive after `since`.
+    pub fn age_since(&self, now: f64, since: f64) -> Option<f64> {
+        let first = self.stretches[1..].iter().find(|one| one.until > since)?;
+        Some(now - first.from.max(since))
+    }
+
     /// The neighbours that are shortest together, compared with their age. The first stretch stays as it is.
     fn merge_two(&mut self, now: f64) {
         let blur = |at: usize| {

@@ -1,11 +1,8 @@
 //! What one node has measured in one interval of about a second.
 //!
-//! A count is that of the interval, not a total since the start: [`Figures::per_second`] makes it a rate. All else is the
-//! state at the interval's end. Nodes of other versions read this as JSON, so a field may be added, and none renamed.
+//! A count is that of the interval, not a total since the start. All else is the state at the interval's end.
 
-use serde::{Deserialize, Serialize};
-
-use crate::Latencies;
+use crate::{Disk, Group, Hint, Latencies, SlowProduce};
 
 /// So many topics, groups and clients are named. The rest of each is summed up in one row.
 pub const NAMED_MAX: usize = 1_000;
@@ -15,8 +12,7 @@ pub const HOT_PARTITIONS_MAX: usize = 20;
 pub const REST: &str = "(other)";
 
 /// See the module.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct Figures {
     pub node: i32,
     /// The end of the interval, in milliseconds since 1970.
@@ -27,26 +23,32 @@ pub struct Figures {
     /// The other nodes, by id.
     pub peers: Vec<PeerFigures>,
     pub cores: Vec<CoreFigures>,
-    /// Of clients, in both protocols.
-    pub connections: u64,
     /// The APIs that were used in the interval.
     pub requests: Vec<RequestFigures>,
     /// Of those that were timed, and committed in the interval.
     pub slowest_produce: Option<SlowProduce>,
-    pub disk: DiskFigures,
+    pub disk: Disk,
+    /// Of the journals of all cores.
+    pub flushes: Latencies,
+    /// For how long the oldest flush has run that has not ended yet.
+    pub flush_running_seconds: f64,
     /// The largest first, and [`REST`] last.
     pub topics: Vec<TopicFigures>,
     /// The busiest first. Only partitions that this node leads, and that had traffic.
     pub hot_partitions: Vec<PartitionFigures>,
     /// The groups that this node coordinates: the largest lag first, and [`REST`] last.
-    pub groups: Vec<GroupFigures>,
+    pub groups: Vec<Group>,
+    /// The topics and groups that [`REST`] sums up. They have no series, but the status has them.
+    pub other_topics: Vec<TopicFigures>,
+    pub other_groups: Vec<Group>,
     /// The costliest of the last minutes first, and [`REST`] last.
     pub clients: Vec<ClientFigures>,
+    /// Filled in by [`crate::Monitor`].
+    pub hints: Vec<Hint>,
 }
 
 /// The whole cluster, as this node sees it. No other node is asked, so it is current without a quorum too.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct ClusterFigures {
     /// With this one.
     pub nodes: u32,
@@ -54,6 +56,8 @@ pub struct ClusterFigures {
     pub controller: Option<i32>,
     /// This node reaches a majority of the controller quorum.
     pub has_quorum: bool,
+    /// All nodes read reports above 256 KiB. They do from feature level 6 on.
+    pub reads_long_reports: bool,
     pub partitions: u32,
     /// Of those, led by this node.
     pub led: u32,
@@ -62,42 +66,26 @@ pub struct ClusterFigures {
     pub elections: Vec<Count>,
     /// Partitions whose replicas are changing, by reason: `requested`, `drain`, `replicas`, `balance`.
     pub moving: Vec<Count>,
-    /// The first 100 of those.
-    pub moves: Vec<MoveFigures>,
 }
 
 /// Counts of partitions. A partition may count in several.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Degraded {
     pub offline: u32,
     pub under_replicated: u32,
     pub below_min_isr: u32,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Count {
     pub name: String,
     pub count: u64,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct MoveFigures {
-    pub topic: String,
-    pub partition: i32,
-    pub from: Vec<i32>,
-    pub to: Vec<i32>,
-    pub reason: String,
-}
-
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct PeerFigures {
     pub node: i32,
-    /// For how long this node has not reached it. None while it does.
-    pub unreachable_seconds: Option<f64>,
+    pub is_reachable: bool,
     /// What it lacks of the partitions that this node leads, estimated from the mean size of their batches.
     pub lag_bytes: u64,
     /// The longest time since it last had all committed records of one of these partitions.
@@ -108,20 +96,16 @@ pub struct PeerFigures {
     pub is_repair_yielding: bool,
 }
 
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct CoreFigures {
     pub core: u16,
-    /// It makes progress.
-    pub is_alive: bool,
     /// The part of the interval in which it worked, from 0 to 1. Spinning is not work.
     pub busy: f64,
     /// The five topics with most of its work, the first with most.
     pub topics: Vec<TopicShare>,
 }
 
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct TopicShare {
     pub topic: String,
     /// Of the core's work for partitions, from 0 to 1. It is estimated from batches, reads and bytes.
@@ -132,8 +116,7 @@ pub struct TopicShare {
 }
 
 /// A step on the way of a request.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Phase {
     /// It has been read, and waits behind earlier requests of its connection.
     Queue,
@@ -151,8 +134,7 @@ pub enum Phase {
     Total,
 }
 
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct RequestFigures {
     /// Kafka's name, such as `Produce`. Both protocols count together where they have the same name.
     pub api: String,
@@ -163,40 +145,8 @@ pub struct RequestFigures {
     pub phases: Vec<(Phase, Latencies)>,
 }
 
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct DiskFigures {
-    /// Of the file system. 0 until it has been looked at.
-    pub size_bytes: u64,
-    pub free_bytes: u64,
-    /// Appends are refused once less than this is free.
-    pub reserve_bytes: u64,
-    pub is_full: bool,
-    /// Until the reserve is reached, at the pace of the last ten minutes. None if the disk doesn't fill.
-    pub full_in_seconds: Option<f64>,
-    /// Of the journals of all cores.
-    pub flushes: Latencies,
-    /// For how long the oldest flush has run that has not ended yet.
-    pub flush_running_seconds: f64,
-}
-
-/// The phases of one produce request, up to its commit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct SlowProduce {
-    pub node: i32,
-    /// The end of its interval.
-    pub at_ms: i64,
-    pub total_us: u64,
-    pub queue_us: u64,
-    pub hop_us: u64,
-    pub flush_us: u64,
-    pub replication_us: u64,
-}
-
 /// What clients have written and read on this node. So the sum over all nodes is that of the cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Traffic {
     pub in_bytes: u64,
     pub in_records: u64,
@@ -204,8 +154,7 @@ pub struct Traffic {
     pub out_bytes: u64,
 }
 
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct TopicFigures {
     pub name: String,
     /// In the whole cluster.
@@ -218,42 +167,19 @@ pub struct TopicFigures {
     pub replicas: u32,
     /// Of this node's replicas.
     pub size_bytes: u64,
-    /// Of those that this node leads. The sum over all nodes counts each partition once.
-    pub led_size_bytes: u64,
-    /// The offsets between log start and high watermark, of the partitions that this node leads.
-    pub led_records: u64,
 }
 
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct PartitionFigures {
     pub topic: String,
     pub partition: i32,
     pub core: u16,
     pub traffic: Traffic,
-    pub size_bytes: u64,
     /// As [`TopicShare::share`].
     pub core_share: f64,
 }
 
-/// Several nodes may each have a part of a share group: add the records, and take the most seconds.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct GroupFigures {
-    pub name: String,
-    /// None for a share group.
-    pub members: Option<u32>,
-    /// From the committed offsets to the high watermarks.
-    pub lag_records: u64,
-    /// For how long the oldest of these records has waited. At most as long as this node has watched its partition.
-    pub lag_seconds: f64,
-    /// The partition with the largest lag. Empty without a lag.
-    pub worst_topic: String,
-    pub worst_partition: i32,
-}
-
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct ClientFigures {
     /// With `User:`.
     pub principal: String,
@@ -274,14 +200,6 @@ pub struct ClientFigures {
 }
 
 impl Figures {
-    /// A count of this interval as a rate.
-    pub fn per_second(&self, count: u64) -> f64 {
-        match self.seconds > 0.0 {
-            true => count as f64 / self.seconds,
-            false => 0.0,
-        }
-    }
-
     pub fn request(&self, api: &str) -> Option<&RequestFigures> {
         self.requests.iter().find(|request| request.api == api)
     }

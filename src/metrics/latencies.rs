@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use serde::{Deserialize, Serialize};
 
 /// A longer duration counts as this one, in microseconds: an hour.
 const MICROS_MAX: u64 = 3_600_000_000;
@@ -16,9 +15,8 @@ pub struct Recorder {
     sum_seconds: f64,
 }
 
-/// How long things took. Those of several intervals or nodes can be merged.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+/// How long things took. Those of several intervals can be merged.
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct Latencies {
     /// Microseconds and how many took about so long, ascending. At most 500.
     buckets: Vec<(u64, u64)>,
@@ -125,9 +123,6 @@ mod tests {
         }
         assert!((all.mean_seconds().unwrap() - 0.05).abs() < 1e-5);
         assert!(all.buckets.len() < 250);
-        let json = serde_json::to_string(&all).unwrap();
-        let read: Latencies = serde_json::from_str(&json).unwrap();
-        assert_eq!(read.buckets, all.buckets);
     }
 
     #[test]

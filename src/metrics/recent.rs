@@ -1,15 +1,15 @@
 //! What one node has measured in the last few seconds.
 
-use crate::SlowProduce;
 use serde::{Deserialize, Serialize};
 
-/// The fields that say "derived" are filled in by [`crate::History`].
+/// The fields that say "derived" are filled in by [`crate::Monitor`].
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecentFigures {
     pub cores: Vec<Core>,
     /// From producers, not from other nodes.
     pub in_bytes_per_second: u64,
+    pub in_records_per_second: u64,
     /// To consumers.
     pub out_bytes_per_second: u64,
     pub produce: Timing,
@@ -17,6 +17,7 @@ pub struct RecentFigures {
     /// The slowest first, and one per second at most.
     pub slowest_produces: Vec<SlowProduce>,
     pub flush: Timing,
+    pub flush_mean_us: u64,
     /// Derived: the median flush while the disk was well, in microseconds.
     pub usual_flush_us: Option<u64>,
     pub disk: Disk,
@@ -56,6 +57,20 @@ pub struct Skew {
     pub percent: u8,
 }
 
+/// The phases of one produce request, up to its commit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlowProduce {
+    pub node: i32,
+    /// The end of its interval.
+    pub at_ms: i64,
+    pub total_us: u64,
+    pub queue_us: u64,
+    pub hop_us: u64,
+    pub flush_us: u64,
+    pub replication_us: u64,
+}
+
 /// How long something took.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
@@ -89,12 +104,16 @@ pub struct Disk {
     pub full_in_seconds: Option<u64>,
 }
 
-/// A topic on one node.
+/// A topic on one node. Most of many topics are idle, and a report leaves their rates out.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopicLoad {
     pub name: String,
+    #[serde(skip_serializing_if = "is_zero")]
     pub in_bytes_per_second: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub in_records_per_second: u64,
+    #[serde(skip_serializing_if = "is_zero")]
     pub out_bytes_per_second: u64,
     /// Of all its replicas on this node.
     pub size_bytes: u64,
@@ -107,8 +126,12 @@ pub struct Group {
     /// None for a share group.
     pub members: Option<u32>,
     pub lag_records: u64,
-    /// The age of the oldest record that it has not read.
+    /// The age of the oldest record that it has not committed. At most as long as this node has watched the partition.
     pub lag_seconds: u64,
+    /// The longest time for which records have waited in a partition without any commit there. 0 for a share group.
+    pub uncommitted_seconds: u64,
+    /// In milliseconds since 1970. None before the first commit, and for a share group.
+    pub last_commit_ms: Option<i64>,
     /// The topic in which it lags most.
     pub topic: Option<String>,
     /// Derived: how fast the lag grows. None during the first seconds.
@@ -131,6 +154,10 @@ pub struct Client {
     /// Of its produce requests.
     pub in_bytes_per_second: u64,
     pub out_bytes_per_second: u64,
+}
+
+fn is_zero(rate: &u64) -> bool {
+    *rate == 0
 }
 
 /// So many slow requests are listed.

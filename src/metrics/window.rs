@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use crate::{Figures, Latencies, Phase, REST, SlowProduce};
+use crate::{Figures, Latencies, Phase, REST, SlowProduce, TopicFigures, Traffic};
 
 use crate::recent::{
-    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, Timing, TopicLoad, slowest,
+    Busiest, Client, Core, Phases, RecentFigures, Skew, Timing, TopicLoad, slowest,
 };
 
 /// Each is about a second long.
@@ -18,19 +18,24 @@ const COMPARED_REPLICAS_MIN: u32 = 3;
 
 /// The oldest interval first.
 #[derive(Default)]
-pub struct Window(VecDeque<Arc<Figures>>);
+pub(crate) struct Window(VecDeque<Arc<Figures>>);
 
 impl Window {
     /// Takes the next interval. Rates and times are those of the window, and all else is as this interval says.
-    pub fn add(&mut self, latest: &Arc<Figures>) -> RecentFigures {
+    pub(crate) fn add(&mut self, mut latest: Figures) -> RecentFigures {
+        let mut groups = std::mem::take(&mut latest.other_groups);
+        groups.extend(latest.groups.iter().filter(|g| g.id != REST).cloned());
+        let latest = &Arc::new(latest);
         if self.0.len() == INTERVALS_MAX {
             self.0.pop_front();
         }
         self.0.push_back(Arc::clone(latest));
+        let flushes = merged(self.0.iter().map(|figures| &figures.flushes));
         let p99_us = |phase| self.produce(phase).p99_us;
         RecentFigures {
             cores: latest.cores.iter().map(|c| self.core(c.core)).collect(),
             in_bytes_per_second: self.rate(self.0.iter().map(|f| f.traffic().in_bytes).sum()),
+            in_records_per_second: self.rate(self.0.iter().map(|f| f.traffic().in_records).sum()),
             out_bytes_per_second: self.rate(self.0.iter().map(|f| f.traffic().out_bytes).sum()),
             produce: self.produce(Phase::Total),
             phases: Phases {
@@ -47,18 +52,18 @@ impl Window {
                     ..f.slowest_produce?
                 })
             })),
-            flush: self.flush(latest.disk.flush_running_seconds),
+            flush: flush(&flushes, latest.flush_running_seconds),
+            flush_mean_us: micros(flushes.mean_seconds()),
             usual_flush_us: None,
-            disk: Disk {
-                total_bytes: latest.disk.size_bytes,
-                free_bytes: latest.disk.free_bytes,
-                reserve_bytes: latest.disk.reserve_bytes,
-                full_in_seconds: None,
-            },
+            disk: latest.disk,
             topics: self.topics(latest),
-            groups: groups(latest),
+            groups,
             clients: self.clients(),
         }
+    }
+
+    pub(crate) fn latest_mut(&mut self) -> &mut Arc<Figures> {
+        self.0.back_mut().expect("an interval was added")
     }
 
     fn seconds(&self) -> f64 {
@@ -71,19 +76,9 @@ impl Window {
 
     fn produce(&self, phase: Phase) -> Timing {
         let all = self.0.iter();
-        timing(all.filter_map(|figures| figures.request("Produce")?.phase(phase)))
-    }
-
-    fn flush(&self, running_seconds: f64) -> Timing {
-        if running_seconds < STALL_SECONDS {
-            return timing(self.0.iter().map(|figures| &figures.disk.flushes));
-        }
-        let us = (running_seconds * 1e6) as u64;
-        Timing {
-            count: 1,
-            p50_us: us,
-            p99_us: us,
-        }
+        timing(&merged(
+            all.filter_map(|f| f.request("Produce")?.phase(phase)),
+        ))
     }
 
     /// Shares are weighted by how long the core has worked in their intervals.
@@ -135,22 +130,22 @@ impl Window {
     }
 
     fn topics(&self, latest: &Figures) -> Vec<TopicLoad> {
-        let mut sums: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-        for topic in self.0.iter().flat_map(|figures| &figures.topics) {
-            let (written, read) = sums.entry(&topic.name).or_default();
-            *written += topic.traffic.in_bytes;
-            *read += topic.traffic.out_bytes;
+        let mut sums: BTreeMap<&str, Traffic> = BTreeMap::new();
+        let rows = self.0.iter().flat_map(|figures| each_topic(figures));
+        for topic in rows.filter(|topic| topic.traffic != Traffic::default()) {
+            *sums.entry(&topic.name).or_default() += topic.traffic;
         }
-        let loads = latest.topics.iter().map(|topic| {
-            let (written, read) = sums[topic.name.as_str()];
+        let loads = each_topic(latest).map(|topic| {
+            let sum = sums.get(topic.name.as_str()).copied().unwrap_or_default();
             TopicLoad {
                 name: topic.name.clone(),
-                in_bytes_per_second: self.rate(written),
-                out_bytes_per_second: self.rate(read),
+                in_bytes_per_second: self.rate(sum.in_bytes),
+                in_records_per_second: self.rate(sum.in_records),
+                out_bytes_per_second: self.rate(sum.out_bytes),
                 size_bytes: topic.size_bytes,
             }
         });
-        loads.filter(|load| load.name != REST).collect()
+        loads.collect()
     }
 
     fn clients(&self) -> Vec<Client> {
@@ -178,28 +173,39 @@ impl Window {
     }
 }
 
-fn groups(latest: &Figures) -> Vec<Group> {
-    let named = latest.groups.iter().filter(|group| group.name != REST);
-    let groups = named.map(|group| Group {
-        id: group.name.clone(),
-        members: group.members,
-        lag_records: group.lag_records,
-        lag_seconds: group.lag_seconds as u64,
-        topic: Some(group.worst_topic.clone()).filter(|topic| !topic.is_empty()),
-        trend_records_per_minute: None,
-    });
-    groups.collect()
+fn each_topic(figures: &Figures) -> impl Iterator<Item = &TopicFigures> {
+    let named = figures.topics.iter().filter(|topic| topic.name != REST);
+    named.chain(&figures.other_topics)
 }
 
-fn timing<'a>(intervals: impl Iterator<Item = &'a Latencies>) -> Timing {
+fn flush(ended: &Latencies, running_seconds: f64) -> Timing {
+    if running_seconds < STALL_SECONDS {
+        return timing(ended);
+    }
+    let us = (running_seconds * 1e6) as u64;
+    Timing {
+        count: 1,
+        p50_us: us,
+        p99_us: us,
+    }
+}
+
+fn merged<'a>(intervals: impl Iterator<Item = &'a Latencies>) -> Latencies {
     let mut all = Latencies::default();
     intervals.for_each(|one| all.merge(one));
-    let us = |quantile| (all.quantile_seconds(quantile).unwrap_or(0.0) * 1e6).round() as u64;
+    all
+}
+
+fn timing(all: &Latencies) -> Timing {
     Timing {
         count: all.count(),
-        p50_us: us(0.5),
-        p99_us: us(0.99),
+        p50_us: micros(all.quantile_seconds(0.5)),
+        p99_us: micros(all.quantile_seconds(0.99)),
     }
+}
+
+fn micros(seconds: Option<f64>) -> u64 {
+    (seconds.unwrap_or(0.0) * 1e6).round() as u64
 }
 
 fn percent(part: f64) -> u8 {
@@ -210,7 +216,7 @@ fn percent(part: f64) -> u8 {
 mod tests {
     use std::time::Duration;
 
-    use crate::{CoreFigures, PartitionFigures, TopicFigures, TopicShare};
+    use crate::{CoreFigures, PartitionFigures, TopicShare};
 
     use super::*;
 
@@ -240,7 +246,7 @@ mod tests {
 
     fn after(seconds: impl Iterator<Item = Figures>) -> RecentFigures {
         let mut window = Window::default();
-        let all: Vec<_> = seconds.map(|f| window.add(&Arc::new(f))).collect();
+        let all: Vec<_> = seconds.map(|f| window.add(f)).collect();
         all.last().unwrap().clone()
     }
 
@@ -289,8 +295,8 @@ mod tests {
     fn a_flush_that_hangs_counts_before_it_ends() {
         let flush = |running_seconds| {
             let mut figures = second(0.1, 0, 0);
-            figures.disk.flushes = Latencies::of(Duration::from_micros(10), 500);
-            figures.disk.flush_running_seconds = running_seconds;
+            figures.flushes = Latencies::of(Duration::from_micros(10), 500);
+            figures.flush_running_seconds = running_seconds;
             after([figures].into_iter()).flush.p50_us
         };
         assert_eq!((flush(0.1), flush(7.0)), (10, 7_000_000));

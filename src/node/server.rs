@@ -222,7 +222,7 @@ impl<'a> Server<'a> {
             plan.door.access = plan.door.access.with_audit(audit);
         }
         if self.process.is_some() {
-            board.desk().open(identity.node, board.figures());
+            board.desk().open();
             plan.door.desk = Some(board.desk());
         }
         plan.voters = replicas(&member.voters);

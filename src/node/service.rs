@@ -1,11 +1,10 @@
 //! What the housekeeping thread does while the cores serve: it shows their figures, and watches their heartbeats.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corelog_broker::{Finding, FindingKind, Subject};
 use corelog_front::http::Board;
-use corelog_metrics::Figures;
+use corelog_metrics::{Figures, HintChange, Monitor};
 use corelog_rt::{Runtime, timeout};
 use futures_lite::future::{or, pending};
 
@@ -51,6 +50,7 @@ struct Watch<'a> {
     process: &'a Process,
     watchdog: Watchdog,
     observer: Observer,
+    monitor: Monitor,
     began: Instant,
 }
 
@@ -61,6 +61,7 @@ impl<'a> Watch<'a> {
             process,
             watchdog: Watchdog::new(process.heartbeats(), began),
             observer: Observer::new(plan.node.id, plan.node.cores),
+            monitor: Monitor::new(plan.node.id.0),
             began,
         }
     }
@@ -82,16 +83,25 @@ impl<'a> Watch<'a> {
         self.process
             .board()
             .set_metrics(render(supervisor.stats(), &alive));
-        let figures = self
-            .observer
-            .look(self.began.elapsed(), &alive, supervisor.connections());
+        let figures = self.observer.look(self.began.elapsed());
         self.show(figures);
         why
     }
 
-    fn show(&self, figures: Option<Figures>) {
-        if let Some(figures) = figures {
-            self.process.board().set_figures(Arc::new(figures));
+    fn show(&mut self, figures: Option<Figures>) {
+        let Some(figures) = figures else { return };
+        let second = self.began.elapsed().as_secs();
+        let (figures, report, changes) = self.monitor.observe(second, figures);
+        for change in changes {
+            match change {
+                HintChange::Began(hint) => tracing::warn!(hint = hint.kind, "{}", hint.message),
+                HintChange::Ended(hint) => {
+                    tracing::info!(hint = hint.kind, "this has ended: {}", hint.message)
+                }
+            }
         }
+        let board = self.process.board();
+        board.desk().set_report(report, &figures.cluster);
+        board.set_figures(figures);
     }
 }

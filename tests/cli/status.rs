@@ -189,6 +189,9 @@ fn lists_end_with_size_rate_and_lag() {
         .map(|line| words(line).pop().unwrap())
         .collect();
     assert_eq!(last, ["LAG", "3"]);
+    until(&broker.address, &["topic", "trim", "t", "-o", "end"]);
+    assert_eq!(broker.json(&["group", "list"])[0]["lag"], 0);
+    assert_eq!(broker.json(&["group", "describe", "g"])[0]["total_lag"], 0);
     assert!(broker.json(&["cluster", "health"])["hints"].is_array());
 }
 

@@ -1,18 +1,18 @@
 //! Takes the samples of a core, slice by slice. A partition that comes or goes meanwhile is in the next sample.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, NodeId};
+use corelog_base::{GroupId, NodeId, Offset};
 use corelog_coordinator::{Bookmark, PAGE_STEPS};
 
 use super::core::Core;
 use super::peers::question_to;
 use super::scatter::led_elsewhere;
-use crate::api::PartitionKey;
+use crate::api::{OffsetQuery, PartitionKey};
 use crate::message::{METADATA_CORE, Reply};
-use crate::remote::{Answer, Question};
+use crate::remote::{Answer, Forwarded, Question};
 use crate::sample::{ClusterSample, CoreSample, GroupsSample, Slices, survey};
 
 /// So many leaders' answers are awaited at a time.
@@ -68,28 +68,32 @@ pub(crate) async fn groups(here: &Core) -> GroupsSample {
     let mut silent = BTreeSet::new();
     while !elsewhere.is_empty() {
         let keys = std::iter::from_fn(|| elsewhere.pop_first()).take(QUESTIONS_MAX);
-        ask_ends(here, keys.collect(), &mut silent, &mut sample).await;
+        let keys: Vec<PartitionKey> = keys.collect();
+        let start = |group| Question::Forwarded(Forwarded::Offset(group, OffsetQuery::Earliest));
+        ask_offsets(here, &keys, Question::End, &mut silent, &mut sample.ends).await;
+        ask_offsets(here, &keys, start, &mut silent, &mut sample.starts).await;
         slices.step(&here.rt, QUESTIONS_MAX).await;
     }
     sample
 }
 
-async fn ask_ends(
+async fn ask_offsets(
     here: &Core,
-    keys: Vec<PartitionKey>,
+    keys: &[PartitionKey],
+    question: fn(GroupId) -> Question,
     silent: &mut BTreeSet<NodeId>,
-    sample: &mut GroupsSample,
+    found: &mut BTreeMap<PartitionKey, Offset>,
 ) {
     let until = here.rt.now() + ANSWER_MAX;
-    let asked = keys.into_iter().filter_map(|key| {
+    let asked = keys.iter().filter_map(|&key| {
         let leader = led_elsewhere(here, key);
         let leader = leader.filter(|at| here.can_reach(at.node) && !silent.contains(&at.node))?;
-        let asked = question_to(here, leader.node, leader.core, Question::End(leader.group))?;
+        let asked = question_to(here, leader.node, leader.core, question(leader.group))?;
         Some((key, leader.node, asked))
     });
     for (key, node, (_open, receiver)) in asked.collect::<Vec<_>>() {
         match here.answer(receiver, until.since(here.rt.now())).await {
-            Ok(Reply::Remote(Answer::End(end))) => sample.ends.extend(end.map(|end| (key, end))),
+            Ok(Reply::Remote(Answer::End(at))) => found.extend(at.map(|at| (key, at))),
             _ => drop(silent.insert(node)),
         }
     }

@@ -74,6 +74,8 @@ pub struct ClusterSample {
     pub controller: Option<NodeId>,
     /// A majority of the controller quorum can be reached.
     pub has_quorum: bool,
+    /// A voter of the controller quorum is out of sync.
+    pub is_metadata_under_replicated: bool,
     /// With how long that has been so.
     pub unreachable: BTreeMap<NodeId, Duration>,
     /// How many replicas of each node are not in their ISR.
@@ -98,4 +100,6 @@ pub struct GroupsSample {
     pub pages: Vec<Vec<Progress>>,
     /// The high watermarks of their partitions that have no in-sync replica on this node, as far as the leaders have told.
     pub ends: BTreeMap<PartitionKey, Offset>,
+    /// Their log start offsets.
+    pub starts: BTreeMap<PartitionKey, Offset>,
 }

@@ -22,10 +22,12 @@ pub(crate) fn nodes(view: &View<'_>, image: Arc<Image>) -> ClusterSample {
     };
     let reached = voters.iter().filter(|voter| view.can_reach(**voter));
     let (leadership, now) = (view.leadership(GroupId::METADATA), view.now());
+    let behind = view.status.behind(GroupId::METADATA);
     let lost = view.status.lost();
     ClusterSample {
         controller: view.status.led_by(leadership, &voters),
         has_quorum: 2 * reached.count() > voters.len(),
+        is_metadata_under_replicated: behind.iter().any(|one| voters.contains(&one.node)),
         unreachable: lost.map(|(node, at)| (node, now.since(at))).collect(),
         image,
         ..ClusterSample::default()

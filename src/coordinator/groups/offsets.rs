@@ -81,6 +81,10 @@ impl Offsets {
         })
     }
 
+    pub(super) fn of(&self, topic: &str, partition: i32) -> Option<&Offset> {
+        get(&self.committed, topic, partition)
+    }
+
     pub(super) fn set(&mut self, topic: &str, partition: i32, offset: Offset) {
         let partitions = self.committed.entry(topic.to_owned()).or_default();
         partitions.insert(partition, offset);

@@ -1,5 +1,6 @@
-//! The committed offsets of all groups, page by page.
+//! How far all groups are, page by page: in the topics that their members read, or else wherever they have an offset.
 
+use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
@@ -13,40 +14,70 @@ pub(super) fn page(groups: &Groups, from: &Bookmark, topics: &dyn Topics) -> Pro
     let (mut rows, mut steps) = (Vec::new(), 0);
     let rest = (Included(from.group.as_str()), Unbounded);
     for (id, group) in groups.groups.range::<str, _>(rest) {
-        let first = match *id == from.group {
-            true => (from.topic.as_str(), from.partition),
-            false => ("", 0),
+        let (first, read) = match *id == from.group {
+            true => ((from.topic.as_str(), from.partition), from.read.clone()),
+            false => (("", 0), None),
         };
-        // A group is a step too, because many groups without offsets take time as well.
-        let offsets = group.offsets.from(first.0, first.1).map(Some);
+        let read = read.unwrap_or_else(|| Arc::new(read_topics(group, topics)));
+        let names = read.range::<str, _>((Included(first.0), Unbounded));
+        let assigned = names.flat_map(|topic| {
+            let count = topics.named(topic).map_or(0, |(_, count)| count);
+            let start = if topic == first.0 { first.1 } else { 0 };
+            (start..count.cast_signed()).map(move |index| (topic.as_str(), index))
+        });
+        let kept = group
+            .offsets
+            .from(first.0, first.1)
+            .take_while(|_| read.is_empty());
+        let places = assigned.chain(kept.map(|(topic, index, _)| (topic, index)));
         let (name, members) = (Arc::<str>::from(id.as_str()), Some(members(group)));
-        for step in std::iter::once(None).chain(offsets) {
+        // A group is a step too, because many groups without offsets take time as well.
+        for step in std::iter::once(None).chain(places.map(Some)) {
             if steps == PAGE_STEPS {
-                let (topic, partition) = step.map_or(first, |(topic, index, _)| (topic, index));
+                let (topic, partition) = step.unwrap_or(first);
                 let next = Some(Bookmark {
                     group: id.clone(),
                     topic: topic.to_owned(),
                     topic_id: TopicId::ZERO,
                     partition,
+                    read: Some(Arc::clone(&read)),
                 });
                 return ProgressPage { rows, next };
             }
             steps += 1;
-            rows.extend(step.and_then(|(topic, partition, offset)| {
-                let (topic, _) = topics.named(topic)?;
+            rows.extend(step.and_then(|(topic, partition)| {
                 // A client may commit -1 to say that it has no offset.
-                (offset.committed.offset.0 >= 0).then(|| Progress {
+                let offset = group.offsets.of(topic, partition);
+                let offset = offset.filter(|offset| offset.committed.offset.0 >= 0);
+                let (topic, _) = topics.named(topic)?;
+                (offset.is_some() || !read.is_empty()).then(|| Progress {
                     group: Arc::clone(&name),
                     members,
                     topic,
                     partition: PartitionIndex(partition),
-                    offset: offset.committed.offset,
+                    offset: offset.map(|offset| offset.committed.offset),
+                    committed_at: offset.map(|offset| offset.time),
                     done: 0,
                 })
             }));
         }
     }
     ProgressPage { rows, next: None }
+}
+
+/// By assignments, whose size is that of the rows. Subscriptions repeat all topics for each member.
+fn read_topics(group: &Group, topics: &dyn Topics) -> BTreeSet<String> {
+    match &group.members {
+        Members::Classic(classic) => classic.assigned_topics().map(str::to_owned).collect(),
+        Members::Consumer(consumer) => {
+            let ids = BTreeSet::from_iter(consumer.assigned_topics()).into_iter();
+            ids.filter_map(|id| Some(topics.with_id(id)?.0.to_owned()))
+                .collect()
+        }
+        Members::Streams(streams) => streams.read_topics().cloned().collect(),
+        // Another coordinator has its progress.
+        Members::Share(_) => BTreeSet::new(),
+    }
 }
 
 fn members(group: &Group) -> u32 {
@@ -62,8 +93,32 @@ fn members(group: &Group) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::super::Request;
+    use super::super::clients::Client848;
     use super::super::testing::{Bench, commit, outside};
     use super::*;
+
+    #[test]
+    fn a_group_with_members_is_told_in_the_topics_that_they_read() {
+        let mut bench = Bench::new();
+        let (old, new) = (bench.topic("old", 1), bench.topic("t", 300));
+        let told = |bench: &Bench| {
+            let (mut next, mut rows) = (Some(Bookmark::default()), Vec::new());
+            while let Some(from) = next {
+                let found = page(&bench.groups, &from, &bench.topics);
+                rows.extend(found.rows.iter().map(|r| (r.topic, r.offset.is_some())));
+                next = found.next;
+            }
+            rows
+        };
+        assert!(
+            bench
+                .tell(Request::Commit(commit("g", outside(), "old", 5)))
+                .is_ok()
+        );
+        assert_eq!(told(&bench), [(old, true)]);
+        Client848::new("m").beat(&mut bench).unwrap();
+        assert_eq!(told(&bench), [(new, false); 300]);
+    }
 
     #[test]
     fn pages_are_short_and_tell_each_offset_once() {
@@ -87,7 +142,7 @@ mod tests {
             assert!(found.rows.len() < PAGE_STEPS);
             for row in found.rows {
                 assert_eq!(
-                    (row.offset.0, row.members),
+                    (row.offset.unwrap().0, row.members),
                     (row.partition.0.into(), Some(0))
                 );
                 told.push((row.group.to_string(), row.topic, row.partition.0));

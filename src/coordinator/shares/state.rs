@@ -335,16 +335,17 @@ impl Coordinator for Shares {
                 members: None,
                 topic: key.topic,
                 partition: PartitionIndex(key.partition),
-                offset: position.start,
+                offset: Some(position.start),
+                committed_at: None,
                 done: u64::try_from(position.done).unwrap_or(0),
             }
         });
         let rows = rows.collect();
         let next = rest.next().map(|(key, _)| Bookmark {
             group: key.group.clone(),
-            topic: String::new(),
             topic_id: key.topic,
             partition: key.partition,
+            ..Bookmark::default()
         });
         ProgressPage { rows, next }
     }

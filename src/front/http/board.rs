@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use corelog_metrics::Figures;
 use corelog_metrics::prometheus::Exposition;
-use tokio::sync::watch;
 
 use crate::login::HttpLogins;
 use crate::status::Desk;
@@ -22,7 +21,6 @@ struct Shown {
     exposition: Exposition,
     /// Its text, once somebody has asked since the last change. So a flood of scrapes costs only copies.
     exposed: Option<String>,
-    figures: watch::Sender<Arc<Figures>>,
     desk: Desk,
     logins: Option<Arc<HttpLogins>>,
 }
@@ -57,15 +55,9 @@ impl Board {
     /// What the node has measured in the interval that has just ended.
     pub fn set_figures(&self, figures: Arc<Figures>) {
         self.with(|shown| {
-            shown.exposition.add(Arc::clone(&figures));
+            shown.exposition.add(figures);
             shown.exposed = None;
-            shown.figures.send_replace(figures);
         });
-    }
-
-    /// Changes about once a second while the cores serve. Before that, it has an interval of no length.
-    pub fn figures(&self) -> watch::Receiver<Arc<Figures>> {
-        self.with(|shown| shown.figures.subscribe())
     }
 
     /// Where the status page gets what it shows.

@@ -7,11 +7,10 @@ use std::time::Duration;
 use corelog_base::{NodeId, Principal};
 use corelog_broker::Broker;
 use corelog_cluster::{AclFilter, Image, Permission, ResourceType};
-use corelog_metrics::Figures;
-use corelog_metrics::{Detail, HintChange, History, Window};
+use corelog_metrics::{ClusterFigures, Detail, Report};
 use corelog_rt::Runtime;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::sleep;
 
 use super::errand::Errands;
 use super::permission::Permissions;
@@ -84,8 +83,8 @@ impl Desk {
         self.0.errands.run_on(broker);
     }
 
-    /// Starts its tasks on the housekeeping thread. They follow `figures`, and log the hints that begin and end.
-    pub fn open(&self, node: NodeId, figures: watch::Receiver<Arc<Figures>>) {
+    /// Starts its tasks on the housekeeping thread.
+    pub fn open(&self) {
         let inquired = self.0.inquired.lock();
         let Some(mut inquired) = inquired.unwrap_or_else(PoisonError::into_inner).take() else {
             return;
@@ -112,7 +111,16 @@ impl Desk {
                 shared.survey.collect(&shared.errands).await;
             }
         });
-        tokio::spawn(follow(Arc::clone(&self.0), node, figures));
+    }
+
+    /// What this node tells viewers and other nodes from now on.
+    pub fn set_report(&self, report: Report, cluster: &ClusterFigures) {
+        if cluster.nodes > 1 {
+            self.0
+                .errands
+                .publish(report.clone().encode(cluster).into());
+        }
+        self.0.survey.set_own(report);
     }
 
     /// What a viewer may see of the status, as JSON. For the housekeeping thread.
@@ -196,29 +204,5 @@ impl Desk {
             image,
             viewer,
         })
-    }
-}
-
-/// Keeps this node's history.
-async fn follow(shared: Arc<Shared>, node: NodeId, mut figures: watch::Receiver<Arc<Figures>>) {
-    let (started, mut window, mut history) =
-        (Instant::now(), Window::default(), History::new(node.0));
-    while figures.changed().await.is_ok() {
-        let latest = Arc::clone(&figures.borrow_and_update());
-        history.set_node_count(latest.cluster.nodes as usize);
-        let second = started.elapsed().as_secs();
-        for change in history.observe(second, latest.at_ms, window.add(&latest)) {
-            match change {
-                HintChange::Began(hint) => tracing::warn!(hint = hint.kind, "{}", hint.message),
-                HintChange::Ended(hint) => {
-                    tracing::info!(hint = hint.kind, "this has ended: {}", hint.message)
-                }
-            }
-        }
-        let report = history.report();
-        if latest.cluster.nodes > 1 {
-            shared.errands.publish(report.clone().encode().into());
-        }
-        shared.survey.set_own(report);
     }
 }

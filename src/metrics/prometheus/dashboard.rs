@@ -2,36 +2,18 @@
 
 use serde_json::{Value, json};
 
+use crate::troubles::TROUBLES;
+
 /// Grafana's grid is so wide.
 const COLUMNS: usize = 24;
+/// The width and the height of a tile.
+const TILE: usize = 4;
 
 /// Title, Grafana's unit, the legend, and the query. In a query, `{}` selects the cluster and `[]` is the time of a rate.
-type Panel = (&'static str, &'static str, &'static str, &'static str);
-
-/// Each is red unless it is 0.
-const TROUBLES: [(&str, &str); 6] = [
-    ("Unreachable nodes", "max(corelog_unreachable_nodes{})"),
-    (
-        "Nodes without the controller quorum",
-        "sum(1 - corelog_controller_quorum_reachable{})",
-    ),
-    ("Offline partitions", "max(corelog_offline_partitions{})"),
-    (
-        "Below min.insync.replicas",
-        "max(corelog_under_min_isr_partitions{})",
-    ),
-    (
-        "Under-replicated partitions",
-        "max(corelog_under_replicated_partitions{})",
-    ),
-    (
-        "Failed cores",
-        "sum(1 - corelog_core_alive{}) + sum(corelog_log_fenced{})",
-    ),
-];
+type Panel<'a> = (&'a str, &'a str, &'a str, &'a str);
 
 #[rustfmt::skip]
-const ROWS: &[(&str, &[Panel])] = &[
+const ROWS: &[(&str, &[Panel<'_>])] = &[
     ("Nodes", &[
         ("Reached by the others", "bool", "node {{peer}}", "min by (peer) (corelog_peer_reachable{})"),
         ("Replication lag", "s", "node {{peer}}", "max by (peer) (corelog_peer_lag_seconds{})"),
@@ -81,19 +63,17 @@ const ROWS: &[(&str, &[Panel])] = &[
 
 /// For Grafana's import, or its folder of dashboards.
 pub fn dashboard() -> Value {
-    let (mut panels, mut top) = (Vec::new(), 4);
-    for (place, (title, query)) in TROUBLES.into_iter().enumerate() {
-        let width = COLUMNS / TROUBLES.len();
-        let mut stat = panel(
-            "stat",
-            (title, "short", "", query),
-            [place * width, 0, width, 4],
-        );
-        let steps = json!([{"color": "green", "value": null}, {"color": "red", "value": 1}]);
-        stat["fieldConfig"]["defaults"]["thresholds"] = json!({"mode": "absolute", "steps": steps});
-        stat["options"] = json!({"reduceOptions": {"calcs": ["lastNotNull"]}, "graphMode": "none"});
-        panels.push(stat);
+    let mut panels = Vec::new();
+    for trouble in TROUBLES {
+        for (title, query) in trouble.tiles {
+            panels.push(tile(
+                panels.len(),
+                title,
+                &trouble.query(query, "job=\"$job\","),
+            ));
+        }
     }
+    let mut top = (panels.len() * TILE).div_ceil(COLUMNS) * TILE;
     for (title, row) in ROWS {
         let at = json!({"x": 0, "y": top, "w": COLUMNS, "h": 1});
         panels.push(json!({"type": "row", "title": title, "gridPos": at}));
@@ -117,11 +97,32 @@ pub fn dashboard() -> Value {
     })
 }
 
+/// It shows this moment, and is only green while a node answers.
+fn tile(place: usize, title: &str, query: &str) -> Value {
+    let query = format!("{query} or 0 * max(corelog_node_info{{}})");
+    let at = [
+        place * TILE % COLUMNS,
+        place * TILE / COLUMNS * TILE,
+        TILE,
+        TILE,
+    ];
+    let mut tile = panel("stat", (title, "short", "", &query), at);
+    let steps = [("red", None), ("green", Some(0)), ("red", Some(1))];
+    let steps = steps.map(|(color, value)| json!({"color": color, "value": value}));
+    let silence = json!({"match": "null", "result": {"text": "no answer", "color": "red"}});
+    let defaults = &mut tile["fieldConfig"]["defaults"];
+    defaults["thresholds"] = json!({"mode": "absolute", "steps": steps});
+    defaults["mappings"] = json!([{"type": "special", "options": silence}]);
+    tile["options"] = json!({"reduceOptions": {"calcs": ["last"]}, "graphMode": "none"});
+    tile["targets"][0]["instant"] = json!(true);
+    tile
+}
+
 fn data_source() -> Value {
     json!({"type": "prometheus", "uid": "${source}"})
 }
 
-fn panel(kind: &str, (title, unit, legend, query): Panel, [x, y, w, h]: [usize; 4]) -> Value {
+fn panel(kind: &str, (title, unit, legend, query): Panel<'_>, [x, y, w, h]: [usize; 4]) -> Value {
     let query = query.replace("{}", "{job=\"$job\"}");
     let query = query.replace("[]", "[$__rate_interval]");
     json!({

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Exposition, Kind, described};
-use crate::{ClientFigures, Figures, Latencies, NAMED_MAX, Phase, RequestFigures, tallies};
+use crate::{
+    ClientFigures, Figures, Latencies, Monitor, NAMED_MAX, Phase, RequestFigures, tallies,
+};
 
 fn clients(ids: impl IntoIterator<Item = impl ToString>) -> Arc<Figures> {
     let clients = ids.into_iter().map(|id| ClientFigures {
@@ -117,5 +119,32 @@ fn tallies_are_shown_as_they_are() {
         assert_eq!(failed, ["{node=\"0\",mechanism=\"PLAIN\"} 2"]);
         let dropped = lines(&exposition, "corelog_audit_lines_dropped_total");
         assert_eq!(dropped, ["{node=\"0\"} 1"]);
+    }
+}
+
+#[test]
+fn a_hint_is_a_series_for_just_as_long_as_it_is_reported() {
+    let (mut monitor, mut exposition) = (Monitor::new(0), Exposition::default());
+    let mut logged = 0;
+    for second in 0..60 {
+        let mut figures = Figures::default();
+        figures.cluster.has_quorum = true;
+        figures.flush_running_seconds = if second < 20 { 5.0 } else { 0.0 };
+        let (figures, report, changes) = monitor.observe(second, figures);
+        exposition.add(figures);
+        let series = lines(&exposition, "corelog_hint{");
+        assert_eq!(series.len(), report.hints.len());
+        assert!(series.iter().all(|one| one.contains("kind=\"slow_disk\"")));
+        logged += changes.len();
+    }
+    assert_eq!(logged, 2);
+}
+
+#[test]
+fn each_hint_has_an_alert_and_a_tile_that_read_its_series() {
+    for trouble in crate::troubles::TROUBLES {
+        let has_tile = trouble.tiles.iter().any(|tile| tile.1.contains("HINT"));
+        let found = [has_tile, trouble.expression.contains("HINT")];
+        assert_eq!(found, [trouble.hint.is_some(); 2], "{}", trouble.alert);
     }
 }

@@ -7,7 +7,7 @@ mod exposition;
 mod exposition_test;
 mod table;
 
-pub use alerts::{Alert, AlertOptions, alerts, rule_file};
+pub use alerts::{AlertOptions, rule_file};
 pub use dashboard::dashboard;
 pub use exposition::Exposition;
 pub use table::{Description, Kind, described};

@@ -1,7 +1,7 @@
 //! The table of metrics: names, meanings, and where each is found in the figures. The reference is made from it.
 
 use crate::tallies::{self, Tally};
-use crate::{Degraded, Figures, Latencies};
+use crate::{Degraded, Figures, Hint, Latencies};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -130,11 +130,13 @@ numbers! {
 metrics! {
     Gauge "node_info" [version] "Always 1. Gives the metrics of cores their node"
         Source::Current(|_, rows| rows.put(&[env!("CARGO_PKG_VERSION")], 1.0));
+    Gauge "hint" [kind, peer, core, topic, partition, group, client_id] "1 while this node has a hint, with its culprit. Alerts fire on it. No series while there is none"
+        Source::Current(hints);
     Gauge "nodes" [] "Nodes of the cluster" one!(|f| f.cluster.nodes);
     Gauge "unreachable_nodes" [] "Nodes that this node does not reach"
-        one!(|f| f.peers.iter().filter(|p| p.unreachable_seconds.is_some()).count() as u64);
+        one!(|f| f.peers.iter().filter(|p| !p.is_reachable).count() as u64);
     Gauge "peer_reachable" [peer] "1 while this node reaches another one"
-        each!(peers, |p| [p.node] p.unreachable_seconds.is_none());
+        each!(peers, |p| [p.node] p.is_reachable);
     Gauge "controller_quorum_reachable" [] "1 while this node reaches a majority of the controller quorum"
         one!(|f| f.cluster.has_quorum);
     Gauge "controller_id" [] "The node id of the active controller, or -1 if this node reaches none"
@@ -168,13 +170,13 @@ metrics! {
         Source::Lasting(busy);
 
     Histogram "flush_duration_seconds" [] "Time of the journals' flushes, each with its write"
-        Source::Lasting(|f, rows| rows.spread(&[], &f.disk.flushes));
-    Gauge "flush_running_seconds" [] "Age of the oldest flush that has not ended" one!(|f| f.disk.flush_running_seconds);
-    Gauge "disk_size_bytes" [] "Size of the data directory's file system" one!(|f| f.disk.size_bytes);
+        Source::Lasting(|f, rows| rows.spread(&[], &f.flushes));
+    Gauge "flush_running_seconds" [] "Age of the oldest flush that has not ended" one!(|f| f.flush_running_seconds);
+    Gauge "disk_size_bytes" [] "Size of the data directory's file system" one!(|f| f.disk.total_bytes);
     Gauge "disk_free_bytes" [] "Free space of that file system" one!(|f| f.disk.free_bytes);
     Gauge "disk_reserve_bytes" [] "Free space below which appends are refused" one!(|f| f.disk.reserve_bytes);
-    Gauge "disk_full_in_seconds" [] "Time until the reserve is reached at the pace of the last ten minutes, or +Inf"
-        one!(|f| f.disk.full_in_seconds.unwrap_or(f64::INFINITY));
+    Gauge "disk_full_in_seconds" [] "Time until the reserve is reached at the present pace, or +Inf"
+        one!(|f| f.disk.full_in_seconds.map_or(f64::INFINITY, Number::float));
 
     Counter "topic_in_bytes_total" [topic] "Bytes of batches that producers have written to this node"
         each!(topics, |t| [t.name] t.traffic.in_bytes);
@@ -193,10 +195,10 @@ metrics! {
     Counter "hot_partition_busy_seconds_total" [topic, partition] "Its core's time meanwhile, estimated from its share of the core's batches and bytes"
         Source::Current(partition_time);
 
-    Gauge "group_lag_records" [group] "Offsets between a group's committed ones and the high watermarks"
-        each!(groups, |g| [g.name] g.lag_records);
+    Gauge "group_lag_records" [group] "Records that a group has yet to read and commit, of those that exist"
+        each!(groups, |g| [g.id] g.lag_records);
     Gauge "group_lag_seconds" [group] "Time for which the oldest record has waited that a group has not committed"
-        each!(groups, |g| [g.name] g.lag_seconds);
+        each!(groups, |g| [g.id] g.lag_seconds);
     Gauge "group_members" [group] "Members of a group that is no share group" Source::Current(members);
     Gauge "group_lag_info" [group, topic] "Always 1. Names the topic in which a group lags most" Source::Current(worst);
 
@@ -285,13 +287,33 @@ fn partition_time(figures: &Figures, rows: &mut dyn Rows) {
 fn members(figures: &Figures, rows: &mut dyn Rows) {
     for group in &figures.groups {
         if let Some(members) = group.members {
-            rows.put(&[&group.name], members.float());
+            rows.put(&[&group.id], members.float());
         }
     }
 }
 
 fn worst(figures: &Figures, rows: &mut dyn Rows) {
-    for group in figures.groups.iter().filter(|g| !g.worst_topic.is_empty()) {
-        rows.put(&[&group.name, &group.worst_topic], 1.0);
+    for group in &figures.groups {
+        if let Some(topic) = &group.topic {
+            rows.put(&[&group.id, topic], 1.0);
+        }
+    }
+}
+
+fn hints(figures: &Figures, rows: &mut dyn Rows) {
+    if !figures.cluster.has_quorum {
+        rows.put(&[Hint::QUORUM_LOST], 1.0);
+    }
+    for peer in figures.peers.iter().filter(|peer| !peer.is_reachable) {
+        rows.put(&[Hint::NODE_DOWN, &peer.node.to_string()], 1.0);
+    }
+    for hint in &figures.hints {
+        let core = hint.core.map(|core| core.to_string());
+        let partition = hint.partition.map(|index| index.to_string());
+        let culprit = [&core, &hint.topic, &partition, &hint.group, &hint.client];
+        // Prometheus takes an empty label as none.
+        let mut labels = vec![hint.kind.as_str(), ""];
+        labels.extend(culprit.map(|label| label.as_deref().unwrap_or_default()));
+        rows.put(&labels, 1.0);
     }
 }

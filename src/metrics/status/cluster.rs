@@ -44,6 +44,7 @@ pub struct Status {
     pub findings: Vec<Finding>,
     pub nodes: Vec<Node>,
     pub in_bytes_per_second: u64,
+    pub in_records_per_second: u64,
     pub out_bytes_per_second: u64,
     /// Of the node with the highest 99th percentile, which is `slowest_node`. So are the phases.
     pub produce: Timing,
@@ -93,6 +94,7 @@ pub struct Topic {
     pub partitions: u32,
     pub replicas: usize,
     pub in_bytes_per_second: u64,
+    pub in_records_per_second: u64,
     pub out_bytes_per_second: u64,
     /// Of all replicas on the nodes that have told their figures.
     pub size_bytes: u64,

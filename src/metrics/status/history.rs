@@ -5,24 +5,21 @@ use std::collections::VecDeque;
 
 use super::report::{Point, Report};
 use crate::recent::RecentFigures;
-use crate::troubles::Lags;
-use crate::troubles::rules;
-use crate::troubles::{Flushes, Space};
-use crate::troubles::{HintChange, Hints};
+use crate::troubles::rules::Evidence;
+use crate::troubles::{Flushes, Hint, HintChange, Hints, Lags, Space, TROUBLES};
 
 /// Between two points of the history.
 pub const POINT_SECONDS: u64 = 10;
 /// An hour.
 pub(crate) const POINTS_MAX: usize = 360;
-/// So many hints of one kind are told, the worst first.
-const HINTS_PER_KIND_MAX: usize = 10;
-const TOPICS_MAX: usize = 1_000;
-const GROUPS_MAX: usize = 200;
+/// So many hints of one kind are logged and have a series, the worst first. A report has fewer, because people read it.
+const HINTS_PER_KIND_MAX: usize = 100;
+const REPORTED_PER_KIND_MAX: usize = 10;
 const CLIENTS_MAX: usize = 20;
 
 /// Its memory is bounded by the size of the figures that it is given.
 #[derive(Default)]
-pub struct History {
+pub(crate) struct History {
     node: i32,
     /// The size of the cluster.
     nodes: usize,
@@ -39,7 +36,7 @@ pub struct History {
 }
 
 impl History {
-    pub fn new(node: i32) -> Self {
+    pub(crate) fn new(node: i32) -> Self {
         Self {
             node,
             ..Self::default()
@@ -47,13 +44,13 @@ impl History {
     }
 
     /// Whether a quorum can hide this node's troubles depends on the size of the cluster.
-    pub fn set_node_count(&mut self, nodes: usize) {
+    pub(crate) fn set_node_count(&mut self, nodes: usize) {
         self.nodes = nodes;
     }
 
     /// Takes the figures of about each second, and says which hints have begun or ended. `second` counts from the node's
     /// start. `wall_ms` is only shown to people.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         second: u64,
         wall_ms: i64,
@@ -62,44 +59,48 @@ impl History {
         let second = second.max(self.second);
         self.sample(second, &figures);
         let forecast = self.space.forecast(second, &figures);
-        figures.disk.full_in_seconds = forecast.sudden.into_iter().chain(forecast.steady).min();
+        figures.disk.full_in_seconds = forecast.full_in_seconds;
         figures.usual_flush_us = self.flushes.usual_us();
-        for group in &mut figures.groups {
-            group.trend_records_per_minute = self.lags.trend(second, group);
-        }
+        self.lags.observe(second, &mut figures.groups);
         figures.groups.sort_by_key(|g| Reverse(g.lag_records));
         figures.clients.sort_by_key(|c| Reverse(c.cost()));
 
-        let cores = (0..).zip(&figures.cores);
-        let hot = cores.filter_map(|(index, core)| rules::hot_core(self.node, index, core));
-        let tiny = figures.clients.iter().filter_map(rules::tiny_batches);
-        let lagging = figures.groups.iter().filter(|g| self.lags.is_lagging(g));
-        let found = rules::slow_disk(self.node, self.nodes, &figures)
-            .into_iter()
-            .chain(rules::disk_filling(self.node, &figures, &forecast))
-            .chain(hot.take(HINTS_PER_KIND_MAX))
-            .chain(tiny.take(HINTS_PER_KIND_MAX))
-            .chain(lagging.take(HINTS_PER_KIND_MAX).map(rules::lagging_group));
+        let seen = Evidence {
+            node: self.node,
+            nodes: self.nodes,
+            figures: &figures,
+            forecast: &forecast,
+            lags: &self.lags,
+        };
+        let rules = TROUBLES.iter().filter_map(|trouble| trouble.rule);
+        let found = rules.flat_map(|rule| rule(seen).into_iter().take(HINTS_PER_KIND_MAX));
         let changes = self.hints.update(found.collect(), second, wall_ms);
 
         figures.topics.sort_by_key(|topic| {
             let rate = topic.in_bytes_per_second + topic.out_bytes_per_second;
             Reverse((rate, topic.size_bytes))
         });
-        figures.topics.truncate(TOPICS_MAX);
-        figures.groups.truncate(GROUPS_MAX);
         figures.clients.truncate(CLIENTS_MAX);
         (self.second, self.latest) = (second, figures);
         changes
     }
 
-    pub fn report(&self) -> Report {
+    pub(crate) fn hints(&self) -> impl Iterator<Item = &Hint> {
+        self.hints.shown()
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        let kinds = TROUBLES.iter().filter_map(|trouble| trouble.hint);
+        let hints = kinds.flat_map(|kind| {
+            let all = self.hints().filter(move |hint| hint.kind == kind);
+            all.take(REPORTED_PER_KIND_MAX)
+        });
         Report {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             up_seconds: self.second,
             figures: self.latest.clone(),
             points: self.points.iter().copied().collect(),
-            hints: self.hints.shown().cloned().collect(),
+            hints: hints.cloned().collect(),
         }
     }
 
@@ -117,6 +118,5 @@ impl History {
             .drain(..self.points.len().saturating_sub(POINTS_MAX));
         self.flushes.sample(figures.flush);
         self.space.sample(second, figures);
-        self.lags.sample(second, &figures.groups);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::History;
 use super::report::REPORT_BYTES_MAX;
 use crate::*;
 
@@ -87,6 +88,10 @@ fn a_slow_disk_is_compared_with_what_is_usual() {
     let felt =
         |_, f: &mut RecentFigures| (f.flush, f.produce) = (timing(200, 38_000), timing(9, 41_000));
     check_says(felt, &format!("{slow}; producers wait for it"));
+    check_says(
+        |_, f| f.flush_mean_us = 200_000,
+        &hidden.replace("38", "200"),
+    );
     let from_the_start = run(&mut History::new(1), 0..30, |_, f| {
         f.flush = timing(1, 2_000_000)
     });
@@ -162,7 +167,9 @@ fn a_disk_that_retention_keeps_level_is_no_news() {
         f.disk.free_bytes += (300 - second % 300) * 50 * MB;
         f.topics[0].size_bytes += second % 300 * 50 * MB;
     };
-    check_silent(sawtooth);
+    let mut history = node();
+    assert_eq!(run(&mut history, 60..1_500, sawtooth), [""; 0]);
+    assert_eq!(history.report().figures.disk.full_in_seconds, None);
     check_silent(|second, f| {
         f.disk.free_bytes -= second * MB;
         f.topics[0].size_bytes += second * MB;
@@ -229,7 +236,7 @@ fn a_partition_that_is_cheap_or_like_the_others_is_no_news() {
 fn a_group_that_keeps_up_has_no_trend_between_its_commits() {
     let mut history = node();
     run(&mut history, 60..104, |s, f| {
-        f.groups = group(1, s % 5 * 900, s % 5)
+        f.groups = committing(1, s, s % 5)
     });
     let groups = history.report().figures.groups;
     assert_eq!(groups[0].trend_records_per_minute, Some(0));
@@ -275,28 +282,58 @@ fn group(members: u32, lag_records: u64, lag_seconds: u64) -> Vec<Group> {
         lag_records,
         lag_seconds,
         topic: Some("clicks".into()),
-        trend_records_per_minute: None,
+        ..Group::default()
     }]
+}
+
+/// At this second, it has committed all that there was `pause` seconds ago. 900 records come per second.
+fn committing(members: u32, second: u64, pause: u64) -> Vec<Group> {
+    let mut groups = group(members, pause * 900, pause);
+    groups[0].uncommitted_seconds = pause;
+    groups[0].last_commit_ms = i64::try_from((second - pause) * 1_000).ok();
+    groups
+}
+
+/// It commits every so many seconds, and then has the lag in records that `left` gives for that second.
+fn behind(second: u64, every: u64, left: impl Fn(u64) -> u64, lag_seconds: u64) -> Vec<Group> {
+    let mut groups = committing(1, second, second % every);
+    groups[0].lag_records += left(second - second % every);
+    groups[0].lag_seconds = lag_seconds;
+    groups
 }
 
 #[test]
 fn a_lagging_group_says_whether_anybody_reads() {
     let lag =
         "group search lags by 40 s and 36,000 records in topic clicks, and the lag grows by 900/s";
-    let slow = format!("{lag}; its 3 members are too slow or stuck");
-    check_says(|s, f| f.groups = group(3, s * 900, s), &slow);
-    let gone = format!("{lag}; it has no members, so nobody reads");
-    check_says(|s, f| f.groups = group(0, s * 900, s), &gone);
+    let stopped = format!("{lag}; a member has not committed for 40 s");
     check_says(
-        |s, f| f.groups = group(1, 5_000, 580 + s),
-        "group search lags by 10 min and 5,000 records in topic clicks, and it doesn't catch up; its only member is \
-         too slow or stuck",
+        |s, f| f.groups = committing(3, s, s.saturating_sub(5)),
+        &stopped,
+    );
+    let gone = format!("{lag}; it has no members");
+    check_says(|s, f| f.groups = committing(0, s, s), &gone);
+    check_says(
+        |s, f| f.groups = behind(s, 5, |_| 5_000, 580 + s),
+        "group search lags by 10 min and 5,000 records in topic clicks, and it doesn't catch up; it has 1 member",
+    );
+    let slow = run(&mut node(), 60..900, |s, f| {
+        f.groups = behind(s, 5, |at| at * 90, s / 10)
+    });
+    assert!(
+        slow.len() == 1 && slow[0].contains("grows by 90/s"),
+        "{slow:?}"
+    );
+    let never = run(&mut node(), 60..400, |s, f| f.groups = committing(1, s, s));
+    assert!(
+        never[0].ends_with("has not committed for 5 min"),
+        "{never:?}"
     );
 }
 
 #[test]
 fn a_group_that_keeps_up_catches_up_or_is_abandoned_is_no_news() {
-    check_silent(|s, f| f.groups = group(3, s % 30 * 900, s % 30));
+    check_silent(|s, f| f.groups = committing(3, s, s % 30));
     check_silent(|s, f| f.groups = group(3, 9_000_000 - s * 900, 9_000 - s));
     check_silent(|s, f| f.groups = group(0, 88_000 + s, 1_000_000 + s));
     // The markers of transactions.
@@ -304,10 +341,37 @@ fn a_group_that_keeps_up_catches_up_or_is_abandoned_is_no_news() {
 }
 
 #[test]
-fn a_group_that_reads_in_rounds_is_told_of_only_in_the_first() {
-    let rounds = |s: u64, f: &mut RecentFigures| f.groups = group(1, s % 120 * 900, s % 120);
-    let lines = run(&mut node(), 60..1_500, rounds);
-    assert_eq!(lines[1..], ["ended: lagging_group"]);
+fn ordinary_but_odd_consumers_are_not_blamed() {
+    for every in [60, 120, 300] {
+        check_silent(|s, f| f.groups = committing(1, s, s % every));
+        // It is new, and works through a day of records.
+        check_silent(|s, f| f.groups = behind(s, every, |at| 9_000_000 - at * 900, 86_000 - s));
+    }
+    // Three members commit once per minute, in turn.
+    check_silent(|s, f| f.groups = committing(3, s, s.min(40 + s % 20)));
+    // A burst comes every five minutes, and takes as long to read.
+    check_silent(|s, f| f.groups = behind(s, 5, |at| (300 - at % 300) * 9_000, s % 300));
+    // It moves to another topic, and reads that from the start.
+    check_silent(|s, f| {
+        f.groups = match s {
+            0..100 => committing(1, s, s % 5),
+            _ => behind(s, 5, |at| 9_000_000 - at * 900, 86_000 - s),
+        }
+    });
+    // It has started at the end of an idle topic, and has nothing to commit.
+    check_silent(|_, f| f.groups = group(1, 50_000, 0));
+}
+
+#[test]
+fn a_disk_fills_at_its_present_pace_after_room_was_made() {
+    let mut history = node();
+    run(&mut history, 60..65, |_, f| f.disk.free_bytes = 200 * GB);
+    let lines = run(&mut history, 65..140, |second, f| {
+        f.disk.free_bytes -= second * 500 * MB;
+        f.topics[0].size_bytes += second * 500 * MB;
+    });
+    assert_eq!(history.report().figures.disk.full_in_seconds, Some(1_006));
+    assert!(lines[0].contains("topic audit grows fastest"), "{lines:?}");
 }
 
 #[test]
@@ -333,7 +397,7 @@ fn a_report_is_bounded_whatever_clients_call_themselves() {
         f.groups = (0..40).map(named).collect();
         f.topics = (0..3_000).map(|n| topic(&n.to_string(), n)).collect();
     });
-    let bytes = history.report().encode();
+    let bytes = history.report().encode(&ClusterFigures::default());
     assert!(bytes.len() <= REPORT_BYTES_MAX);
     let figures = Report::decode(&bytes).unwrap().figures;
     let first = (figures.groups[0].lag_records, figures.topics[0].size_bytes);

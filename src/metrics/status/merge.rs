@@ -8,31 +8,23 @@ use super::history::{POINT_SECONDS, POINTS_MAX};
 use super::outage::outages;
 use super::report::{Point, Report};
 use crate::recent::{Client, Group, RecentFigures, slowest};
-use crate::troubles::Hint;
 use crate::troubles::rules::tiny_batches;
+use crate::troubles::{Hint, TROUBLES};
 
 /// An older report only counts for the history.
 const FRESH_SECONDS: u64 = 5;
-/// From the worst to the mildest. Kinds of later versions come last.
-const ORDER: [&str; 7] = [
-    Hint::QUORUM_LOST,
-    Hint::NODE_DOWN,
-    Hint::DISK_FILLING,
-    Hint::SLOW_DISK,
-    Hint::TINY_BATCHES,
-    Hint::HOT_CORE,
-    Hint::LAGGING_GROUP,
-];
 
 /// A disk with more time than this comes after the troubles that clients feel now.
 const URGENT_SECONDS_MAX: u64 = 3600;
 
-/// The most urgent hint has the lowest key.
+/// The most urgent hint has the lowest key. Kinds of later versions come last.
 fn urgency(hint: &Hint) -> (bool, usize, u64) {
-    let rank = ORDER.iter().position(|kind| *kind == hint.kind);
+    let rank = TROUBLES
+        .iter()
+        .position(|row| row.hint == Some(hint.kind.as_str()));
     let left = hint.seconds_left.unwrap_or(u64::MAX);
     let can_wait = hint.kind == Hint::DISK_FILLING && left > URGENT_SECONDS_MAX;
-    (can_wait, rank.unwrap_or(ORDER.len()), left)
+    (can_wait, rank.unwrap_or(TROUBLES.len()), left)
 }
 
 /// The last report that has come from a node.
@@ -70,6 +62,7 @@ impl Status {
         self.history.reverse();
         let figures: Vec<&RecentFigures> = current.iter().map(|one| &one.report.figures).collect();
         self.in_bytes_per_second = figures.iter().map(|f| f.in_bytes_per_second).sum();
+        self.in_records_per_second = figures.iter().map(|f| f.in_records_per_second).sum();
         self.out_bytes_per_second = figures.iter().map(|f| f.out_bytes_per_second).sum();
         let busy = current
             .iter()
@@ -93,6 +86,7 @@ impl Status {
             if let Ok(index) = self.topics.binary_search_by(|t| t.name.cmp(&load.name)) {
                 let topic = &mut self.topics[index];
                 topic.in_bytes_per_second += load.in_bytes_per_second;
+                topic.in_records_per_second += load.in_records_per_second;
                 topic.out_bytes_per_second += load.out_bytes_per_second;
                 topic.size_bytes += load.size_bytes;
             }

@@ -1,5 +1,6 @@
 //! Reports become a status, and a viewer sees a part of it.
 
+use super::History;
 use crate::*;
 
 /// Of voters, each of which is reachable or not.
@@ -35,7 +36,7 @@ fn troubled(node: i32) -> Report {
     for second in 0..60 {
         let group = |id: &str| Group {
             id: id.into(),
-            members: Some(1),
+            members: Some(0),
             lag_records: second * 100,
             lag_seconds: second,
             topic: Some("secret".into()),

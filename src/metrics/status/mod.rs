@@ -14,6 +14,7 @@ mod outage;
 mod report;
 
 pub use cluster::{Detail, Finding, Move, Node, Resource, Status, Topic};
-pub use history::{History, POINT_SECONDS};
+pub(crate) use history::History;
+pub use history::POINT_SECONDS;
 pub use merge::Heard;
 pub use report::{Point, Report};

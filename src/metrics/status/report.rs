@@ -2,11 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::figures::ClusterFigures;
 use crate::recent::RecentFigures;
 use crate::troubles::Hint;
 
 /// Of an encoded report. It shares a connection with votes and heartbeats.
-pub(crate) const REPORT_BYTES_MAX: usize = 256 << 10;
+const LONG_REPORT_BYTES_MAX: usize = 4 << 20;
+/// A node below feature level 6 reads no more.
+pub(super) const REPORT_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
@@ -46,12 +49,21 @@ impl Point {
 }
 
 impl Report {
-    /// At most 256 KiB: long lists lose their ends until it fits.
-    pub fn encode(mut self) -> Vec<u8> {
-        let mut items_max = 1_024;
+    /// Long lists lose their ends until all nodes of the cluster can read it.
+    pub fn encode(mut self, cluster: &ClusterFigures) -> Vec<u8> {
+        let bytes_max = match cluster.reads_long_reports {
+            true => LONG_REPORT_BYTES_MAX,
+            false => REPORT_BYTES_MAX,
+        };
+        let mut items_max = self
+            .figures
+            .topics
+            .len()
+            .max(self.figures.groups.len())
+            .max(1_024);
         loop {
             let bytes = serde_json::to_vec(&self).expect("a report has only strings as keys");
-            if bytes.len() <= REPORT_BYTES_MAX || items_max == 0 {
+            if bytes.len() <= bytes_max || items_max == 0 {
                 return bytes;
             }
             items_max /= 2;
@@ -65,7 +77,7 @@ impl Report {
 
     /// None if it is no report.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let fits = bytes.len() <= REPORT_BYTES_MAX;
+        let fits = bytes.len() <= LONG_REPORT_BYTES_MAX;
         fits.then(|| serde_json::from_slice(bytes).ok())?
     }
 }

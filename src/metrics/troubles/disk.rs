@@ -18,6 +18,11 @@ const STALL_US: u64 = 1_000_000;
 const SHORT_SECONDS: u64 = 20;
 /// A slow growth needs so many seconds of history.
 const LONG_SECONDS_MIN: u64 = 600;
+/// A disk is in trouble if it is full within these times: by a sudden growth, by a slow one, or while it uses up space
+/// that was freed. The less a pace says about the future, the shorter its time.
+const SUDDEN_SECONDS_MAX: u64 = 6 * 3_600;
+const STEADY_SECONDS_MAX: u64 = 24 * 3_600;
+const REFILL_SECONDS_MAX: u64 = 3_600;
 
 /// The medians of flushes while the disk was not slow, the oldest first. So a slow disk never becomes usual.
 #[derive(Default)]
@@ -40,9 +45,13 @@ impl Flushes {
     }
 }
 
-pub(crate) fn is_slow(flush: Timing, usual_us: Option<u64>) -> bool {
-    let is_known = flush.count >= FLUSHES_MIN || flush.count > 0 && flush.p50_us >= STALL_US;
-    is_known && is_long(flush.p50_us, usual_us)
+/// How long a flush takes, if the disk is slow. The mean finds a disk that does a few fast flushes between its stalls.
+pub(super) fn slow_flush_us(figures: &RecentFigures) -> Option<u64> {
+    let Timing { count, p50_us, .. } = figures.flush;
+    let is_known = count >= FLUSHES_MIN || count > 0 && p50_us >= STALL_US;
+    let median = Some(p50_us).filter(|us| is_long(*us, figures.usual_flush_us));
+    let mean = Some(figures.flush_mean_us).filter(|us| is_long(*us, None));
+    median.or(mean).filter(|_| is_known)
 }
 
 fn is_long(us: u64, usual_us: Option<u64>) -> bool {
@@ -53,16 +62,16 @@ fn is_long(us: u64, usual_us: Option<u64>) -> bool {
 /// How a disk fills.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Forecast {
-    /// Seconds until it is full, by what topics have gained in the last seconds.
-    pub(crate) sudden: Option<u64>,
-    /// The same by all that was written in the last hour, also by other programs.
-    pub(crate) steady: Option<u64>,
+    /// None if it doesn't fill.
+    pub(crate) full_in_seconds: Option<u64>,
+    /// That is soon enough for a hint.
+    pub(crate) is_soon: bool,
     /// The topic that grows fastest, with its bytes per second. None if other files take most of the new space.
     pub(crate) fastest: Option<(String, u64)>,
 }
 
 /// Retention frees space in steps, and between two steps every disk seems to fill. So a disk only fills as fast as it
-/// sinks below the lowest free space of the hour before.
+/// sinks below the lowest free space of the hour before. Space that was freed only once is no such step.
 #[derive(Default)]
 pub(crate) struct Space {
     /// Seconds with the lowest free bytes since the sample before, the oldest first.
@@ -107,12 +116,37 @@ impl Space {
             true => self.sinking(second, known / 2, free),
             false => 0,
         };
-        Forecast {
+        let forecasts = [
             // Files are allocated in large steps, and other programs write in bursts. Neither is a trend.
-            sudden: free.checked_div(sinks.min(gained * 2)),
-            steady: free.checked_div(steady),
+            (sinks.min(gained * 2), SUDDEN_SECONDS_MAX),
+            (steady, STEADY_SECONDS_MAX),
+            (self.refilling(second, free).min(gained), REFILL_SECONDS_MAX),
+        ];
+        let forecasts = forecasts
+            .iter()
+            .filter_map(|(pace, soon)| Some((free.checked_div(*pace)?, *soon)));
+        Forecast {
+            full_in_seconds: forecasts.clone().map(|(left, _)| left).min(),
+            is_soon: forecasts.clone().any(|(left, soon)| left <= soon),
             fastest: fastest.filter(|_| gained * 2 >= steady),
         }
+    }
+
+    /// The bytes per second at which freed space is used up again. 0 if about as much is freed again and again.
+    fn refilling(&self, second: u64, free: u64) -> u64 {
+        let lows = || self.lows.iter().map(|(_, low)| *low);
+        let room = free.saturating_sub(lows().min().unwrap_or(free));
+        let pairs = lows().zip(lows().skip(1));
+        let mut rises: Vec<bool> = pairs.map(|(one, next)| next > one + room / 4).collect();
+        // One deletion may take several samples.
+        rises.dedup();
+        if room == 0 || rises.iter().filter(|rises| **rises).count() > 1 {
+            return 0;
+        }
+        let recent = self.lows.iter().map(|(then, low)| (second - then, low));
+        let recent = recent.filter(|(age, _)| (SHORT_SECONDS..=3 * SHORT_SECONDS).contains(age));
+        let paces = recent.map(|(age, low)| low.saturating_sub(free) / age);
+        paces.max().unwrap_or(0)
     }
 
     /// The bytes per second by which `free` is below all that was seen until `span` seconds ago.

@@ -4,8 +4,10 @@ mod disk;
 mod groups;
 mod hint;
 pub(crate) mod rules;
+mod table;
 
 pub(crate) use disk::{Flushes, Space};
 pub(crate) use groups::Lags;
 pub(crate) use hint::Hints;
 pub use hint::{Hint, HintChange};
+pub(crate) use table::TROUBLES;

@@ -1,6 +1,7 @@
 //! The rules by which a node finds its own troubles, each with its sentence.
 
-use super::disk::{Forecast, is_slow};
+use super::disk::{Forecast, slow_flush_us};
+use super::groups::Lags;
 use super::hint::Hint;
 use crate::recent::{Client, Core, Group, RecentFigures};
 use crate::words::{bytes, count, counted, micros, name, seconds, trend};
@@ -13,29 +14,34 @@ const WARM_PERCENT: u8 = 10;
 /// A topic or a partition with less of a core is not the cause.
 const CULPRIT_PERCENT: u8 = 40;
 const NEARLY_FULL_PERCENT: u64 = 90;
-/// A forecast from the last seconds is only told if the disk is full within this time.
-const SUDDEN_SECONDS_MAX: u64 = 6 * 3_600;
-const STEADY_SECONDS_MAX: u64 = 24 * 3_600;
 /// Fewer produce requests per second cost a node nothing worth telling.
 const TINY_PER_SECOND_MIN: u64 = 500;
 const TINY_BYTES: u64 = 1_024;
 /// What a connection sends per second at most with `linger.ms=5`.
 const LINGERING_PER_SECOND: u64 = 200;
 
-/// `nodes` is the size of the cluster.
-pub(crate) fn slow_disk(node: i32, nodes: usize, figures: &RecentFigures) -> Option<Hint> {
-    let RecentFigures { flush, produce, .. } = figures;
-    if !is_slow(*flush, figures.usual_flush_us) {
-        return None;
-    }
+/// What a node knows in one second.
+#[derive(Clone, Copy)]
+pub(crate) struct Evidence<'a> {
+    pub(crate) node: i32,
+    /// The size of the cluster.
+    pub(crate) nodes: usize,
+    pub(crate) figures: &'a RecentFigures,
+    pub(crate) forecast: &'a Forecast,
+    pub(crate) lags: &'a Lags,
+}
+
+pub(super) fn slow_disk(seen: Evidence<'_>) -> Option<Hint> {
+    let (node, figures, produce) = (seen.node, seen.figures, seen.figures.produce);
+    let flush_us = slow_flush_us(figures)?;
     let usual = figures.usual_flush_us;
     let usual = usual.map_or_else(String::new, |us| format!(", {} is usual", micros(us)));
-    let producers_wait = produce.count > 0 && produce.p50_us >= flush.p50_us / 4 * 3;
-    let effect = match (producers_wait, nodes) {
+    let producers_wait = produce.count > 0 && produce.p50_us >= flush_us / 4 * 3;
+    let effect = match (producers_wait, seen.nodes) {
         (false, 3..) => "the quorum hides it, so don't stop another node",
         _ => "producers wait for it",
     };
-    let takes = micros(flush.p50_us);
+    let takes = micros(flush_us);
     let message = format!("node {node}: the disk is slow, a flush takes {takes}{usual}; {effect}");
     Some(Hint {
         node: Some(node),
@@ -43,15 +49,10 @@ pub(crate) fn slow_disk(node: i32, nodes: usize, figures: &RecentFigures) -> Opt
     })
 }
 
-pub(crate) fn disk_filling(
-    node: i32,
-    figures: &RecentFigures,
-    forecast: &Forecast,
-) -> Option<Hint> {
-    let sudden = forecast.sudden.filter(|left| *left <= SUDDEN_SECONDS_MAX);
-    let steady = forecast.steady.filter(|left| *left <= STEADY_SECONDS_MAX);
+pub(super) fn disk_filling(seen: Evidence<'_>) -> Option<Hint> {
+    let (node, figures, forecast) = (seen.node, seen.figures, seen.forecast);
     let (used, free) = (figures.disk.used_percent(), figures.disk.usable_bytes());
-    let left = sudden.into_iter().chain(steady).min();
+    let left = forecast.full_in_seconds.filter(|_| forecast.is_soon);
     let state = match left {
         _ if used >= 100 => "the disk is full".to_owned(),
         Some(left) => format!("the disk is full in {}, {used} % is used", seconds(left)),
@@ -63,10 +64,7 @@ pub(crate) fn disk_filling(
     let state = format!("node {node}: {state}");
     let held: u64 = figures.topics.iter().map(|topic| topic.size_bytes).sum();
     let largest = figures.topics.iter().max_by_key(|topic| topic.size_bytes);
-    let (is_filling, is_ours) = (
-        sudden.or(steady).is_some(),
-        held * 4 >= figures.disk.total_bytes,
-    );
+    let (is_filling, is_ours) = (forecast.is_soon, held * 4 >= figures.disk.total_bytes);
     // A topic that grows a little is not why other files have filled the disk.
     let fastest = forecast.fastest.as_ref().filter(|_| is_filling || is_ours);
     let (topic, cause) = match (fastest, largest.filter(|_| is_ours && !is_filling)) {
@@ -93,7 +91,12 @@ pub(crate) fn disk_filling(
     })
 }
 
-pub(crate) fn hot_core(node: i32, index: u16, core: &Core) -> Option<Hint> {
+pub(super) fn hot_cores(seen: Evidence<'_>) -> Vec<Hint> {
+    let cores = (0..).zip(&seen.figures.cores);
+    Vec::from_iter(cores.filter_map(|(index, core)| hot_core(seen.node, index, core)))
+}
+
+fn hot_core(node: i32, index: u16, core: &Core) -> Option<Hint> {
     if core.busy_percent < HOT_PERCENT {
         return hot_partition(node, index, core);
     }
@@ -166,22 +169,31 @@ pub(crate) fn tiny_batches(client: &Client) -> Option<Hint> {
     })
 }
 
-/// The sentence for a group that lags.
-pub(crate) fn lagging_group(group: &Group) -> Hint {
+pub(super) fn lagging_groups(seen: Evidence<'_>) -> Vec<Hint> {
+    let groups = seen.figures.groups.iter();
+    let lagging = groups.filter(|group| seen.lags.is_lagging(group));
+    lagging.map(|g| lagging_group(g, seen.lags)).collect()
+}
+
+/// It says only what is known: members that don't commit may still read.
+fn lagging_group(group: &Group, lags: &Lags) -> Hint {
     let heading = match group.trend_records_per_minute {
         Some(rate @ 1..) => format!("the lag {}", trend(rate)),
         _ => "it doesn't catch up".to_owned(),
     };
     let cause = match group.members {
-        None => "its members are too slow, stuck or gone".to_owned(),
-        Some(0) => "it has no members, so nobody reads".to_owned(),
-        Some(1) => "its only member is too slow or stuck".to_owned(),
-        Some(members) => format!("its {members} members are too slow or stuck"),
+        None => String::new(),
+        Some(0) => "; it has no members".to_owned(),
+        Some(_) if lags.is_overdue(group) => {
+            let pause = seconds(group.uncommitted_seconds);
+            format!("; a member has not committed for {pause}")
+        }
+        Some(members) => format!("; it has {}", counted(members.into(), "member")),
     };
     let sentence = |place: &str| {
         let (id, age) = (name(&group.id), seconds(group.lag_seconds));
         let records = counted(group.lag_records, "record");
-        format!("group {id} lags by {age} and {records}{place}, and {heading}; {cause}")
+        format!("group {id} lags by {age} and {records}{place}, and {heading}{cause}")
     };
     let place = group.topic.as_ref();
     let place = place.map_or_else(String::new, |topic| format!(" in topic {topic}"));

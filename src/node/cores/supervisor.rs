@@ -280,12 +280,6 @@ impl<'a> Supervisor<'a> {
         self.samples.clone()
     }
 
-    /// Of clients, in both protocols.
-    pub(crate) fn connections(&self) -> u64 {
-        let open = |core: &CoreStats| core.kafka.connections_open + core.native.connections_open;
-        self.stats.iter().flatten().map(open).sum()
-    }
-
     pub(crate) fn stats(&self) -> &[Option<CoreStats>] {
         &self.stats
     }

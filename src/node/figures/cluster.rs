@@ -1,15 +1,11 @@
 //! The figures of the cluster and of the other nodes.
 
-use std::time::Duration;
-
-use corelog_base::{Member, NodeId};
+use corelog_base::NodeId;
 use corelog_broker::sample::{self, ClusterSample, ElectionReason};
-use corelog_cluster::MoveReason;
-use corelog_metrics::{ClusterFigures, Count, Degraded, MoveFigures, PeerFigures};
+use corelog_cluster::{LEVEL_OF_LONG_REPORTS, MoveReason};
+use corelog_metrics::{ClusterFigures, Count, Degraded, PeerFigures};
 
 use super::sampling::Interval;
-
-const MOVES_NAMED_MAX: usize = 100;
 
 const ELECTIONS: [(ElectionReason, &str); 4] = [
     (ElectionReason::Start, "start"),
@@ -18,22 +14,12 @@ const ELECTIONS: [(ElectionReason, &str); 4] = [
     (ElectionReason::Timeout, "timeout"),
 ];
 
-const MOVES: [MoveReason; 4] = [
-    MoveReason::Asked,
-    MoveReason::Drain,
-    MoveReason::Replicas,
-    MoveReason::Balance,
+const MOVES: [(MoveReason, &str); 4] = [
+    (MoveReason::Asked, "requested"),
+    (MoveReason::Drain, "drain"),
+    (MoveReason::Replicas, "replicas"),
+    (MoveReason::Balance, "balance"),
 ];
-
-fn move_name(reason: MoveReason) -> String {
-    let name = match reason {
-        MoveReason::Asked => "requested",
-        MoveReason::Drain => "drain",
-        MoveReason::Replicas => "replicas",
-        MoveReason::Balance => "balance",
-    };
-    name.to_owned()
-}
 
 pub(super) fn degraded(counted: &sample::Degraded) -> Degraded {
     Degraded {
@@ -50,23 +36,17 @@ pub(super) fn figures(cluster: &ClusterSample, cores: &[Interval]) -> ClusterFig
         let (name, count) = (name.to_owned(), won.sum());
         Count { name, count }
     });
-    let moving = MOVES.map(|reason| Count {
-        name: move_name(reason),
+    let moving = MOVES.map(|(reason, name)| Count {
+        name: name.to_owned(),
         count: image.moves().filter(|(.., m)| m.reason == reason).count() as u64,
-    });
-    let nodes = |members: &[Member]| members.iter().map(|member| member.node.0).collect();
-    let moves = image.moves().take(MOVES_NAMED_MAX);
-    let moves = moves.map(|(topic, partition, moving)| MoveFigures {
-        topic: topic.name.clone(),
-        partition: partition.index.0,
-        from: nodes(&partition.replicas),
-        to: nodes(&moving.target),
-        reason: move_name(moving.reason),
     });
     let mut all = Degraded::default();
     for topic in cluster.degraded.values() {
         all += degraded(topic);
     }
+    // As `cluster health` counts.
+    let least = u32::from(cluster.is_metadata_under_replicated);
+    all.under_replicated = all.under_replicated.max(least);
     ClusterFigures {
         nodes: u32::try_from(image.nodes().count()).unwrap_or(u32::MAX),
         controller: cluster.controller.map(|node| node.0),
@@ -76,7 +56,7 @@ pub(super) fn figures(cluster: &ClusterSample, cores: &[Interval]) -> ClusterFig
         degraded: all,
         elections: elections.into(),
         moving: moving.into(),
-        moves: moves.collect(),
+        reads_long_reports: image.level() >= LEVEL_OF_LONG_REPORTS,
     }
 }
 
@@ -87,7 +67,7 @@ pub(super) fn peers(me: NodeId, cluster: &ClusterSample, cores: &[Interval]) -> 
         let time = lags().map(|lag| lag.time).max().unwrap_or_default();
         PeerFigures {
             node: node.0,
-            unreachable_seconds: cluster.unreachable.get(&node).map(Duration::as_secs_f64),
+            is_reachable: !cluster.unreachable.contains_key(&node),
             lag_bytes: lags().map(|lag| lag.bytes).sum(),
             lag_seconds: time.as_secs_f64(),
             out_of_sync: cluster.out_of_sync.get(&node).copied().unwrap_or(0),

@@ -1,12 +1,13 @@
 //! The lag of the groups that this node coordinates: their offsets against the high watermarks, and the records' ages.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use corelog_base::Offset;
+use corelog_base::{Offset, TimestampMs, TopicId};
 use corelog_broker::PartitionKey;
 use corelog_broker::sample::{GroupsSample, Progress};
 use corelog_cluster::Image;
-use corelog_metrics::{Arrivals, GroupFigures, NAMED_MAX, REST, Ranked, Ranking};
+use corelog_metrics::{Arrivals, Group, NAMED_MAX, REST, Ranked, Ranking, lag_records};
 
 use super::sampling::Interval;
 
@@ -16,15 +17,25 @@ const NAME_BYTES_MAX: usize = 256;
 const UNSEEN_MAX: f64 = 600.0;
 
 pub(super) struct Groups {
-    /// By core: the lag of each group at the core's last sample.
-    lags: Vec<HashMap<String, Lag>>,
-    /// Samples that wait for the next high watermarks, by core.
-    waiting: Vec<Option<GroupsSample>>,
+    cores: Vec<Coordinated>,
     partitions: HashMap<PartitionKey, Watched>,
     ranking: Ranking<String>,
 }
 
+/// The groups of one core.
+#[derive(Default)]
+struct Coordinated {
+    /// A sample that waits for the next high watermarks, with its time in seconds and by the wall clock.
+    waiting: Option<((f64, i64), GroupsSample)>,
+    /// When the last sample came that was measured, and the lags in it.
+    sampled: f64,
+    lags: HashMap<String, Lag>,
+    /// Since when the members of a group read a topic, at most.
+    reading: HashMap<(Arc<str>, TopicId), f64>,
+}
+
 struct Watched {
+    log_start: Offset,
     arrivals: Arrivals,
     /// As [`corelog_broker::sample::ReplicaSample::records_end`].
     records_end: Option<Offset>,
@@ -37,6 +48,8 @@ struct Lag {
     members: Option<u32>,
     records: u64,
     seconds: f64,
+    uncommitted_seconds: f64,
+    last_commit: Option<TimestampMs>,
     /// With its records.
     worst: Option<(u64, PartitionKey)>,
 }
@@ -44,46 +57,42 @@ struct Lag {
 impl Groups {
     pub(super) fn new(cores: usize) -> Self {
         Self {
-            lags: vec![HashMap::new(); cores],
-            waiting: (0..cores).map(|_| None).collect(),
+            cores: (0..cores).map(|_| Coordinated::default()).collect(),
             partitions: HashMap::new(),
             ranking: Ranking::new(NAMED_MAX),
         }
     }
 
-    pub(super) fn take(&mut self, now: f64, core: usize, sample: GroupsSample) {
+    pub(super) fn take(&mut self, at: (f64, i64), core: usize, sample: GroupsSample) {
         for (key, end) in &sample.ends {
-            self.watch(now, *key, *end, None);
+            let watched = self.watch(at.0, *key, *end);
+            watched.log_start = *sample.starts.get(key).unwrap_or(&watched.log_start);
+            watched.records_end = None;
         }
-        self.waiting[core] = Some(sample);
+        self.cores[core].waiting = Some((at, sample));
     }
 
+    /// The named groups and the others.
     pub(super) fn figures(
         &mut self,
         (now, seconds): (f64, f64),
         cores: &[Interval],
         image: &Image,
-    ) -> Vec<GroupFigures> {
+    ) -> (Vec<Group>, Vec<Group>) {
         let replicas = cores.iter().flat_map(|core| &core.broker.replicas);
         for replica in replicas.filter(|replica| replica.is_in_sync) {
-            self.watch(
-                now,
-                replica.key,
-                replica.high_watermark,
-                replica.records_end,
-            );
+            let watched = self.watch(now, replica.key, replica.high_watermark);
+            (watched.log_start, watched.records_end) = (replica.log_start, replica.records_end);
         }
-        for core in 0..self.waiting.len() {
-            if let Some(sample) = self.waiting[core].take() {
-                self.lags[core] = self.measure(now, &sample);
-            }
+        for core in &mut self.cores {
+            core.measure(now, &mut self.partitions);
         }
         self.partitions.retain(|key, watched| {
             let is_used = now - watched.arrivals.looked().max(watched.wanted) < UNSEEN_MAX;
             is_used && image.topic(key.topic).is_some()
         });
         let mut all: HashMap<&String, Lag> = HashMap::new();
-        for (name, lag) in self.lags.iter().flatten() {
+        for (name, lag) in self.cores.iter().flat_map(|core| &core.lags) {
             all.entry(name).or_default().add(lag);
         }
         let rows = all.into_iter().map(|(name, lag)| Ranked {
@@ -96,57 +105,85 @@ impl Groups {
         let mut others = Lag::default();
         rest.iter().for_each(|(_, lag)| others.add(lag));
         let others = (!rest.is_empty()).then_some((REST, others));
-        let rows = named.into_iter().chain(others);
-        rows.map(|(name, lag)| lag.figures(name, image)).collect()
+        let row = |(name, lag): (&str, Lag)| lag.figures(name, image);
+        let named = named.into_iter().chain(others).map(row);
+        (named.collect(), rest.into_iter().map(row).collect())
     }
 
-    fn watch(&mut self, now: f64, key: PartitionKey, end: Offset, records_end: Option<Offset>) {
+    fn watch(&mut self, now: f64, key: PartitionKey, end: Offset) -> &mut Watched {
         let watched = self.partitions.entry(key).or_insert_with(|| Watched {
+            log_start: Offset(0),
             arrivals: Arrivals::new(now, end.0),
-            records_end,
+            records_end: None,
             wanted: now,
         });
         watched.arrivals.look(now, end.0);
-        watched.records_end = records_end;
-    }
-
-    fn measure(&mut self, now: f64, sample: &GroupsSample) -> HashMap<String, Lag> {
-        let mut lags: HashMap<&str, Lag> = HashMap::new();
-        for row in sample.pages.iter().flatten() {
-            let key = PartitionKey {
-                topic: row.topic,
-                partition: row.partition,
-            };
-            let watched = self.partitions.get_mut(&key);
-            let lag = watched.map(|watched| watched.lag(now, key, row));
-            let name = &row.group[..row.group.floor_char_boundary(NAME_BYTES_MAX)];
-            let members = row.members;
-            let lag = Lag {
-                members,
-                ..lag.unwrap_or_default()
-            };
-            lags.entry(name).or_default().add(&lag);
-        }
-        let lags = lags.into_iter();
-        lags.map(|(name, lag)| (name.to_owned(), lag)).collect()
+        watched
     }
 }
 
+impl Coordinated {
+    fn measure(&mut self, now: f64, partitions: &mut HashMap<PartitionKey, Watched>) {
+        let Some(((at, wall_ms), sample)) = self.waiting.take() else {
+            return;
+        };
+        let before = std::mem::take(&mut self.reading);
+        let mut lags: HashMap<&str, Lag> = HashMap::new();
+        for row in sample.pages.iter().flatten() {
+            let mut since = 0.0;
+            if row.members > Some(0) {
+                let reader = (Arc::clone(&row.group), row.topic);
+                since = before.get(&reader).copied().unwrap_or(self.sampled);
+                self.reading.insert(reader, since);
+            }
+            let name = &row.group[..row.group.floor_char_boundary(NAME_BYTES_MAX)];
+            let sum = lags.entry(name).or_default();
+            sum.members = sum.members.max(row.members);
+            if let Some(watched) = partitions.get_mut(&key(row)) {
+                sum.add(&watched.lag((now, wall_ms), since, row));
+            }
+        }
+        let lags = lags.into_iter().map(|(name, lag)| (name.to_owned(), lag));
+        (self.sampled, self.lags) = (at, lags.collect());
+    }
+}
+
+fn key(row: &Progress) -> PartitionKey {
+    let (topic, partition) = (row.topic, row.partition);
+    PartitionKey { topic, partition }
+}
+
 impl Watched {
-    fn lag(&mut self, now: f64, key: PartitionKey, row: &Progress) -> Lag {
+    /// The group's members have read the topic `since` then.
+    fn lag(&mut self, (now, wall_ms): (f64, i64), since: f64, row: &Progress) -> Lag {
         self.wanted = now;
         let end = self.arrivals.end();
-        let offsets = u64::try_from(end.saturating_sub(row.offset.0)).unwrap_or(0);
-        let records = offsets.saturating_sub(row.done);
+        let offsets = lag_records(row.offset.map(|at| at.0), self.log_start.0..end);
+        let (first, records) = (
+            end - offsets.cast_signed(),
+            offsets.saturating_sub(row.done),
+        );
         // Some clients never commit past the marker that ends a transaction. Where it is not known what the last offset
         // holds, it may be such a marker.
-        let waits = records > 0 && row.offset.0 < self.records_end.map_or(end - 1, |end| end.0);
-        let age = self.arrivals.age(now, row.offset.0).filter(|_| waits);
+        let waits = records > 0 && first < self.records_end.map_or(end - 1, |end| end.0);
+        let age = self.arrivals.age(now, first).filter(|_| waits);
+        let mut seconds = age.unwrap_or(0.0).max(0.0);
+        if row.offset.is_none() {
+            // The members may have started at the end, so only later records are known to wait for them.
+            seconds = seconds.min(self.arrivals.age_since(now, since).unwrap_or(0.0));
+        }
+        let pause = match (row.members, row.committed_at) {
+            (None, _) => 0.0,
+            (_, Some(at)) => wall_ms.saturating_sub(at.0) as f64 / 1e3,
+            (_, None) => seconds,
+        };
         Lag {
-            members: None,
+            members: row.members,
             records,
-            seconds: age.unwrap_or(0.0).max(0.0),
-            worst: (records > 0).then_some((records, key)),
+            seconds,
+            uncommitted_seconds: pause.min(seconds).min(now - since),
+            last_commit: row.committed_at,
+            worst: (records > 0).then_some((records, key(row))),
         }
     }
 }
@@ -156,19 +193,22 @@ impl Lag {
         self.members = self.members.max(other.members);
         self.records = self.records.saturating_add(other.records);
         self.seconds = self.seconds.max(other.seconds);
+        self.uncommitted_seconds = self.uncommitted_seconds.max(other.uncommitted_seconds);
+        self.last_commit = self.last_commit.max(other.last_commit);
         self.worst = self.worst.max(other.worst);
     }
 
-    fn figures(&self, name: &str, image: &Image) -> GroupFigures {
-        let worst = self.worst.map(|(_, key)| key);
-        let topic = worst.and_then(|key| image.topic(key.topic));
-        GroupFigures {
-            name: name.to_owned(),
+    fn figures(&self, name: &str, image: &Image) -> Group {
+        let topic = self.worst.and_then(|(_, key)| image.topic(key.topic));
+        Group {
+            id: name.to_owned(),
             members: self.members.filter(|_| name != REST),
             lag_records: self.records,
-            lag_seconds: self.seconds,
-            worst_topic: topic.map(|topic| topic.name.clone()).unwrap_or_default(),
-            worst_partition: worst.map_or(0, |key| key.partition.0),
+            lag_seconds: self.seconds.round() as u64,
+            uncommitted_seconds: self.uncommitted_seconds as u64,
+            last_commit_ms: self.last_commit.map(|at| at.0),
+            topic: topic.map(|topic| topic.name.clone()),
+            trend_records_per_minute: None,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId};
 use corelog_broker::sample::{ClusterSample, CoreSample};
-use corelog_metrics::{CoreFigures, DiskFigures, Figures, Recorder, Trend};
+use corelog_metrics::{CoreFigures, Disk, Figures, Recorder};
 
 use super::clients::Clients;
 use super::groups::Groups;
@@ -12,7 +12,7 @@ use super::sampling::{Interval, Sample};
 use super::topics::Topics;
 use super::{cluster, requests};
 
-/// Without a sample of any core for so long, figures are made all the same: they say that the cores are stuck.
+/// Without a sample of any core for so long, figures are made all the same.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) struct Observer {
@@ -21,12 +21,9 @@ pub(crate) struct Observer {
     cores: Vec<Interval>,
     /// Which of them have not been used yet.
     fresh: Vec<bool>,
-    alive: Vec<bool>,
-    connections: u64,
     cluster: ClusterSample,
     /// When the last figures were made, since the observer began.
     made: Duration,
-    disk: Trend,
     topics: Topics,
     groups: Groups,
     clients: Clients,
@@ -39,11 +36,8 @@ impl Observer {
             node,
             cores: (0..count).map(|_| Interval::default()).collect(),
             fresh: vec![false; count],
-            alive: vec![true; count],
-            connections: 0,
             cluster: ClusterSample::default(),
             made: Duration::ZERO,
-            disk: Trend::default(),
             topics: Topics::new(),
             groups: Groups::new(count),
             clients: Clients::new(),
@@ -57,7 +51,8 @@ impl Observer {
         let mut interval = match sample {
             Sample::Interval(interval) => *interval,
             Sample::Groups(sample) => {
-                self.groups.take(now.as_secs_f64(), core, sample);
+                self.groups
+                    .take((now.as_secs_f64(), wall_ms()), core, sample);
                 return None;
             }
         };
@@ -72,15 +67,8 @@ impl Observer {
         }
     }
 
-    /// Takes what the watchdog and the listeners say. Gives figures if the cores have long been silent.
-    pub(crate) fn look(
-        &mut self,
-        now: Duration,
-        alive: &[bool],
-        connections: u64,
-    ) -> Option<Figures> {
-        alive.clone_into(&mut self.alive);
-        self.connections = connections;
+    /// Gives figures if the cores have long been silent.
+    pub(crate) fn look(&mut self, now: Duration) -> Option<Figures> {
         let is_due = now.saturating_sub(self.made) >= SILENCE_MAX;
         is_due.then(|| self.figures(now)).flatten()
     }
@@ -97,11 +85,13 @@ impl Observer {
         let cores = (0..).zip(&self.cores).zip(traffic.shares);
         let cores = cores.map(|((core, interval), topics)| CoreFigures {
             core,
-            is_alive: self.alive[usize::from(core)],
             busy: (interval.busy.as_secs_f64() / interval.length.as_secs_f64().max(0.001)).min(1.0),
             topics,
         });
         let cores = cores.collect();
+        let (groups, other_groups) =
+            self.groups
+                .figures((now, seconds), &self.cores, &self.cluster.image);
         let figures = Figures {
             node: self.node.0,
             at_ms: wall_ms(),
@@ -109,41 +99,41 @@ impl Observer {
             cluster: cluster::figures(&self.cluster, &self.cores),
             peers: cluster::peers(self.node, &self.cluster, &self.cores),
             cores,
-            connections: self.connections,
             requests: requests::figures(&self.cores),
             slowest_produce: requests::slowest_produce(&self.cores),
-            disk: self.disk_figures(now),
             topics: traffic.topics,
             hot_partitions: traffic.hot,
-            groups: self
-                .groups
-                .figures((now, seconds), &self.cores, &self.cluster.image),
+            other_topics: traffic.others,
+            groups,
+            other_groups,
             clients: self.clients.figures(seconds, &self.cores),
+            ..self.disk_figures()
         };
         self.fresh.fill(false);
         self.cores.iter_mut().for_each(forget_counts);
         Some(figures)
     }
 
-    fn disk_figures(&mut self, now: f64) -> DiskFigures {
-        let (mut disk, mut flushes) = (DiskFigures::default(), Recorder::default());
+    fn disk_figures(&self) -> Figures {
+        let (mut running, mut flushes) = (None, Recorder::default());
         for core in &self.cores {
             let times = &core.broker.flushes;
             times.ended.iter().for_each(|took| flushes.record(*took, 1));
-            let running = times.running.map(|began| core.at.since(began));
-            let running = running.unwrap_or_default().as_secs_f64();
-            disk.flush_running_seconds = disk.flush_running_seconds.max(running);
-            disk.is_full |= core.log.disk_full;
+            running = times.running.map(|began| core.at.since(began)).max(running);
         }
-        disk.flushes = flushes.finish();
         let known = self.cores.iter().filter(|core| core.log.disk_bytes > 0);
-        if let Some(log) = known.max_by_key(|core| core.at).map(|core| &core.log) {
-            (disk.size_bytes, disk.free_bytes) = (log.disk_bytes, log.disk_free_bytes);
-            disk.reserve_bytes = log.disk_reserve_bytes;
-            let left = disk.free_bytes.saturating_sub(disk.reserve_bytes);
-            disk.full_in_seconds = self.disk.look(now, left);
+        let disk = known.max_by_key(|core| core.at).map(|core| Disk {
+            total_bytes: core.log.disk_bytes,
+            free_bytes: core.log.disk_free_bytes,
+            reserve_bytes: core.log.disk_reserve_bytes,
+            full_in_seconds: None,
+        });
+        Figures {
+            disk: disk.unwrap_or_default(),
+            flushes: flushes.finish(),
+            flush_running_seconds: running.unwrap_or_default().as_secs_f64(),
+            ..Figures::default()
         }
-        disk
     }
 }
 

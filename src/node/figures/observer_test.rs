@@ -8,7 +8,7 @@ use corelog_broker::sample::{ClusterSample, GroupsSample, Progress, ReplicaSampl
 use corelog_broker::{PartitionKey, ReplicaTraffic};
 use corelog_cluster::{Image, MoveReason, Moving, Node, Partition, Record, TopicCreated};
 use corelog_front::{ClientCost, ClientName};
-use corelog_metrics::{Figures, NAMED_MAX, REST};
+use corelog_metrics::{Figures, Monitor, NAMED_MAX, REST, Report};
 
 use super::sampling::Interval;
 use super::{Observer, Sample};
@@ -88,20 +88,22 @@ fn take(observer: &mut Observer, second: u32, core: u16, interval: Interval) -> 
     )
 }
 
+/// A negative offset is none.
 fn progress(group: &str, topic: u32, offset: i64) -> Progress {
     Progress {
         group: group.into(),
         members: Some(2),
         topic: key(topic).topic,
         partition: PartitionIndex(0),
-        offset: Offset(offset),
+        offset: (offset >= 0).then_some(Offset(offset)),
+        committed_at: None,
         done: 0,
     }
 }
 
 #[test]
 fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
-    const MANY: u32 = 3_000;
+    const MANY: u32 = 10_000;
     let (image, mut observer) = (image(MANY), Observer::new(NODE, 1));
     let groups = (0..MANY).map(|topic| progress(&format!("g{topic}"), topic, 0));
     let sample = GroupsSample {
@@ -125,9 +127,9 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
         [topics.len(), groups.len(), clients.len()],
         [NAMED_MAX + 1; 3]
     );
-    let names = |at: usize| [&*topics[at].name, &groups[at].name, &clients[at].client_id];
-    assert_eq!(names(0), ["t2999", "g2999", "c2999"]);
-    assert_eq!(names(NAMED_MAX - 1), ["t2000", "g2000", "c2000"]);
+    let names = |at: usize| [&*topics[at].name, &groups[at].id, &clients[at].client_id];
+    assert_eq!(names(0), ["t9999", "g9999", "c9999"]);
+    assert_eq!(names(NAMED_MAX - 1), ["t9000", "g9000", "c9000"]);
     assert_eq!(names(NAMED_MAX), [REST; 3]);
     let all = u64::from((0..MANY).sum::<u32>());
     assert_eq!(figures.traffic().in_bytes, all);
@@ -136,7 +138,14 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
         clients.iter().map(|c| c.requests).sum::<u64>(),
         u64::from(MANY)
     );
-    assert_eq!(figures.hot_partitions[0].topic, "t2999");
+    assert_eq!(figures.hot_partitions[0].topic, "t9999");
+
+    let mut cluster = figures.cluster.clone();
+    cluster.reads_long_reports = true;
+    let (_, report, _) = Monitor::new(NODE.0).observe(1, figures);
+    let told = Report::decode(&report.encode(&cluster)).unwrap().figures;
+    assert_eq!(told.groups.len(), MANY as usize);
+    assert_eq!(told.topics.iter().map(|t| t.size_bytes).sum::<u64>(), all);
 }
 
 #[test]
@@ -157,15 +166,14 @@ fn a_stuck_core_holds_nothing_up_and_is_counted_once() {
         take(&mut observer, 3, 0, sample(0)).map(told),
         Some((100, 200, 0.0))
     );
-    assert_eq!(observer.look(4 * SECOND, &[true, true], 0), None);
-    let figures = observer.look(9 * SECOND, &[false, false], 0).unwrap();
-    assert!(figures.cores.iter().all(|core| !core.is_alive));
+    assert_eq!(observer.look(4 * SECOND), None);
+    let figures = observer.look(9 * SECOND).unwrap();
     assert_eq!(told(figures), (100, 200, 0.0));
 }
 
 #[test]
 fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
-    let (image, mut observer) = (image(3), Observer::new(NODE, 1));
+    let (image, mut observer) = (image(4), Observer::new(NODE, 1));
     let mut last = None;
     for second in 1..=100 {
         // Topic 2 is on another node.
@@ -175,38 +183,46 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
                 progress("elsewhere", 2, 79),
                 progress("after a transaction", 1, 9),
                 progress("ahead", 0, 5_000),
+                progress("expired", 3, 4),
+                progress("partly expired", 2, 4),
+                progress("never committed", 0, -1),
+                progress("idle", 1, -1),
             ]],
             ends: [(key(2), Offset(second.into()))].into(),
+            starts: [(key(2), Offset((second / 2).into()))].into(),
         };
         observer.take(second * SECOND, CoreId(0), Sample::Groups(sample));
         let ended = ReplicaSample {
             records_end: Some(Offset(9)),
             ..replica(1, 10)
         };
-        let replicas = [replica(0, 10 * second), ended];
+        let empty = ReplicaSample {
+            log_start: Offset(10),
+            ..replica(3, 10)
+        };
+        let replicas = [replica(0, 10 * second), ended, empty];
         last = take(&mut observer, second, 0, interval(&image, replicas));
     }
     let groups = last.unwrap().groups;
     let lags = groups.iter().map(|group| {
-        let seconds = group.lag_seconds.round() as u32;
-        (
-            &*group.name,
-            group.lag_records,
-            seconds,
-            &*group.worst_topic,
-        )
+        let topic = group.topic.as_deref().unwrap_or_default();
+        (&*group.id, group.lag_records, group.lag_seconds, topic)
     });
     let expected = [
+        ("never committed", 1_000, 99, "t0"),
         ("stopped", 601, 60, "t0"),
+        ("partly expired", 50, 49, "t2"),
         ("elsewhere", 21, 20, "t2"),
+        ("idle", 10, 0, "t1"),
         ("after a transaction", 1, 0, "t1"),
         ("ahead", 0, 0, ""),
+        ("expired", 0, 0, ""),
     ];
     assert_eq!(lags.collect::<Vec<_>>(), expected);
 }
 
 #[test]
-fn a_move_is_counted_by_its_reason_and_named() {
+fn a_move_is_counted_by_its_reason() {
     let (mut image, node) = (image(2), NodeId(2));
     let _ = Arc::make_mut(&mut image).apply(&Record::Moving {
         topic: key(1).topic,
@@ -229,10 +245,5 @@ fn a_move_is_counted_by_its_reason_and_named() {
             ("replicas", 0),
             ("balance", 0)
         ]
-    );
-    let named = &cluster.moves[0];
-    assert_eq!(
-        (&*named.topic, &named.from[..], &named.to[..]),
-        ("t1", &[1][..], &[2][..])
     );
 }

@@ -11,7 +11,7 @@ use corelog_front::{Meter, RequestsSample};
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 /// Many groups are sampled less often. A core takes about a fiftieth of this for one committed offset.
 const PAUSE_PER_OFFSET: Duration = Duration::from_micros(50);
-/// So a core asks other nodes for at most 1,000 high watermarks per second.
+/// So a core asks other nodes for the starts and ends of at most 1,000 partitions per second.
 const PAUSE_PER_QUESTION: Duration = Duration::from_millis(1);
 
 pub(crate) type Samples = flume::Sender<(CoreId, Sample)>;

@@ -26,6 +26,7 @@ pub(super) struct Topics(Ranking<TopicId>);
 
 pub(super) struct TopicsFigures {
     pub(super) topics: Vec<TopicFigures>,
+    pub(super) others: Vec<TopicFigures>,
     pub(super) hot: Vec<PartitionFigures>,
     /// By core.
     pub(super) shares: Vec<Vec<TopicShare>>,
@@ -73,22 +74,25 @@ impl Topics {
         }
         hot.sort_by_key(|(work, _)| Reverse(*work));
         hot.truncate(HOT_PARTITIONS_MAX);
+        let (topics, others) = self.rank(seconds, sums, cluster);
         TopicsFigures {
-            topics: self.rank(seconds, sums, cluster),
+            topics,
+            others,
             hot: hot.into_iter().map(|(_, partition)| partition).collect(),
             shares,
         }
     }
 
-    /// Every topic of the cluster has a row, also if this node has no replica of it.
+    /// The named topics and the others. Every topic of the cluster has a row, also if this node has no replica of it.
     fn rank(
         &mut self,
         seconds: f64,
         mut sums: HashMap<TopicId, TopicFigures>,
         cluster: &ClusterSample,
-    ) -> Vec<TopicFigures> {
+    ) -> (Vec<TopicFigures>, Vec<TopicFigures>) {
         let rows = cluster.image.topics().map(|topic| {
             let mut sum = sums.remove(&topic.id).unwrap_or_default();
+            sum.name.clone_from(&topic.name);
             sum.partitions = topic.partition_count();
             sum.degraded = cluster
                 .degraded
@@ -99,20 +103,15 @@ impl Topics {
                 key: topic.id,
                 size: sum.size_bytes as f64,
                 activity: (sum.written_bytes + sum.traffic.out_bytes) as f64,
-                row: (&topic.name, sum),
+                row: sum,
             }
         });
-        let (named, rest) = self.0.split(seconds, rows);
-        let named = named.into_iter().map(|(name, sum)| TopicFigures {
-            name: name.clone(),
-            ..sum
-        });
-        let rest = rest.into_iter().map(|(_, sum)| sum).reduce(merge);
-        let rest = rest.map(|sum| TopicFigures {
+        let (mut named, others) = self.0.split(seconds, rows);
+        named.extend((!others.is_empty()).then(|| TopicFigures {
             name: REST.to_owned(),
-            ..sum
-        });
-        named.chain(rest).collect()
+            ..others.iter().fold(TopicFigures::default(), merge)
+        }));
+        (named, others)
     }
 }
 
@@ -140,7 +139,6 @@ impl<'a> Active<'a> {
             partition: self.replica.key.partition.0,
             core,
             traffic: self.traffic,
-            size_bytes: self.replica.size_bytes,
             core_share: self.work as f64 / all,
         })
     }
@@ -160,22 +158,15 @@ fn add_replica(sum: &mut TopicFigures, replica: &ReplicaSample) {
     sum.written_bytes += replica.traffic.written_bytes;
     sum.replicas += 1;
     sum.size_bytes += replica.size_bytes;
-    if replica.leads {
-        sum.led_size_bytes += replica.size_bytes;
-        let records = replica.high_watermark.0 - replica.log_start.0;
-        sum.led_records += u64::try_from(records).unwrap_or(0);
-    }
 }
 
-fn merge(mut sum: TopicFigures, other: TopicFigures) -> TopicFigures {
+fn merge(mut sum: TopicFigures, other: &TopicFigures) -> TopicFigures {
     sum.partitions += other.partitions;
     sum.replicas += other.replicas;
     sum.degraded += other.degraded;
     sum.traffic += other.traffic;
     sum.written_bytes += other.written_bytes;
     sum.size_bytes += other.size_bytes;
-    sum.led_size_bytes += other.led_size_bytes;
-    sum.led_records += other.led_records;
     sum
 }
 

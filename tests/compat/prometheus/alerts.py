@@ -1,6 +1,6 @@
 """Each alert is quiet, then fires when its trouble is provoked, and names the culprit.
 
-Two alerts, and one cause each of two more, can't be provoked within seconds. `promtool test rules` has those, in rules_test.yml.
+Three alerts, and one cause of another, can't be provoked within seconds. `promtool test rules` has those, in rules_test.yml.
 """
 
 import argparse
@@ -97,7 +97,6 @@ def clients_are_named(trial):
     group = re.escape(ODD)
     expected = {
         "TinyBatches": rf"^Client {group} of User:ANONYMOUS sends tiny batches to node \d",
-        "HotPartition": r"^Partition clicks-2 on node \d is hot",
         "GroupLagging": rf"^Group {group} lags by \d.* and \d.* records, most of all in topic steady. It has 0 members",
     }
     tiny = {"client.id": ODD, "linger.ms": 0, "batch.num.messages": 1}
@@ -145,12 +144,12 @@ def disks_are_named(trial):
     follower = next(node for node in trial.nodes if node != leader)
     expected = {
         "SlowDisk": rf"^The disk of node {follower} is slow: a flush takes \d",
-        "DiskNearlyFull": rf"^The disk of node {leader} is nearly full: .*MiB are free.* Topic clicks is the largest",
+        "DiskNearlyFull": rf"^The disk of node {leader} runs out of space: .*MiB are free.* Topic clicks is the largest",
     }
     with (
         trial.provokes(**expected) as fired,
         producing(trial.bootstrap, "logs", 100, 20, partition=0),
-        trial.nodes[leader].disk.filled(left_bytes=56 << 20),
+        trial.nodes[leader].disk.filled(left_bytes=48 << 20),
         repeated(trial.nodes[follower].disk.stall),
     ):
         fired()
@@ -181,6 +180,18 @@ def lost_nodes_are_named(trial):
     until(lambda: query, lambda: trial.prometheus.values(query))
     for group in trial.prometheus.ask("rules")["groups"]:
         assert all(rule["health"] == "ok" for rule in group["rules"]), group
+    trial.nodes[last].kill()
+
+
+def no_tile_is_green_while_no_node_answers(trial):
+    panels = json.loads(run(trial.binary, "generate", "grafana"))["panels"]
+    targets = [panel["targets"][0] for panel in panels if panel["type"] == "stat"]
+    assert all(target["instant"] for target in targets)
+
+    def shown():
+        return [value for target in targets for value in trial.prometheus.values(target["expr"].replace("$job", "orders"))]
+
+    until(shown, lambda: shown() == [3])
 
 
 def main():
@@ -194,13 +205,14 @@ def main():
         rules_pass_promtool(trial)
         for topic in ["steady", "clicks", "logs"]:
             trial.corelog("topic", "create", topic, "-p", "3")
-        stack.enter_context(producing(trial.bootstrap, "steady", 100, 100))
+        stack.enter_context(producing(trial.bootstrap, "steady", 20, 100))
         with consuming(trial.bootstrap, "steady", "billing"):
             a_healthy_cluster_under_load_is_quiet(trial)
             clients_are_named(trial)
             lag_counts_partitions_that_the_coordinator_has_no_replica_of(trial)
             disks_are_named(trial)
         lost_nodes_are_named(trial)
+        no_tile_is_green_while_no_node_answers(trial)
     print(f"passed in {time.monotonic() - began:.0f} s")
 
 

@@ -36,29 +36,30 @@ tests:
               summary: The certificate SSL of node 3 expires in 13d 23h 58m 0s.
               runbook_url: docs/monitor.md#certificates
 
-  # A topic's only partition keeps a core busy.
+  # A topic's only partition keeps a core busy, and many topics another one.
   - interval: 15s
     input_series:
-      - { series: 'corelog_hot_partition_in_bytes_total{job="j",node="3",topic="clicks",partition="0"}', values: 0+15728640x40 }
-      - { series: 'corelog_hot_partition_busy_seconds_total{job="j",node="3",topic="clicks",partition="0"}', values: 0+3x19 60+14x20 }
-      - { series: 'corelog_topic_in_bytes_total{job="j",node="3",topic="clicks"}', values: 0+15728640x40 }
-      - { series: 'corelog_topic_partitions{job="j",node="3",topic="clicks"}', values: 1x40 }
+      - { series: 'corelog_hint{job="j",node="3",kind="hot_core",core="0",topic="clicks",partition="0"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="3",kind="hot_core",core="1"}', values: _x20 1x20 }
     alert_rule_test:
       - { eval_time: 4m, alertname: CorelogHotPartition }
       - eval_time: 7m
         alertname: CorelogHotPartition
         exp_alerts:
-          - exp_labels: { job: j, node: "3", topic: clicks, partition: "0", severity: warning }
+          - exp_labels: { job: j, node: "3", core: "1", severity: warning }
             exp_annotations:
-              summary: "Partition clicks-0 on node 3 is hot: it takes 1MiB/s, and has most of its topic's records or most of a core's time."
+              summary: Core 1 of node 3 is hot.
+              runbook_url: docs/troubleshoot.md#a-core-is-hot
+          - exp_labels: { job: j, node: "3", core: "0", topic: clicks, partition: "0", severity: warning }
+            exp_annotations:
+              summary: "Partition clicks-0 on node 3 is hot: it has most of its topic's records or much of a busy core's time."
               runbook_url: docs/troubleshoot.md#a-core-is-hot
 
   # A disk with room fills fast.
   - interval: 15s
     input_series:
-      - { series: 'corelog_disk_size_bytes{job="j",node="3"}', values: 107374182400x40 }
+      - { series: 'corelog_hint{job="j",node="3",kind="disk_filling",topic="audit"}', values: _x18 1x22 }
       - { series: 'corelog_disk_free_bytes{job="j",node="3"}', values: 42949672960x40 }
-      - { series: 'corelog_disk_reserve_bytes{job="j",node="3"}', values: 268435456x40 }
       - { series: 'corelog_disk_full_in_seconds{job="j",node="3"}', values: 900000x19 10800x20 }
       - { series: 'corelog_topic_size_bytes{job="j",node="3",topic="orders"}', values: 9000x40 }
       - { series: 'corelog_topic_size_bytes{job="j",node="3",topic="audit"}', values: 0+100x40 }
@@ -71,5 +72,5 @@ tests:
         exp_alerts:
           - exp_labels: { job: j, node: "3", severity: critical }
             exp_annotations:
-              summary: "The disk of node 3 is nearly full: 40GiB are free. At this pace it is full in 3h 0m 0s. Topic orders is the largest. Topic audit grows fastest."
+              summary: "The disk of node 3 runs out of space: 40GiB are free. At this pace it is full in 3h 0m 0s. Topic orders is the largest. Topic audit grows fastest."
               runbook_url: docs/troubleshoot.md#a-disk-fills-up

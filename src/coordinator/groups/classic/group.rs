@@ -7,7 +7,8 @@ use bytes::Bytes;
 use corelog_base::{Monotonic, TimestampMs};
 use corelog_wire::kafka::Array;
 use corelog_wire::kafka::internal::{
-    ConsumerProtocolSubscription, GroupMetadataKey, GroupMetadataMember, GroupMetadataValue,
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupMetadataKey,
+    GroupMetadataMember, GroupMetadataValue,
 };
 
 use super::Member;
@@ -214,6 +215,12 @@ impl Classic {
             let subscription = ConsumerProtocolSubscription::decode(&metadata);
             subscription.map_or(true, |s| s.topics.iter().any(|name| name == topic))
         })
+    }
+
+    pub(in super::super) fn assigned_topics(&self) -> impl Iterator<Item = &str> {
+        let members = self.members.values().filter(|_| self.is_consumers());
+        let all = members.filter_map(|m| ConsumerProtocolAssignment::decode(&m.assignment).ok());
+        all.flat_map(|one| Vec::from_iter(one.assigned_partitions.iter().map(|of| of.topic)))
     }
 
     pub(in super::super) fn is_consumers(&self) -> bool {

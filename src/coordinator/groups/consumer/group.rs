@@ -90,6 +90,10 @@ impl Consumer {
             .any(|id| self.wanted(id).any(|name| name == topic))
     }
 
+    pub(in super::super) fn assigned_topics(&self) -> impl Iterator<Item = TopicId> {
+        self.owners.keys().map(|(topic, _)| *topic)
+    }
+
     /// The names of the topics that a member reads.
     pub(super) fn wanted(&self, id: &str) -> impl Iterator<Item = &String> {
         let wishes = self.members.get(id).map(|member| &member.wishes);

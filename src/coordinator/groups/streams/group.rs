@@ -104,11 +104,13 @@ impl Streams {
 
     /// Whether the application reads a topic.
     pub(in super::super) fn subscribes(&self, topic: &str) -> bool {
-        let parts = self.topology.iter().flat_map(|topology| &topology.parts);
-        !self.members.is_empty()
-            && parts
-                .flat_map(|part| part.inputs())
-                .any(|name| name == topic)
+        self.read_topics().any(|name| name == topic)
+    }
+
+    pub(in super::super) fn read_topics(&self) -> impl Iterator<Item = &String> {
+        let topology = self.topology.iter().filter(|_| !self.members.is_empty());
+        let parts = topology.flat_map(|topology| &topology.parts);
+        parts.flat_map(|part| part.inputs())
     }
 
     /// A member of this epoch, for a commit or a look at offsets.

@@ -150,7 +150,7 @@ fn samples_show_what_a_share_group_got_and_is_done_with() {
             let rows = node.broker(core).sample_groups().await.pages.concat();
             told.extend(
                 rows.iter()
-                    .map(|row| (row.group.to_string(), row.offset.0, row.done)),
+                    .map(|row| (row.group.to_string(), row.offset.unwrap().0, row.done)),
             );
         }
         assert_eq!(told, [("g".to_owned(), 1, 1)]);

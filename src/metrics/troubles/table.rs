@@ -1,0 +1,189 @@
+//! The table of troubles. A row gives a hint, its log lines, its series of `corelog_hint`, an alert and tiles of the dashboard.
+//!
+//! To add a trouble, add a kind to [`Hint`], a rule, a row, and a heading in the manual. Thresholds belong in the rule.
+//!
+//! In a query, `HINT` stands for the series of the row's hint, `WINDOW` for the time over which rates are taken, and `LAG`
+//! for the flag `--lag`. The label `job` tells clusters apart, and in a tile `{}` selects the cluster.
+
+use super::hint::Hint;
+use super::rules::{self, Evidence};
+
+/// Gives the hints that hold in this second, the worst first.
+type Rule = fn(Evidence<'_>) -> Vec<Hint>;
+
+pub(crate) struct Trouble {
+    /// The kind of its hint. None if `corelog cluster health` has it as a count or a finding.
+    pub(crate) hint: Option<&'static str>,
+    /// None if it needs no history: the broker finds it and logs it at once.
+    pub(crate) rule: Option<Rule>,
+    /// Titles and queries. A tile is red unless it is 0.
+    pub(crate) tiles: &'static [(&'static str, &'static str)],
+    pub(crate) alert: &'static str,
+    pub(crate) expression: &'static str,
+    /// For so many scrapes the expression must hold.
+    pub(crate) scrapes: u32,
+    pub(crate) severity: &'static str,
+    /// A template of Prometheus, which names cause and culprit.
+    pub(crate) summary: &'static str,
+    /// Below the manual's folder.
+    pub(crate) page: &'static str,
+}
+
+impl Trouble {
+    /// Spells out `HINT`, with further label matchers that each end in a comma.
+    pub(crate) fn query(&self, text: &str, matchers: &str) -> String {
+        let kind = self.hint.unwrap_or_default();
+        text.replace(
+            "HINT",
+            &format!("corelog_hint{{{matchers}kind=\"{kind}\"}}"),
+        )
+    }
+}
+
+/// From the worst to the mildest.
+#[rustfmt::skip]
+pub(crate) const TROUBLES: &[Trouble] = &[
+    Trouble {
+        hint: Some(Hint::QUORUM_LOST),
+        rule: None,
+        tiles: &[("Nodes without the controller quorum", "count(HINT)")],
+        alert: "CorelogQuorumLost",
+        expression: "max without (kind) (HINT)",
+        scrapes: 1,
+        severity: "critical",
+        summary: r#"Node {{ $labels.node }} has lost the controller quorum. It does not reach
+{{- range printf "corelog_peer_reachable{job=%q,node=%q} == 0" $labels.job $labels.node | query | sortByLabel "peer" }} node {{ .Labels.peer }},{{ end }} so topics cannot change."#,
+        page: "troubleshoot.md#the-quorum-is-lost",
+    },
+    Trouble {
+        hint: Some(Hint::NODE_DOWN),
+        rule: None,
+        tiles: &[
+            ("Nodes that don't answer", "sum(1 - up{})"),
+            ("Unreachable nodes", "max(count by (node) (HINT))"),
+        ],
+        alert: "CorelogNodeDown",
+        expression: r#"count by (job, node) (
+  label_replace(HINT, "node", "$1", "peer", "(.*)")
+  or last_over_time(corelog_node_info[1h]) and on (job, instance) (up == 0 or corelog_ready == 0)
+)"#,
+        scrapes: 1,
+        severity: "critical",
+        summary: "Node {{ $labels.node }} is down: other nodes or Prometheus do not reach it, or it is not ready.",
+        page: "troubleshoot.md#a-node-is-down",
+    },
+    Trouble {
+        hint: None,
+        rule: None,
+        tiles: &[("Failed cores", "sum(1 - corelog_core_alive{}) + sum(corelog_log_fenced{})")],
+        alert: "CorelogCoreFailed",
+        expression: r#"(
+  label_replace(corelog_log_fenced == 1, "cause", "takes no appends, because a write or a flush has failed", "", "")
+  or label_replace(corelog_core_alive == 0, "cause", "makes no progress", "", "")
+) * on (job, instance) group_left (node) corelog_node_info"#,
+        scrapes: 1,
+        severity: "critical",
+        summary: "Core {{ $labels.core }} of node {{ $labels.node }} {{ $labels.cause }}.",
+        page: "disks.md#a-write-or-a-flush-fails",
+    },
+    Trouble {
+        hint: None,
+        rule: None,
+        tiles: &[
+            ("Offline partitions", "max(corelog_offline_partitions{})"),
+            ("Below min.insync.replicas", "max(corelog_under_min_isr_partitions{})"),
+            ("Under-replicated partitions", "max(corelog_under_replicated_partitions{})"),
+        ],
+        alert: "CorelogPartitionsDegraded",
+        expression: "sum by (job, state) (max by (job, state, topic) (corelog_topic_degraded_partitions))",
+        scrapes: 8,
+        severity: "warning",
+        summary: r#"{{ $value }} partitions are {{ $labels.state }}
+{{- range printf "topk(1, corelog_topic_degraded_partitions{job=%q,state=%q})" $labels.job $labels.state | query }}, most of them in topic {{ .Labels.topic }}{{ end }}.
+{{- range printf "max by (peer) (corelog_peer_out_of_sync_replicas{job=%q}) > 0" $labels.job | query | sortByLabel "peer" }} Node {{ .Labels.peer }} has {{ .Value }} replicas out of sync.{{ end }}"#,
+        page: "monitor.md#the-isr-and-under-replicated-partitions",
+    },
+    Trouble {
+        hint: Some(Hint::DISK_FILLING),
+        rule: Some(|seen| Vec::from_iter(rules::disk_filling(seen))),
+        tiles: &[("Disks that fill up", "count(HINT)")],
+        alert: "CorelogDiskNearlyFull",
+        expression: "corelog_disk_free_bytes and on (job, node) HINT",
+        scrapes: 8,
+        severity: "critical",
+        summary: r#"The disk of node {{ $labels.node }} runs out of space: {{ $value | humanize1024 }}B are free.
+{{- range printf "corelog_disk_full_in_seconds{job=%q,node=%q} < +Inf" $labels.job $labels.node | query }} At this pace it is full in {{ .Value | humanizeDuration }}.{{ end }}
+{{- range printf "topk(1, corelog_topic_size_bytes{job=%q,node=%q})" $labels.job $labels.node | query }} Topic {{ .Labels.topic }} is the largest.{{ end }}
+{{- range printf "topk(1, rate(corelog_topic_written_bytes_total{job=%q,node=%q}[WINDOW]) > 0)" $labels.job $labels.node | query }} Topic {{ .Labels.topic }} grows fastest.{{ end }}"#,
+        page: "troubleshoot.md#a-disk-fills-up",
+    },
+    Trouble {
+        hint: Some(Hint::SLOW_DISK),
+        rule: Some(|seen| Vec::from_iter(rules::slow_disk(seen))),
+        tiles: &[("Slow disks", "count(HINT)")],
+        alert: "CorelogSlowDisk",
+        expression: "(
+  rate(corelog_flush_duration_seconds_sum[WINDOW]) / rate(corelog_flush_duration_seconds_count[WINDOW])
+    > corelog_flush_running_seconds
+  or corelog_flush_running_seconds
+) and on (job, node) HINT",
+        scrapes: 2,
+        severity: "warning",
+        summary: "The disk of node {{ $labels.node }} is slow: a flush takes {{ $value | humanizeDuration }}. \
+                  A quorum of other nodes may hide it, so do not stop another node.",
+        page: "troubleshoot.md#a-disk-is-slow",
+    },
+    Trouble {
+        hint: Some(Hint::TINY_BATCHES),
+        rule: Some(|seen| seen.figures.clients.iter().filter_map(rules::tiny_batches).collect()),
+        tiles: &[("Clients with tiny batches", "count(count by (client_id) (HINT))")],
+        alert: "CorelogTinyBatches",
+        expression: "topk by (job, node, client_id) (1, rate(corelog_client_produce_requests_total[WINDOW]))
+and on (job, node, client_id) HINT",
+        scrapes: 2,
+        severity: "warning",
+        summary: "Client {{ $labels.client_id }} of {{ $labels.principal }} sends tiny batches to node {{ $labels.node }}: \
+                  {{ $value | humanize }} requests/s of less than 1 KiB. Set linger.ms=5 there.",
+        page: "troubleshoot.md#batches-are-tiny",
+    },
+    Trouble {
+        hint: Some(Hint::HOT_CORE),
+        rule: Some(rules::hot_cores),
+        tiles: &[("Hot cores and partitions", "count(HINT)")],
+        alert: "CorelogHotPartition",
+        expression: "max without (kind) (HINT)",
+        scrapes: 2,
+        severity: "warning",
+        summary: "{{ if $labels.partition }}Partition {{ $labels.topic }}-{{ $labels.partition }} on node {{ $labels.node }} is hot: \
+                  it has most of its topic's records or much of a busy core's time.\
+                  {{ else }}Core {{ $labels.core }} of node {{ $labels.node }} is hot.\
+                  {{ if $labels.topic }} Topic {{ $labels.topic }} costs it most.{{ end }}{{ end }}",
+        page: "troubleshoot.md#a-core-is-hot",
+    },
+    Trouble {
+        hint: Some(Hint::LAGGING_GROUP),
+        rule: Some(rules::lagging_groups),
+        tiles: &[("Groups that lag", "count(count by (group) (HINT))")],
+        alert: "CorelogGroupLagging",
+        expression: "max by (job, group) (corelog_group_lag_seconds) > LAG
+and on (job, group) HINT",
+        scrapes: 2,
+        severity: "warning",
+        summary: r#"Group {{ $labels.group }} lags by {{ $value | humanizeDuration }}
+{{- range printf "sum(corelog_group_lag_records{job=%q,group=%q})" $labels.job $labels.group | query }} and {{ .Value | humanize }} records{{ end }}
+{{- range printf "topk(1, corelog_group_lag_info{job=%q,group=%q})" $labels.job $labels.group | query }}, most of all in topic {{ .Labels.topic }}{{ end }}.
+{{- range printf "max(corelog_group_members{job=%q,group=%q})" $labels.job $labels.group | query }} It has {{ .Value }} members.{{ end }}"#,
+        page: "troubleshoot.md#a-group-lags",
+    },
+    Trouble {
+        hint: None,
+        rule: None,
+        tiles: &[],
+        alert: "CorelogCertificateExpiring",
+        expression: "corelog_certificate_expiry_timestamp_seconds - time() < 14 * 86400",
+        scrapes: 2,
+        severity: "warning",
+        summary: "The certificate {{ $labels.certificate }} of node {{ $labels.node }} expires in {{ $value | humanizeDuration }}.",
+        page: "monitor.md#certificates",
+    },
+];
