@@ -10,36 +10,69 @@ pub(super) const RECORDS_MAX: usize = 20;
 const FIELD_BYTES_MAX: usize = 4 << 10;
 const HEADER_BYTES_MAX: usize = 256;
 const HEADERS_MAX: usize = 16;
+/// Of the key or value of a record that is asked for alone.
+const SINGLE_FIELD_BYTES_MAX: usize = 256 << 10;
 /// Of one batch.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 /// A scan ends with the batch that takes it above so many decompressed bytes.
 const SCANNED_BYTES_MAX: usize = 8 << 20;
 
+/// A record is picked if it meets all that is given.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Filter {
+    pub(crate) key: Option<Vec<u8>>,
+    /// The key or the value contains it, in any case.
+    pub(crate) uppercase_text: Option<String>,
+    pub(crate) offset: Option<Offset>,
+}
+
+impl Filter {
+    fn picks(&self, record: &Record<'_>) -> bool {
+        // Binary formats such as Avro have text between their other bytes.
+        let has_text = |text: &str| {
+            let fields = [record.key, record.value].into_iter().flatten();
+            let mut runs = fields.flat_map(<[u8]>::utf8_chunks);
+            runs.any(|run| run.valid().to_uppercase().contains(text))
+        };
+        self.offset.is_none_or(|offset| offset == record.offset)
+            && (self.key.is_none() || self.key.as_deref() == record.key)
+            && self.uppercase_text.as_deref().is_none_or(has_text)
+    }
+
+    fn field_bytes_max(&self) -> usize {
+        match self.offset {
+            Some(_) => SINGLE_FIELD_BYTES_MAX,
+            None => FIELD_BYTES_MAX,
+        }
+    }
+}
+
 /// A walk through one partition.
 pub(super) struct Scan {
-    /// Only records with this key are picked.
-    key: Option<Vec<u8>>,
+    filter: Filter,
     /// The first offset that was not looked at.
     pub(super) next: Offset,
     pub(super) found: Vec<Value>,
     /// A sentence for each batch that could not be read.
     pub(super) skipped: Vec<String>,
+    pub(super) scanned_records: u64,
     scanned_bytes: usize,
 }
 
 impl Scan {
-    pub(super) fn new(from: Offset, key: Option<Vec<u8>>) -> Self {
+    pub(super) fn new(from: Offset, filter: Filter) -> Self {
         Self {
-            key,
+            filter,
             next: from,
             found: Vec::new(),
             skipped: Vec::new(),
-            scanned_bytes: 0,
+            scanned_records: 0,
+scanned_bytes: 0,
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.found.len() >= RECORDS_MAX || self.scanned_bytes >= SCANNED_BYTES_MAX
+        self.found.len() >= RECORDS_MAX || self.scanned_bytes >= SCANNED_BYTES_MAX || self.filter.offset.is_some_and(|only| self.next > only)
     }
 
     /// Takes whole batches, the first of which has `next`.
@@ -74,9 +107,12 @@ impl Scan {
         self.scanned_bytes += records.len();
         for record in RecordIter::new(header, &records) {
             let record = record?;
-            let has_key = self.key.is_none() || self.key.as_deref() == record.key;
-            if record.offset >= self.next && has_key {
-                self.found.push(shown(&record));
+            if record.offset < self.next {
+                continue;
+            }
+            self.scanned_records += 1;
+            if self.filter.picks(&record) {
+                self.found.push(shown(&record, self.filter.field_bytes_max()));
                 self.next = record.offset.plus(1);
                 if self.found.len() == RECORDS_MAX {
                     break;
@@ -87,7 +123,7 @@ impl Scan {
     }
 }
 
-fn shown(record: &Record<'_>) -> Value {
+fn shown(record: &Record<'_>, field_bytes_max: usize) -> Value {
     let headers = record.headers().take(HEADERS_MAX).map(|header| {
         let (key, value) = (Some(header.key), header.value);
         json!({ "key": field(key, HEADER_BYTES_MAX), "value": field(value, HEADER_BYTES_MAX) })
@@ -96,14 +132,15 @@ fn shown(record: &Record<'_>) -> Value {
         // JavaScript's numbers lose the last digits of large ones.
         "offset": record.offset.to_string(),
         "timestamp_ms": record.timestamp.0,
-        "key": field(record.key, FIELD_BYTES_MAX),
-        "value": field(record.value, FIELD_BYTES_MAX),
+        "key": field(record.key, field_bytes_max),
+        "value": field(record.value, field_bytes_max),
         "headers": headers.collect::<Vec<_>>(),
         "header_count": record.headers().count(),
     })
 }
 
-/// The first bytes: as `text` if they are UTF-8 without control characters other than white space, and else as `hex`.
+/// The first bytes: as `text` if they are UTF-8 without control characters other than white space and colour codes,
+/// and else as `hex`.
 fn field(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
     let Some(bytes) = bytes else {
         return Value::Null;
@@ -117,14 +154,26 @@ fn field(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
         }
         text => text.ok(),
     };
-    let is_plain = |c: char| !c.is_control() || matches!(c, '\n' | '\r' | '\t');
-    match text.filter(|text| text.chars().all(is_plain)) {
+    let is_plain = |c: char| !c.is_control() || matches!(c, '\n' | '\r' | '\t' | '\x1b');
+    let is_text = |text: &&str| {
+        // The last code may go on beyond the cut.
+        let mut escapes = text.match_indices('\x1b');
+        text.chars().all(is_plain) && escapes.all(|(at, _)| is_colour_code(&bytes[at..]))
+    };
+    match text.filter(is_text) {
         Some(text) => json!({ "text": text, "bytes": bytes.len(), "is_cut": is_cut }),
         None => {
             let hex: Vec<String> = first.iter().map(|byte| format!("{byte:02x}")).collect();
             json!({ "hex": hex.join(" "), "bytes": bytes.len(), "is_cut": is_cut })
         }
     }
+}
+
+/// Whether the bytes start with a terminal's code for a colour, or for erasing the rest of the line, which `grep` adds.
+fn is_colour_code(bytes: &[u8]) -> bool {
+    let rest = bytes.strip_prefix(b"\x1b[").unwrap_or_default();
+    let last = rest.iter().find(|byte| !matches!(byte, b'0'..=b';'));
+    matches!(last, Some(b'm' | b'K'))
 }
 
 #[cfg(test)]
@@ -148,7 +197,8 @@ mod tests {
     #[test]
     fn a_scan_goes_on_after_the_last_record_that_it_shows() {
         let check = |from, key: Option<&str>, first: &str, count: usize, next: i64| {
-            let mut scan = Scan::new(Offset(from), key.map(Into::into));
+            let filter = Filter { key: key.map(Into::into), ..Filter::default() };
+let mut scan = Scan::new(Offset(from), filter);
             scan.take(&batch(50, b"v"));
             assert_eq!(scan.found[0]["offset"], first);
             assert_eq!((scan.found.len(), scan.next), (count, Offset(next)));
@@ -160,15 +210,57 @@ mod tests {
 
     #[test]
     fn a_batch_that_expands_too_far_is_skipped_and_ends_the_scan() {
-        let mut scan = Scan::new(Offset(0), None);
+        let mut scan = Scan::new(Offset(0), Filter::default());
         scan.take(&batch(17, &vec![0; 1 << 20]));
         assert!(scan.is_full() && scan.found.is_empty());
         assert_eq!(scan.next, Offset(17));
         assert!(scan.skipped[0].starts_with("offsets 0 to 16 are not shown"));
     }
 
+    fn search(text: &str, batches: &[u8]) -> Scan {
+        let filter = Filter { uppercase_text: Some(text.to_uppercase()), ..Filter::default() };
+        let mut scan = Scan::new(Offset(0), filter);
+        scan.take(batches);
+        scan
+    }
+
+    #[test]
+    fn a_text_is_found_in_any_case_and_beyond_what_is_shown() {
+        let value = [&[0xff; FIELD_BYTES_MAX][..], "Zürich".as_bytes()].concat();
+        for (text, count) in [("zÜr", 6), ("K1", 2), ("bern", 0)] {
+            let scan = search(text, &batch(6, &value));
+            assert_eq!((scan.found.len(), scan.scanned_records), (count, 6));
+        }
+    }
+
+    #[test]
+    fn a_search_that_finds_nothing_ends_at_its_bound() {
+        let large = batch(1, &vec![b'x'; SCANNED_BYTES_MAX]);
+        let scan = search("y", &[large, batch(2, b"y")].concat());
+        assert!(scan.is_full() && scan.found.is_empty());
+        assert_eq!(scan.next, Offset(1));
+    }
+
+    #[test]
+    fn a_single_record_is_longer_and_no_other_takes_its_place() {
+        let found = |start| {
+            let filter = Filter { offset: Some(Offset(1)), ..Filter::default() };
+            let mut scan = Scan::new(Offset(start), filter);
+            scan.take(&batch(3, &vec![b'x'; SINGLE_FIELD_BYTES_MAX + 1]));
+            assert!(scan.is_full());
+            scan.found
+        };
+        let one = found(1);
+        let text = one[0]["value"]["text"].as_str().unwrap();
+        assert_eq!((one.len(), text.len()), (1, SINGLE_FIELD_BYTES_MAX));
+        assert!(found(2).is_empty());
+    }
+
     #[test]
     fn only_text_is_shown_as_text() {
+        let red = "\x1b[1;31mno\x1b[m";
+        assert_eq!(field(Some(red.as_bytes()), 99)["text"], red);
+        assert_eq!(field(Some(red.as_bytes()), 3)["text"], "\x1b[1");
         assert_eq!(field(Some(b"<b>\n"), 9)["text"], "<b>\n");
         assert_eq!(field(Some(b"\x1b["), 9)["hex"], "1b 5b");
         assert_eq!(field(Some(b"a\xc3"), 9)["hex"], "61 c3");

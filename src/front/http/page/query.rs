@@ -4,7 +4,10 @@ use std::str::FromStr;
 
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 
-use crate::status::{Position, Refusal, Search};
+use crate::status::{Filter, Position, Refusal, Search};
+
+/// Each field of each record is compared with the text.
+const TEXT_BYTES_MAX: usize = 256;
 
 pub(super) struct Query<'a>(pub(super) &'a str);
 
@@ -18,25 +21,44 @@ impl Query<'_> {
         self.value(name, "a whole number")
     }
 
-    /// A search for a key begins with the oldest record unless it says otherwise.
+    /// A search for a key or a text begins with the oldest record unless it says otherwise.
     pub(super) fn search(&self) -> Result<Search, Refusal> {
-        let key = self.bytes("key")?;
-        let from = match (self.number("offset")?, self.number::<i64>("time")?) {
+        let filter = self.filter()?;
+        let offset = self.number("offset")?.map(Offset);
+        let time = self.number::<i64>("time")?;
+        if filter.offset.is_some() && (offset.is_some() || time.is_some()) {
+            let why = "record names one offset: leave out offset and time";
+            return Err(Refusal::Invalid(why.to_owned()));
+        }
+        let from = match (offset.or(filter.offset), time) {
             (Some(_), Some(_)) => {
                 return Err(Refusal::Invalid(
                     "give an offset or a time, not both".to_owned(),
                 ));
             }
-            (Some(offset), None) => Position::Offset(Offset(offset)),
+            (Some(offset), None) => Position::Offset(offset),
             (None, Some(time)) => Position::Time(TimestampMs(time.max(0))),
-            (None, None) if key.is_some() => Position::Offset(Offset(0)),
+            (None, None) if filter != Filter::default() => Position::Offset(Offset(0)),
             (None, None) => Position::Newest,
         };
         Ok(Search {
             topic: self.topic()?,
             partition: self.number("partition")?.map(PartitionIndex),
             from,
-            key,
+            filter,
+        })
+    }
+
+    fn filter(&self) -> Result<Filter, Refusal> {
+        let text: String = self.value("text", "UTF-8")?.unwrap_or_default();
+        if text.len() > TEXT_BYTES_MAX {
+            let why = format!("search for a text of at most {TEXT_BYTES_MAX} bytes");
+            return Err(Refusal::Invalid(why));
+        }
+        Ok(Filter {
+            key: self.bytes("key")?,
+            uppercase_text: (!text.is_empty()).then(|| text.to_uppercase()),
+            offset: self.number("record")?.map(Offset),
         })
     }
 
@@ -82,16 +104,20 @@ mod tests {
             topic: "t".into(),
             partition: Some(PartitionIndex(2)),
             from: Position::Offset(Offset(0)),
-            key: Some(b"a b&\xff".to_vec()),
+            filter: Filter { key: Some(b"a b&\xff".to_vec()), ..Filter::default() },
         };
         assert_eq!(search, expected);
         assert_eq!(Query("topic=t").search().unwrap().from, Position::Newest);
+        let long = format!("topic=t&text={}", "x".repeat(TEXT_BYTES_MAX + 1));
         for (query, why) in [
             ("", "name a topic"),
             ("topic=t&offset=1e9", "offset must be a whole number"),
             ("topic=t&partition=99999999999", "partition must be"),
             ("topic=t&offset=1&time=1", "not both"),
             ("topic=t&key=%f", "two hexadecimal digits"),
+            ("topic=t&record=1&time=1", "leave out offset and time"),
+            ("topic=t&text=%ff", "text must be UTF-8"),
+            (long.as_str(), "at most 256 bytes"),
             ("topic=%ff", "a topic's name"),
         ] {
             let refusal = format!("{:?}", Query(query).search().unwrap_err());

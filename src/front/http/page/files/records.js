@@ -1,107 +1,103 @@
-// The records of one topic, by offset, time or key.
+// The records of one topic: the form, and what it finds by offset, time, key or text.
 
-import { ask, button, bytes, el, note, plain, section, table, withProperties } from "./parts.js";
+import { button, count, counted, el, note, section, withProperties } from "./parts.js";
+import { RECORDS_MAX, askRecords, openLinkedRecord, recordsTable, skippedNotes } from "./record.js";
+import { tailView } from "./tail.js";
 
-/** A search for a key pauses after so many requests, or once it has found so many records. */
-const REQUESTS_MAX = 30;
-const FOUND_MAX = 20;
+/** A search pauses after this time, or once it has found `RECORDS_MAX` records. */
+const SEARCH_MAX_MS = 10000;
 
-export function recordsPart(topic, partitionCount) {
-  const inputs = {};
-  const field = (label, properties) => {
-    inputs[properties.name] = withProperties(el("input"), properties);
-    return el("label", label, inputs[properties.name]);
-  };
+export function recordsPart(topic) {
+  const field = (label, properties) => el("label", label, withProperties(el("input"), { autocomplete: "off", ...properties }));
   const form = el("form",
-    field("partition", { name: "partition", type: "number", min: 0, placeholder: "0, or by key" }),
-    field("from offset", { name: "offset", inputMode: "numeric", pattern: "[0-9]*", placeholder: "newest" }),
+    field("partition", { name: "partition", type: "number", min: 0, placeholder: "any" }),
+    field("from offset", { name: "offset", inputMode: "numeric", pattern: "[0-9]*" }),
     field("or from time (your zone)", { name: "time", type: "datetime-local", step: 1 }),
-    field("only with key", { name: "key", autocomplete: "off" }),
-    withProperties(el("button", "Show records"), { type: "submit" }));
+    field("key is", { name: "key" }),
+    field("key or value contains", { name: "text" }),
+    withProperties(el("button", "Show records"), { type: "submit" }),
+    button("Live tail", () => form.reportValidity() && show(tailView(wanted()))));
   const content = el("div");
-  /** Counts searches, so that one which is replaced ends. */
-  let current = 0;
-
-  /**
-   * `place` is where to go on: `partition` and `offset`. A search for a key in no given partition begins where Kafka's
-   * default partitioner puts the key (`home`), and goes on through all others, because producers differ.
-   */
-  const run = async (search, place) => {
-    const mine = ++current;
-    const [found, skipped] = [[], []];
-    let answer, failure;
-    content.classList.add("stale");
-    for (let asked = 0; place && asked < REQUESTS_MAX && found.length < FOUND_MAX; asked++) {
-      const from = place.offset == null ? { offset: search.offset, time: search.time } : { offset: place.offset };
-      try {
-        answer = await ask("records", { topic, key: search.key, partition: place.partition, ...from });
-      } catch (error) {
-        failure = error;
-      }
-      if (mine !== current) return;
-      if (failure) break;
-      found.push(...answer.records.map((record) => ({ ...record, partition: answer.partition })));
-      skipped.push(...answer.skipped);
-      place = nextPlace(search, place, answer, partitionCount());
-      if (search.key === null) break;
-    }
-    content.classList.remove("stale");
-    const earlier = !failure && search.key === null && BigInt(answer.from) > BigInt(answer.start) && {
-      partition: answer.partition,
-      offset: String(BigInt(answer.from) - BigInt(FOUND_MAX)),
-    };
-    const none = place ? `Nothing so far, up to partition ${place.partition}${place.offset ? `, offset ${place.offset}` : ""}.` : "No such records.";
-    content.replaceChildren(el("div",
-      failure && note(true, "No records:", `${failure.message}.`),
-      skipped.map((why) => note(false, "Skipped:", `${why}.`)),
-      found.length > 0 ? recordsTable(found) : !failure && el("p.faint", none),
-      el("p", earlier && [button("Earlier", () => run(search, earlier)), " "],
-        place && !failure && button(search.key === null ? "Later" : "Search on", () => run(search, place)))));
+  // A search or a tail ends when its element leaves the document.
+  const show = (node) => content.replaceChildren(node);
+  const wanted = () => {
+    const fields = Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, value || null]));
+    return { ...fields, topic, time: fields.time && new Date(fields.time).getTime() };
   };
-
   form.onsubmit = (event) => {
     event.preventDefault();
-    const [partition, offset, time, key] = ["partition", "offset", "time", "key"].map((id) => inputs[id].value || null);
-    run({ partition, offset, time: time && new Date(time).getTime(), key }, { partition });
+    const [search, node] = [wanted(), el("div")];
+    show(node);
+    if ((search.key ?? search.text) === null) browse(node, search);
+    else find(node, search, { partition: search.partition, records: 0, partitions: 0, matches: 0 });
   };
   const showNewest = (partition) => {
     form.reset();
-    inputs.partition.value = partition;
+    form.elements.partition.value = partition;
     form.requestSubmit();
     form.scrollIntoView({ block: "center" });
   };
+  openLinkedRecord();
   return { node: section("records", "Records", "also those of open and aborted transactions", form, content), showNewest };
 }
 
-/** Null if the search is over. */
-function nextPlace(search, place, answer, partitionCount) {
-  const home = place.home ?? answer.partition;
-  if (answer.next !== null) return { home, partition: answer.partition, offset: answer.next };
-  const partition = (answer.partition + 1) % Math.max(partitionCount, 1);
-  return search.key !== null && search.partition === null && partition !== home ? { home, partition } : null;
-}
-
-function content(field) {
-  if (field === null) return el("span.faint", "null");
-  const remarks = [field.hex !== undefined && "binary", field.is_cut && "cut short"].filter(Boolean);
-  return [el("pre", field.hex ?? plain(field.text)), remarks.length > 0 && el("span.faint", `${bytes(field.bytes)}, ${remarks.join(", ")}`)];
-}
-
-function recordsTable(records) {
-  const time = (ms) => {
-    const date = new Date(ms);
-    return ms < 0 || isNaN(date) ? String(ms) : date.toLocaleString("sv-SE");
-  };
-  const brief = (field) => (field === null ? "null" : (field.hex ?? plain(field.text)) + (field.is_cut ? "…" : ""));
-  const headers = (record) => record.header_count > 0 && [
-    el("pre", record.headers.map((header) => `${brief(header.key)}: ${brief(header.value)}`).join("\n")),
-    record.header_count > record.headers.length && el("span.faint", `and ${record.header_count - record.headers.length} more`),
+/** Shows consecutive records of one partition. `place` overrides where the form says that they start. */
+async function browse(node, search, place = {}) {
+  const turn = (text, to) => [button(text, () => browse(node, search, to)), " "];
+  const page = ({ partition, partition_count: total, start, from, next, records, skipped }) => [
+    search.partition === null && total > 1 && el("p", el("span.faint", `Only partition ${partition} is shown. `),
+      turn("Next partition", { partition: (partition + 1) % total })),
+    skippedNotes(skipped),
+    records.length > 0 ? recordsTable(records) : el("p.faint", "No such records."),
+    el("p",
+      BigInt(from) > BigInt(start) && turn("Earlier", { partition, time: null, offset: BigInt(from) - BigInt(RECORDS_MAX) }),
+      next !== null && turn("Later", { partition, time: null, offset: next })),
   ];
-  return table([
-    ["partition @ offset", (record) => `${record.partition} @ ${record.offset}`],
-    ["time", (record) => time(record.timestamp_ms)],
-    ["key", (record) => content(record.key), "words"],
-    ["value", (record) => content(record.value), "words"],
-    ["headers", headers, "words"],
-  ], records);
+  const failed = (error) => [note(true, "No records:", `${error.message}.`), turn("Try again", place)];
+  node.classList.add("stale");
+  node.replaceChildren(el("div", await askRecords({ ...search, ...place }).then(page, failed)));
+  node.classList.remove("stale");
+}
+
+/** Searches on from `progress`, which has the next `partition` and `offset`, and counts what was searched. */
+async function find(node, search, progress) {
+  const [found, skipped, state] = [[], [], el("p.faint", "Searching…")];
+  const until = performance.now() + SEARCH_MAX_MS;
+  let failure;
+  node.replaceChildren(state);
+  try {
+    while (node.isConnected && !progress.isOver && found.length < RECORDS_MAX && performance.now() < until) {
+      const { partition, offset } = progress;
+      const answer = await askRecords({ ...search, partition, ...(offset && { offset, time: null }) });
+      found.push(...answer.records);
+      skipped.push(...answer.skipped);
+      progress = advanced(progress, search, answer);
+      state.textContent = `Searching… ${told(progress)}`;
+    }
+  } catch (error) {
+    failure = error;
+  }
+  node.replaceChildren(el("div",
+    failure && note(true, "The search has stopped:", `${failure.message}.`),
+    skippedNotes(skipped),
+    el("p", progress.total && el("span.faint", told(progress), " "), !progress.isOver && button("Search on", () => find(node, search, progress))),
+    found.length > 0 && recordsTable(found)));
+}
+
+/** A search for a key starts where Kafka's default partitioner puts it, and goes through all partitions, because producers differ. */
+function advanced(progress, search, answer) {
+  const isAtEnd = answer.next === null;
+  const [partitions, total] = [progress.partitions + Number(isAtEnd), search.partition === null ? answer.partition_count : 1];
+  return {
+    partition: (answer.partition + Number(isAtEnd)) % answer.partition_count, offset: answer.next, end: answer.end,
+    records: progress.records + answer.scanned_records, matches: progress.matches + answer.records.length,
+    partitions, total, isOver: partitions >= total,
+  };
+}
+
+function told({ partition, offset, end, records, matches, partitions, total, isOver }) {
+  const searched = `Searched ${counted(records, "record")} and found ${count(matches)}.`;
+  if (isOver) return `${matches ? "" : "No such records. "}${searched} The search has reached the end of ${counted(total, "partition")}.`;
+  const done = total > 1 ? ` ${count(partitions)} of ${count(total)} partitions done.` : "";
+  return `${searched}${done} Next is partition ${partition}${offset ? `, offset ${offset} of ${end}` : ""}.`;
 }

@@ -1,0 +1,123 @@
+// How a record looks: as a row of a table, and alone behind its link.
+
+import { ask, button, bytes, el, note, plain, table, withProperties } from "./parts.js";
+
+/** Of one answer of the node. */
+export const RECORDS_MAX = 20;
+/** Deeper JSON is indented no further, so that its spaces stay in proportion to its size. */
+const DEPTH_MAX = 20;
+const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g;
+/** The end of a field may cut the last one. */
+const COLOUR_CODE = /\x1b(?:\[[0-9;:]*(?:[mK]|$)|$)/g;
+
+/** The answer of the node, whose records know their topic and partition. */
+export async function askRecords(parameters) {
+  const answer = await ask("records", parameters);
+  answer.records.forEach((record) => Object.assign(record, { topic: parameters.topic, partition: answer.partition }));
+  answer.skipped = answer.skipped.map((why) => `in partition ${answer.partition}, ${why}`);
+  return answer;
+}
+
+export const skippedNotes = (sentences) => sentences.map((why) => note(false, "Skipped:", `${why}.`));
+
+export function recordsTable(records) {
+  return table([
+    ["partition @ offset", link],
+    ["time", time],
+    ["key", (record) => content(record.key), "words"],
+    ["value", (record) => content(record.value), "words"],
+    ["headers", headers, "words"],
+  ], records);
+}
+
+/** Shows the record that the page's address names, if any, in front of the topic. */
+export async function openLinkedRecord() {
+  const hash = location.hash;
+  const { topic, partition = 0, offset, timestamp } = Object.fromEntries(new URLSearchParams(hash.slice(1)));
+  if (offset === undefined) return;
+  const shown = await askRecords({ topic, partition, record: offset })
+    .then((answer) => recordOrReason(answer, BigInt(offset), timestamp))
+    .catch((error) => note(true, "No record:", `${error.message}.`));
+  if (location.hash !== hash) return;
+  const title = el("h2", plain(`Record ${partition} @ ${offset} of ${topic}`));
+  const dialog = el("dialog", el("header", title, button("Close", () => dialog.close())), shown);
+  dialog.onclose = () => {
+    dialog.remove();
+    if (location.hash === hash) history.replaceState(null, "", "#" + new URLSearchParams({ topic }));
+  };
+  document.querySelector("#records dialog")?.remove();
+  document.getElementById("records").append(dialog);
+  dialog.showModal();
+}
+
+function recordOrReason({ records: [record], skipped, start, end }, offset, timestamp) {
+  const gone = (why) => note(false, "This record is gone:", why);
+  if (offset < 0 || offset >= BigInt(end)) return note(false, "No such record:", `the partition's next offset is ${end}.`);
+  if (offset < BigInt(start)) return gone(`it was deleted. The partition now starts at offset ${start}.`);
+  if (!record && skipped.length > 0) return skippedNotes(skipped);
+  if (!record) return gone("compaction has removed it, or this offset only marks the end of a transaction.");
+  if (timestamp !== undefined && timestamp !== String(record.timestamp_ms)) {
+    return gone("another record has its offset now. The topic may have been deleted and created again.");
+  }
+  const both = (field) => [content(field), field?.text !== undefined && readable(field) !== field.text &&
+    el("details", el("summary.faint", "as written"), el("pre", plain(field.text)))];
+  const parts = { time: time(record), key: both(record.key), value: both(record.value), headers: headers(record) };
+  return [
+    el("dl", Object.entries(parts).map(([title, part]) => part && [el("dt.faint", title), el("dd", part)])),
+    el("p.faint", "The address of this page is a link to this record."),
+  ];
+}
+
+/** The timestamp tells the record from one at the same offset of a later topic with this name. */
+function link({ topic, partition, offset, timestamp_ms: timestamp }) {
+  const href = "#" + new URLSearchParams({ topic, partition, offset, timestamp });
+  // Following the link would build the view again, without the results of the search.
+  const onclick = (event) => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+    event.preventDefault();
+    history.replaceState(null, "", href);
+    openLinkedRecord();
+  };
+  return withProperties(el("a", `${partition} @ ${offset}`), { href, onclick });
+}
+
+function time({ timestamp_ms: ms }) {
+  const date = new Date(ms);
+  return ms < 0 || isNaN(date) ? String(ms) : date.toLocaleString("sv-SE");
+}
+
+function headers(record) {
+  const brief = (field) => (field === null ? "null" : (field.hex ?? plain(field.text)) + (field.is_cut ? "…" : ""));
+  return record.header_count > 0 && [
+    el("pre", record.headers.map((header) => `${brief(header.key)}: ${brief(header.value)}`).join("\n")),
+    record.header_count > record.headers.length && el("span.faint", `and ${record.header_count - record.headers.length} more`),
+  ];
+}
+
+function content(field) {
+  if (field === null) return el("span.faint", "null");
+  const remarks = [
+    field.hex !== undefined && "binary", field.text?.includes("\x1b") && "colour codes hidden", field.is_cut && "cut short",
+  ].filter(Boolean);
+  return [el("pre", field.hex ?? plain(readable(field))), remarks.length > 0 && el("span.faint", `${bytes(field.bytes)}, ${remarks.join(", ")}`)];
+}
+
+const readable = (field) => indented(field.text.replace(COLOUR_CODE, ""));
+
+/** Changes only the white space of a JSON object or array. Printing what was parsed would round numbers and reorder keys. */
+function indented(text) {
+  if (!/^\s*[{[]/.test(text)) return text;
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const newLine = (step) => "\n" + "  ".repeat(Math.min((depth += step), DEPTH_MAX));
+  return text.match(JSON_TOKEN).map((token) => {
+    if (token === "{" || token === "[") return token + newLine(1);
+    if (token === "}" || token === "]") return newLine(-1) + token;
+    if (token === ",") return token + newLine(0);
+    return token === ":" ? ": " : token;
+  }).join("");
+}

@@ -1,0 +1,145 @@
+"""Records on the status page, in headless Chromium. It takes the arguments of page_test.py."""
+
+import contextlib
+import json
+import os
+import shutil
+
+from browser import Browser
+from page_test import DIR, FIRST_MS, HOSTS, MARKUP, PAGE, check_looks, click, corelog, search, start, values
+
+DOCUMENT = r'{"id":12345678901234567890,"2":1.10,"1":[{},"a\",:{ "],"id":"<b>"}'
+FORMATTED = r"""{
+  "id": 12345678901234567890,
+  "2": 1.10,
+  "1": [
+    {},
+    "a\",:{ "
+  ],
+  "id": "<b>"
+}"""
+
+
+def produce(partition, texts, topic="events"):
+    records = [{"key": f"key-{n}", "value": text, "timestamp": FIRST_MS + n * 60000} for n, text in enumerate(texts)]
+    lines = "".join(json.dumps(record) + "\n" for record in records)
+    corelog("produce", topic, "-p", str(partition), "-f", "json", given=lines.encode())
+
+
+def visit(browser, place):
+    browser.run("document.getElementById('records')?.remove()")
+    browser.open(f"{PAGE}#{place}")
+    browser.until("#records", "Live tail")
+
+
+def requests(browser, route):
+    browser.run("0")
+    return sum(f"/api/{route}" in url for url in browser.requests)
+
+
+def let_rounds_pass(browser):
+    """Waits for a timer of the page that ends after the tail's next one."""
+    browser.call("Runtime.evaluate", expression="new Promise((done) => setTimeout(done, 1500))", awaitPromise=True)
+
+
+def check_search(browser):
+    assert search(browser, "Only partition 0", time="2024-05-06T07:29:00") == ["event-0-29"]
+    click(browser, "Next partition")
+    assert values(browser, "Only partition 1") == ["event-1-29"]
+    assert len(search(browser, "Search on", text="EVENT-1-")) == 20
+    assert "Searched 50 records and found 20" in browser.until("#records", "partition 1, offset 20 of 30")
+    check_looks(browser, "search")
+    click(browser, "Search on")
+    assert values(browser, "1 @ 29") == [f"event-1-{n}" for n in range(20, 30)]
+    browser.until("#records", "Searched 64 records and found 30. The search has reached the end of 3 partitions")
+    assert search(browser, "1 @ 17", text="ey-17") == ["event-0-17", "event-1-17"]
+    assert search(browser, "No such records", text="event-0", partition=1) == []
+
+
+def check_formats_and_links(browser):
+    assert search(browser, "2 @ 3", partition=2) == [FORMATTED, f"ERROR {MARKUP}", '{"open":1', "x" * 4096]
+    check_looks(browser, "formats")
+    click(browser, "2 @ 3")
+    browser.until("dialog", "x" * 5000 + "end")
+    click(browser, "Close")
+    click(browser, "2 @ 0")
+    browser.until("dialog", FORMATTED)
+    link = browser.run("location.hash.slice(1)")
+    visit(browser, "topic=events&partition=2&offset=4")
+    browser.until("dialog", "next offset is 4")
+    visit(browser, link)
+    browser.until("dialog", FORMATTED)
+    assert browser.run("document.querySelector('dialog details pre').textContent") == DOCUMENT
+    check_looks(browser, "record")
+    visit(browser, "topic=events&partition=2&offset=0&timestamp=1")
+    browser.until("dialog", "another record has its offset")
+    corelog("topic", "trim", "events", "-p", "2", "-o", "end")
+    visit(browser, link)
+    assert "starts at offset 4" in browser.until("dialog", "This record is gone")
+    click(browser, "Close")
+
+
+def check_tail(browser):
+    click(browser, "Live tail")
+    browser.until("#records", "event-0-29")
+    produce(2, ["live"])
+    assert len(values(browser, "2 @ 4")) == 61
+    assert "Skipped" not in browser.text("#records")
+    check_looks(browser, "tail")
+
+    click(browser, "Pause")
+    asked = requests(browser, "records")
+    produce(0, [f"burst-{n}" for n in range(300)])
+    produce(1, ["quiet"])
+    let_rounds_pass(browser)
+    assert requests(browser, "records") == asked
+    browser.run("Object.defineProperty(document, 'hidden', {value: true, configurable: true}).hidden")
+    click(browser, "Resume")
+    let_rounds_pass(browser)
+    assert requests(browser, "records") == asked
+    browser.run("delete document.hidden")
+    assert values(browser, "Skipped: 201 offsets") == [*(f"burst-{n}" for n in range(299, 200, -1)), "quiet"]
+
+    search(browser, "1 @ 30", partition=1, text="quiet")
+    click(browser, "Live tail")
+    browser.until("#records", "1 @ 30")
+    produce(0, ["quiet elsewhere"])
+    produce(1, ["quiet again", *["noise"] * 300])
+    assert values(browser, "1 @ 31") == ["quiet again", "quiet"]
+
+
+def check_wide_tail(browser):
+    visit(browser, "topic=wide")
+    asked = requests(browser, "records?topic=events")
+    produce(1, ["quiet, and nobody looks"])
+    click(browser, "Live tail")
+    produce(50, ["far"], "wide")
+    assert "51 partitions, 50 at a time" in browser.until("#records", "50 @ 0")
+    assert requests(browser, "records?topic=events") == asked, "a tail outlives its view"
+
+
+def main():
+    shutil.rmtree(DIR, ignore_errors=True)
+    os.makedirs(DIR)
+    with contextlib.ExitStack() as stack:
+        for host in HOSTS:
+            start(stack, host)
+        browser = stack.enter_context(Browser())
+        browser.call("Emulation.setTimezoneOverride", timezoneId="UTC")
+        for topic, partitions in [("events", "3"), ("wide", "51")]:
+            corelog("topic", "create", topic, "-p", partitions, "-r", "1", "-c", "retention.ms=-1")
+        corelog("cluster", "health")
+        for partition in range(2):
+            produce(partition, [f"event-{partition}-{n}" for n in range(30)])
+        produce(2, [DOCUMENT, f"\x1b[1;31mERROR\x1b[0m {MARKUP}", '{"open":1', "x" * 5000 + "end"])
+        visit(browser, "topic=events")
+        check_search(browser)
+        check_formats_and_links(browser)
+        check_tail(browser)
+        check_wide_tail(browser)
+        assert browser.errors == [], browser.errors
+    print(f"records on the status page work; screenshots are in {DIR}")
+
+
+if __name__ == "__main__":
+    main()
