@@ -10,6 +10,15 @@ use super::*;
 /// Of every user.
 const PASSWORD: &str = "a password for tests";
 
+fn login(user: &str) -> [String; 4] {
+    [
+        "security.protocol=SASL_PLAINTEXT".to_owned(),
+        "sasl.mechanism=SCRAM-SHA-256".to_owned(),
+        format!("sasl.username={user}"),
+        format!("sasl.password={PASSWORD}"),
+    ]
+}
+
 struct Secured {
     _process: Process,
     address: String,
@@ -36,12 +45,7 @@ impl Secured {
     /// Runs a command as a user, until it ends as wanted.
     #[track_caller]
     fn until(&self, user: &str, command: &str, holds: impl Fn(&Ended) -> bool) -> String {
-        let login = [
-            "security.protocol=SASL_PLAINTEXT".to_owned(),
-            "sasl.mechanism=SCRAM-SHA-256".to_owned(),
-            format!("sasl.username={user}"),
-            format!("sasl.password={PASSWORD}"),
-        ];
+        let login = login(user);
         let file = self.dir.path().join("password");
         let words = command.split(' ');
         let words = words.map(|word| {
@@ -131,4 +135,63 @@ fn metrics_are_open_only_to_this_machine() {
             "{headers:?}"
         );
     }
+}
+
+/// The user `viewer` may read the topic `open`, which has two records.
+fn with_records() -> Secured {
+    let node = Secured::start();
+    for command in [
+        "topic create open",
+        "user create viewer --password-file FILE",
+        "acl allow viewer --read open --group readers",
+    ] {
+        node.until("admin", command, |(code, ..)| *code == 0);
+    }
+    let (login, mut produce) = (login("admin"), vec!["produce", "open"]);
+    produce.extend(login.iter().flat_map(|x| ["-X", x]));
+    let numbers: Vec<String> = (0..2000).map(|n| n.to_string()).collect();
+    let written = run(&node.address, &produce, &(numbers.concat() + "\nNeedle\n"));
+    assert_eq!(written.0, 0, "{written:?}");
+    node
+}
+
+#[test]
+fn each_read_of_records_is_checked_but_few_are_audited() {
+    let (node, started) = (with_records(), Instant::now());
+    let queries = ["text=needle", "record=1", "offset=1"];
+    for query in queries.repeat(4) {
+        let body = node.check_page("viewer", &format!("/api/records?topic=open&{query}"), 200);
+        let answer: Value = serde_json::from_str(&body).unwrap();
+        assert_eq!(answer["records"][0]["value"]["text"], "Needle");
+        assert_eq!(answer["scanned_to"], "2");
+    }
+    let minutes_max = started.elapsed().as_secs() / 60 + 2;
+    node.until("admin", "acl revoke viewer --all", |(code, ..)| *code == 0);
+    for query in queries {
+        node.check_page("viewer", &format!("/api/records?topic=open&{query}"), 403);
+    }
+    let count = |verdict: &str| {
+        let log = fs::read_to_string(node.dir.path().join("data/audit.log")).unwrap();
+        let is_counted = |line: &&str| line.contains("/api/records") && line.contains(verdict);
+        log.lines().filter(is_counted).count() as u64
+    };
+    node.until("admin", "topic list", |_| count("\"refused\"") == 3);
+    assert!((1..=minutes_max).contains(&count("\"allowed\"")));
+}
+
+#[test]
+fn a_search_uses_the_fetch_quota_even_if_it_finds_nothing() {
+    let (node, path) = (with_records(), "/api/records?topic=open&text=nothing");
+    node.until("admin", "quota set viewer --fetch 1", |(code, ..)| {
+        *code == 0
+    });
+    assert!(
+        node.check_page("viewer", path, 200)
+            .contains("\"records\":[]")
+    );
+    assert!(node.check_page("viewer", path, 429).contains("quota"));
+    node.check_page("viewer", "/api/partitions?topic=open", 200);
+    node.check_page("admin", path, 200);
+    node.until("admin", "quota delete viewer", |(code, ..)| *code == 0);
+    node.check_page("viewer", path, 200);
 }

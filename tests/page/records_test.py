@@ -6,7 +6,19 @@ import os
 import shutil
 
 from browser import Browser
-from page_test import DIR, FIRST_MS, HOSTS, MARKUP, PAGE, check_looks, click, corelog, search, start, values
+from page_test import (
+    DIR,
+    FIRST_MS,
+    HOSTS,
+    MARKUP,
+    PAGE,
+    check_looks,
+    click,
+    corelog,
+    search,
+    start,
+    values,
+)
 
 DOCUMENT = r'{"id":12345678901234567890,"2":1.10,"1":[{},"a\",:{ "],"id":"<b>"}'
 FORMATTED = r"""{

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, PartitionIndex, TimestampMs};
 use corelog_broker::{OffsetQuery, PartitionKey};
-use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, Partition, Topic};
+use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, Partition, QuotaKind, Topic};
 use corelog_record::key_partition;
 use serde_json::{Value, json};
 use tokio::sync::SemaphorePermit;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::desk::Desk;
 use super::errand::Errand;
-use super::records::{RECORDS_MAX, Scan};
+use super::records::{Filter, RECORDS_MAX, Scan};
 use super::refusal::Refusal;
 use super::survey::CORE_MAX;
 use crate::access::Viewer;
@@ -42,7 +42,7 @@ pub(crate) struct Search {
     /// None is the partition in which Kafka's default partitioner puts the key, or else the first.
     pub(crate) partition: Option<PartitionIndex>,
     pub(crate) from: Position,
-    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) filter: Filter,
 }
 
 impl Desk {
@@ -80,9 +80,11 @@ impl Desk {
     pub(crate) async fn records(&self, viewer: &Viewer, search: Search) -> Result<Value, Refusal> {
         let image = self.image().await?;
         self.permissions(&image, viewer)?
-            .read_topic(&search.topic)?;
+            .read_topic(&search.topic, &self.0.readers)?;
+        self.admit(viewer, QuotaKind::Fetch).await?;
         let _turn = self.turn().await?;
-        let key = partition_of(topic(&image, &search.topic)?, &search)?;
+        let topic = topic(&image, &search.topic)?;
+        let key = partition_of(topic, &search)?;
         let replicas = self.ask(|to| Errand::Replicas(key, to)).await?;
         self.check_leader(&image, replicas.leader)?;
         let start = self.offset(key, OffsetQuery::Earliest).await?;
@@ -96,12 +98,40 @@ impl Desk {
             },
         };
         let from = from.min(end).max(start);
-        let (mut scan, until) = (Scan::new(from, search.key), Instant::now() + SCAN_MAX);
-        while scan.next < end && !scan.is_full() && Instant::now() < until {
+        let scan = Scan::new(from, search.filter);
+        let scan = self.scan(viewer, key, scan, end).await?;
+        Ok(json!({
+            "partition": key.partition.0,
+            "partition_count": topic.partition_count(),
+            "start": start.to_string(),
+            "end": end.to_string(),
+            "from": from.to_string(),
+            "next": (scan.next < end).then(|| scan.next.to_string()),
+            // It is beyond `end` if records were written meanwhile.
+            "scanned_to": scan.next.to_string(),
+            "scanned_records": scan.scanned_records,
+            "records": scan.found,
+            "skipped": scan.skipped,
+        }))
+    }
+
+    /// Time and quota end a scan only after a read, so each request makes progress.
+    async fn scan(
+        &self,
+        viewer: &Viewer,
+        key: PartitionKey,
+        mut scan: Scan,
+        end: Offset,
+    ) -> Result<Scan, Refusal> {
+        let until = Instant::now() + SCAN_MAX;
+        while scan.next < end && !scan.is_full() {
             let at = scan.next;
             let read = self.ask(|to| Errand::Read(key, at, to)).await?;
             let batches =
                 read.map_err(|error| Refusal::unavailable(format!("read offset {at}: {error}")))?;
+            let debt = self
+                .charge(viewer, QuotaKind::Fetch, batches.len() as f64)
+                .await?;
             // Decompressing must not hold up the probes, which this thread answers too.
             let taken = spawn_blocking(move || {
                 scan.take(&batches);
@@ -112,16 +142,11 @@ impl Desk {
                 // Compaction has left no record from here on.
                 scan.next = end;
             }
+            if !debt.is_zero() || Instant::now() >= until {
+                break;
+            }
         }
-        Ok(json!({
-            "partition": key.partition.0,
-            "start": start.to_string(),
-            "end": end.to_string(),
-            "from": from.to_string(),
-            "next": (scan.next < end).then(|| scan.next.to_string()),
-            "records": scan.found,
-            "skipped": scan.skipped,
-        }))
+        Ok(scan)
     }
 
     async fn partition(
@@ -194,7 +219,11 @@ fn topic<'i>(image: &'i Image, name: &str) -> Result<&'i Topic, Refusal> {
 
 fn partition_of(topic: &Topic, search: &Search) -> Result<PartitionKey, Refusal> {
     let count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
-    let by_key = search.key.as_ref().map(|key| key_partition(key, count));
+    let by_key = search
+        .filter
+        .key
+        .as_ref()
+        .map(|key| key_partition(key, count));
     let partition = search.partition.or(by_key).unwrap_or(PartitionIndex(0));
     match topic.partition(partition) {
         Some(_) => Ok(PartitionKey {

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::errand::Errands;
 use super::permission::Permissions;
+use super::readers::Readers;
 use super::refusal::Refusal;
 use super::survey::Survey;
 use crate::access::{Access, Viewer};
@@ -36,6 +37,7 @@ pub(super) struct Shared {
     attached: OnceLock<Attached>,
     pub(super) errands: Errands,
     pub(super) browsers: Semaphore,
+    pub(super) readers: Readers,
     survey: Survey,
     inquiries: mpsc::Sender<Inquiry>,
     /// Until the housekeeping thread takes it.
@@ -61,6 +63,7 @@ impl Default for Shared {
             attached: OnceLock::new(),
             errands: Errands::default(),
             browsers: Semaphore::new(BROWSERS_MAX),
+            readers: Readers::default(),
             survey: Survey::default(),
             inquiries,
             inquired: Mutex::new(Some(inquired)),

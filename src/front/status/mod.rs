@@ -8,10 +8,12 @@ mod desk;
 mod errand;
 mod layout;
 mod permission;
+mod readers;
 mod records;
 mod refusal;
 mod survey;
 
 pub(crate) use browse::{Position, Search};
 pub use desk::Desk;
+pub(crate) use records::Filter;
 pub(crate) use refusal::Refusal;

@@ -3,6 +3,7 @@
 use corelog_cluster::{AclOperation, CLUSTER_RESOURCE, Image, ResourceType};
 use corelog_status::Resource;
 
+use super::readers::Readers;
 use super::refusal::Refusal;
 use super::survey::wall;
 use crate::access::{Access, Viewer};
@@ -38,8 +39,12 @@ impl Permissions<'_> {
         self.check(want, "/api/partitions", "Describe on this topic")
     }
 
-    pub(super) fn read_topic(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn read_topic(&self, name: &str, readers: &Readers) -> Result<(), Refusal> {
         let want = (AclOperation::Read, ResourceType::Topic, name);
+        let is_granted = self.access.is_enforced() && self.allows(want);
+        if is_granted && !readers.is_first(self.viewer, name, wall()) {
+            return Ok(());
+        }
         self.audited(want, "/api/records", "Read on this topic")
     }
 

@@ -67,12 +67,14 @@ impl Scan {
             found: Vec::new(),
             skipped: Vec::new(),
             scanned_records: 0,
-scanned_bytes: 0,
+            scanned_bytes: 0,
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.found.len() >= RECORDS_MAX || self.scanned_bytes >= SCANNED_BYTES_MAX || self.filter.offset.is_some_and(|only| self.next > only)
+        self.found.len() >= RECORDS_MAX
+            || self.scanned_bytes >= SCANNED_BYTES_MAX
+            || self.filter.offset.is_some_and(|only| self.next > only)
     }
 
     /// Takes whole batches, the first of which has `next`.
@@ -112,7 +114,8 @@ scanned_bytes: 0,
             }
             self.scanned_records += 1;
             if self.filter.picks(&record) {
-                self.found.push(shown(&record, self.filter.field_bytes_max()));
+                self.found
+                    .push(shown(&record, self.filter.field_bytes_max()));
                 self.next = record.offset.plus(1);
                 if self.found.len() == RECORDS_MAX {
                     break;
@@ -197,8 +200,11 @@ mod tests {
     #[test]
     fn a_scan_goes_on_after_the_last_record_that_it_shows() {
         let check = |from, key: Option<&str>, first: &str, count: usize, next: i64| {
-            let filter = Filter { key: key.map(Into::into), ..Filter::default() };
-let mut scan = Scan::new(Offset(from), filter);
+            let filter = Filter {
+                key: key.map(Into::into),
+                ..Filter::default()
+            };
+            let mut scan = Scan::new(Offset(from), filter);
             scan.take(&batch(50, b"v"));
             assert_eq!(scan.found[0]["offset"], first);
             assert_eq!((scan.found.len(), scan.next), (count, Offset(next)));
@@ -218,7 +224,10 @@ let mut scan = Scan::new(Offset(from), filter);
     }
 
     fn search(text: &str, batches: &[u8]) -> Scan {
-        let filter = Filter { uppercase_text: Some(text.to_uppercase()), ..Filter::default() };
+        let filter = Filter {
+            uppercase_text: Some(text.to_uppercase()),
+            ..Filter::default()
+        };
         let mut scan = Scan::new(Offset(0), filter);
         scan.take(batches);
         scan
@@ -244,7 +253,10 @@ let mut scan = Scan::new(Offset(from), filter);
     #[test]
     fn a_single_record_is_longer_and_no_other_takes_its_place() {
         let found = |start| {
-            let filter = Filter { offset: Some(Offset(1)), ..Filter::default() };
+            let filter = Filter {
+                offset: Some(Offset(1)),
+                ..Filter::default()
+            };
             let mut scan = Scan::new(Offset(start), filter);
             scan.take(&batch(3, &vec![b'x'; SINGLE_FIELD_BYTES_MAX + 1]));
             assert!(scan.is_full());

@@ -104,7 +104,10 @@ mod tests {
             topic: "t".into(),
             partition: Some(PartitionIndex(2)),
             from: Position::Offset(Offset(0)),
-            filter: Filter { key: Some(b"a b&\xff".to_vec()), ..Filter::default() },
+            filter: Filter {
+                key: Some(b"a b&\xff".to_vec()),
+                ..Filter::default()
+            },
         };
         assert_eq!(search, expected);
         assert_eq!(Query("topic=t").search().unwrap().from, Position::Newest);

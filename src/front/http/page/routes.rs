@@ -20,7 +20,7 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// (path, type, content)
-const FILES: [(&str, &str, &str); 8] = [
+const FILES: [(&str, &str, &str); 10] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -39,6 +39,8 @@ const FILES: [(&str, &str, &str); 8] = [
     ("/page/main.js", SCRIPT, include_str!("files/main.js")),
     ("/page/parts.js", SCRIPT, include_str!("files/parts.js")),
     ("/page/cluster.js", SCRIPT, include_str!("files/cluster.js")),
+    ("/page/record.js", SCRIPT, include_str!("files/record.js")),
+    ("/page/tail.js", SCRIPT, include_str!("files/tail.js")),
     ("/page/records.js", SCRIPT, include_str!("files/records.js")),
     ("/page/topic.js", SCRIPT, include_str!("files/topic.js")),
 ];
