@@ -194,7 +194,7 @@ impl Desk {
         self.ask(Errand::Image).await
     }
 
-    async fn ask<T>(
+    pub(super) async fn ask<T>(
         &self,
         errand: impl FnOnce(tokio::sync::oneshot::Sender<T>) -> Errand,
     ) -> Result<T, Refusal> {

@@ -19,6 +19,7 @@ use super::readers::Readers;
 use super::refusal::Refusal;
 use super::survey::Survey;
 use crate::access::{Access, Viewer};
+use crate::quota::Ledger;
 
 /// Inquiries of cores that wait for the housekeeping thread.
 const INQUIRIES_MAX: usize = 64;
@@ -48,6 +49,7 @@ pub(super) struct Shared {
 pub(super) struct Attached {
     pub(super) node: NodeId,
     access: Access,
+    pub(super) ledger: Ledger,
 }
 
 struct Inquiry {
@@ -79,10 +81,11 @@ impl fmt::Debug for Desk {
 
 impl Desk {
     /// For core 0, once it has the metadata.
-    pub fn attach(&self, broker: &Broker, access: &Access) {
+    pub fn attach(&self, broker: &Broker, access: &Access, ledger: &Ledger) {
         self.0.attached.get_or_init(|| Attached {
             node: broker.node(),
             access: access.clone(),
+            ledger: ledger.clone(),
         });
         self.0.errands.run_on(broker);
     }

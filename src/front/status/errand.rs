@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{NodeId, Offset};
+use corelog_base::{Monotonic, NodeId, Offset};
 use corelog_broker::{Broker, ClusterHealth, OffsetQuery, PartitionKey, Result, Summary};
 use corelog_cluster::Image;
 use tokio::sync::{mpsc, oneshot};
@@ -16,6 +16,8 @@ const WAITING_MAX: usize = 256;
 pub(super) enum Errand {
     Publish(Bytes),
     Image(oneshot::Sender<Arc<Image>>),
+    /// By the clock that quotas use.
+    Now(oneshot::Sender<Monotonic>),
     Bulletins(oneshot::Sender<Vec<(NodeId, Bytes)>>),
     /// As far as core 0 has heard.
     Health(oneshot::Sender<ClusterHealth>),
@@ -96,6 +98,7 @@ async fn run(broker: Broker, errand: Errand) {
     match errand {
         Errand::Publish(bulletin) => broker.set_bulletin(bulletin),
         Errand::Image(to) => answer(to, broker.shared_image()),
+        Errand::Now(to) => answer(to, broker.runtime().now()),
         Errand::Bulletins(to) => answer(to, broker.bulletins().await),
         Errand::Health(to) => answer(to, broker.health()),
         Errand::Findings(to) => answer(to, broker.cluster_findings().await),

@@ -3,6 +3,7 @@
 //! All of its work is done on the housekeeping thread: the history, decoding and merging reports, decompressing records.
 //! Core 0 only runs errands, such as asking the other nodes. Start with `desk.rs`.
 
+mod allowance;
 mod browse;
 mod desk;
 mod errand;

@@ -6,6 +6,7 @@ pub(crate) enum Refusal {
     Invalid(String),
     Forbidden(String),
     NotFound(String),
+    Throttled(String),
     Unavailable(String),
 }
 
@@ -18,6 +19,7 @@ impl Refusal {
         let (Self::Invalid(why)
         | Self::Forbidden(why)
         | Self::NotFound(why)
+        | Self::Throttled(why)
         | Self::Unavailable(why)) = self;
         why
     }

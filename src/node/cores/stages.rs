@@ -302,7 +302,7 @@ async fn await_metadata(
         plan.findings.forward(broker);
         plan.enforcement.follow(broker)?;
         if let Some(desk) = &plan.door.desk {
-            desk.attach(broker, &plan.door.access);
+            desk.attach(broker, &plan.door.access, &plan.door.ledger);
             corelog_front::report_audit_losses(broker, &plan.door.access);
         }
         let registered = register(broker, plan).await;

@@ -80,6 +80,7 @@ pub(in super::super) async fn answer(
         Err(Refusal::Invalid(why)) => (StatusCode::BAD_REQUEST, why),
         Err(Refusal::Forbidden(why)) => (StatusCode::FORBIDDEN, why),
         Err(Refusal::NotFound(why)) => (StatusCode::NOT_FOUND, why),
+        Err(Refusal::Throttled(why)) => (StatusCode::TOO_MANY_REQUESTS, why),
         Err(Refusal::Unavailable(why)) => match board.unready() {
             Some(unready) => (
                 StatusCode::SERVICE_UNAVAILABLE,

@@ -1,0 +1,55 @@
+//! A viewer's quotas. It shares them with its principal's clients on this node, and has no client id.
+
+use std::time::Duration;
+
+use corelog_base::Monotonic;
+use corelog_cluster::QuotaKind;
+use tokio::time::sleep;
+
+use super::desk::Desk;
+use super::errand::Errand;
+use super::refusal::Refusal;
+use crate::access::Viewer;
+use crate::quota::Account;
+
+/// A request with a longer wait is refused.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+
+impl Desk {
+    /// Waits until the viewer's present debt is paid.
+    pub(super) async fn admit(&self, viewer: &Viewer, kind: QuotaKind) -> Result<(), Refusal> {
+        let (account, now) = self.account(viewer).await?;
+        let debt = account.debt(now, kind);
+        if debt > WAIT_MAX {
+            return Err(Refusal::Throttled(format!(
+                "{} has used up its quota {}: try again in {} s",
+                viewer.principal.as_str(),
+                kind.key(),
+                debt.as_secs()
+            )));
+        }
+        if !debt.is_zero() {
+            account.note_wait(kind, debt);
+            sleep(debt).await;
+        }
+        Ok(())
+    }
+
+    /// Says how long it takes until the amount is paid for.
+    pub(super) async fn charge(
+        &self,
+        viewer: &Viewer,
+        kind: QuotaKind,
+        amount: f64,
+    ) -> Result<Duration, Refusal> {
+        let (account, now) = self.account(viewer).await?;
+        Ok(account.charge_quietly(now, kind, amount))
+    }
+
+    async fn account(&self, viewer: &Viewer) -> Result<(Account, Monotonic), Refusal> {
+        let (image, now) = (self.image().await?, self.ask(Errand::Now).await?);
+        let (account, ledger) = (Account::default(), &self.attached()?.ledger);
+        account.update(now, image.quotas(), ledger, viewer.principal.clone());
+        Ok((account, now))
+    }
+}
