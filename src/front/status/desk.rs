@@ -14,9 +14,11 @@ use tokio::time::sleep;
 
 use super::errand::Errands;
 use super::permission::Permissions;
+use super::readers::Readers;
 use super::refusal::Refusal;
 use super::survey::Survey;
 use crate::access::{Access, Viewer};
+use crate::quota::Ledger;
 
 /// Inquiries of cores that wait for the housekeeping thread.
 const INQUIRIES_MAX: usize = 64;
@@ -35,6 +37,7 @@ pub(super) struct Shared {
     attached: OnceLock<Attached>,
     pub(super) errands: Errands,
     pub(super) browsers: Semaphore,
+    pub(super) readers: Readers,
     survey: Survey,
     inquiries: mpsc::Sender<Inquiry>,
     /// Until the housekeeping thread takes it.
@@ -45,6 +48,7 @@ pub(super) struct Shared {
 pub(super) struct Attached {
     pub(super) node: NodeId,
     access: Access,
+    pub(super) ledger: Ledger,
 }
 
 struct Inquiry {
@@ -60,6 +64,7 @@ impl Default for Shared {
             attached: OnceLock::new(),
             errands: Errands::default(),
             browsers: Semaphore::new(BROWSERS_MAX),
+            readers: Readers::default(),
             survey: Survey::default(),
             inquiries,
             inquired: Mutex::new(Some(inquired)),
@@ -75,10 +80,11 @@ impl fmt::Debug for Desk {
 
 impl Desk {
     /// For core 0, once it has the metadata.
-    pub fn attach(&self, broker: &Broker, access: &Access) {
+    pub fn attach(&self, broker: &Broker, access: &Access, ledger: &Ledger) {
         self.0.attached.get_or_init(|| Attached {
             node: broker.node(),
             access: access.clone(),
+            ledger: ledger.clone(),
         });
         self.0.errands.run_on(broker);
     }

@@ -20,7 +20,7 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// (path, type, content)
-const FILES: [(&str, &str, &str); 7] = [
+const FILES: [(&str, &str, &str); 10] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -39,6 +39,9 @@ const FILES: [(&str, &str, &str); 7] = [
     ("/page/main.js", SCRIPT, include_str!("files/main.js")),
     ("/page/parts.js", SCRIPT, include_str!("files/parts.js")),
     ("/page/cluster.js", SCRIPT, include_str!("files/cluster.js")),
+    ("/page/record.js", SCRIPT, include_str!("files/record.js")),
+    ("/page/tail.js", SCRIPT, include_str!("files/tail.js")),
+    ("/page/records.js", SCRIPT, include_str!("files/records.js")),
     ("/page/topic.js", SCRIPT, include_str!("files/topic.js")),
 ];
 
@@ -77,6 +80,7 @@ pub(in super::super) async fn answer(
         Err(Refusal::Invalid(why)) => (StatusCode::BAD_REQUEST, why),
         Err(Refusal::Forbidden(why)) => (StatusCode::FORBIDDEN, why),
         Err(Refusal::NotFound(why)) => (StatusCode::NOT_FOUND, why),
+        Err(Refusal::Throttled(why)) => (StatusCode::TOO_MANY_REQUESTS, why),
         Err(Refusal::Unavailable(why)) => match board.unready() {
             Some(unready) => (
                 StatusCode::SERVICE_UNAVAILABLE,
