@@ -14,12 +14,35 @@ const TICKS: u32 = 8;
 /// Points of a timeline; a longer one is drawn from the slowest of each of so many parts.
 const TIMELINE_POINTS_MAX: usize = 2_000;
 
+/// The facts that a report shows, each with its place in the settings of result.json.
+const LOAD: [(&str, &str); 10] = [
+    ("mode", "/mode"),
+    ("seconds", "/duration_s"),
+    ("security protocol", "/target/security_protocol"),
+    ("partitions", "/target/partitions"),
+    ("acks", "/load/acks"),
+    ("bytes per value", "/load/size"),
+    ("records per batch", "/load/batch"),
+    ("compression", "/load/compression"),
+    ("producers", "/load/connections"),
+    ("consumers", "/load/consumers"),
+];
+/// The same for env.json.
+const HOST: [(&str, &str); 6] = [
+    ("CPU", "/cpu/model"),
+    ("CPUs allowed", "/cpu/allowed"),
+    ("governor", "/cpu/governor"),
+    ("memory", "/memory/total"),
+    ("load average", "/load/average"),
+    ("kernel", "/kernel/version"),
+];
+
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:900px;margin:2em auto;\
     padding:0 1em;color:#222}svg{width:100%;height:auto;font:11px system-ui,sans-serif}\
     .grid{stroke:#ddd;fill:none}.line{fill:none;stroke-width:1.6}.x{text-anchor:middle}\
     .y{text-anchor:end}.title{font-weight:600;font-size:13px}table{border-collapse:collapse;margin:1em 0 2em}\
     td,th{padding:.15em .8em;text-align:right;border-bottom:1px solid #ddd}\
-    td:first-child,th:first-child{text-align:left}pre{background:#f5f5f5;padding:.8em;\
+    td:first-child,th:first-child,.facts td{text-align:left}pre{background:#f5f5f5;padding:.8em;\
     white-space:pre-wrap;overflow-wrap:anywhere;font-size:12px}.bad{color:#b00020;font-weight:600}";
 
 /// A page with this body.
@@ -107,7 +130,18 @@ fn summaries(outcome: &Outcome) -> String {
             text += &row(name, &summary);
         }
     }
-    text + "</table>\n"
+    end_latencies(&text)
+}
+
+/// Closes a table of percentiles, and explains its gaps.
+pub(crate) fn end_latencies(table: &str) -> String {
+    match table.contains("&ndash;") {
+        true => format!(
+            "{table}</table>\n<p>Note: {}.</p>\n",
+            Summary::TOO_FEW_SAMPLES
+        ),
+        false => format!("{table}</table>\n"),
+    }
 }
 
 fn row(name: &str, summary: &Summary) -> String {
@@ -204,23 +238,43 @@ fn details(outcome: &Outcome, environment: &Value) -> String {
         generator.cpu_us_per_request,
         generator.late_after_us
     );
-    let durability = match outcome.durability.is_empty() {
-        true => "It does not say.".to_owned(),
-        false => pretty(&outcome.durability),
-    };
+    let command = escape(&outcome.command.join(" "));
+    text += &format!("<h2>Command</h2>\n<pre>{command}</pre>\n");
+    let durability = outcome.durability.iter();
+    let durability: Vec<String> = durability.map(|(name, value)| fact(name, value)).collect();
     let parts = [
-        ("Command", outcome.command.join(" ")),
         ("Durability, as the cluster says", durability),
-        ("Settings", pretty(&outcome.settings)),
-        ("Host", pretty(environment)),
+        ("Load", facts(&serde_json::json!(outcome.settings), &LOAD)),
+        ("Host of the generator", facts(environment, &HOST)),
     ];
-    for (title, content) in parts {
-        text += &format!("<h2>{title}</h2>\n<pre>{}</pre>\n", escape(&content));
+    for (title, rows) in parts {
+        text += &match rows.is_empty() {
+            true => format!("<h2>{title}</h2>\n<p>Not known.</p>\n"),
+            false => format!(
+                "<h2>{title}</h2>\n<table class=\"facts\">{}</table>\n",
+                rows.concat()
+            ),
+        };
     }
-    text
+    text + "<p>Beside this file, result.json has all settings, and env.json has more about the host.</p>\n"
 }
 
-fn pretty(value: &impl serde::Serialize) -> String {
-    // Our own types are always JSON.
-    serde_json::to_string_pretty(value).unwrap_or_default()
+/// A row for each fact that is known.
+fn facts(all: &Value, shown: &[(&str, &str)]) -> Vec<String> {
+    let rows = shown
+        .iter()
+        .filter_map(|(name, place)| match all.pointer(place)? {
+            Value::Null => None,
+            Value::String(text) => Some(fact(name, text)),
+            other => Some(fact(name, &other.to_string())),
+        });
+    rows.collect()
+}
+
+fn fact(name: &str, value: &str) -> String {
+    format!(
+        "<tr><td>{}</td><td>{}</td></tr>\n",
+        escape(name),
+        escape(value)
+    )
 }

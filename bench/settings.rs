@@ -44,7 +44,7 @@ pub struct Target {
     pub topic: String,
     /// The topic is created with so many if it does not exist; of a larger one the first are used.
     pub partitions: i32,
-    /// The replicas of a topic that is created; as many as the cluster gives by itself if None.
+    /// The replicas that the topic must have, or is created with; any number if None.
     pub replicas: Option<i16>,
     /// After so long without an answer, a client library asks again.
     #[serde(rename = "request_timeout_s", serialize_with = "seconds")]
@@ -52,6 +52,30 @@ pub struct Target {
     /// Reports tell only its protocol.
     #[serde(rename = "security_protocol", serialize_with = "protocol")]
     pub security: Security,
+}
+
+impl Target {
+    /// Refuses a topic on which a run would measure something else than was asked for. `replicas` is None if the
+    /// cluster doesn't tell.
+    pub(crate) fn check_topic(
+        &self,
+        partitions: usize,
+        replicas: Option<i16>,
+    ) -> Result<(), Error> {
+        let differs = match replicas.zip(self.replicas) {
+            _ if i32::try_from(partitions).is_ok_and(|has| has < self.partitions) => {
+                format!("{partitions} partitions, not {}", self.partitions)
+            }
+            Some((has, asked)) if has != asked => {
+                format!("a replication factor of {has}, not {asked}")
+            }
+            _ => return Ok(()),
+        };
+        let name = &self.topic;
+        Err(Error::usage(format!(
+            "topic '{name}' has {differs}: name a new topic with --topic"
+        )))
+    }
 }
 
 fn protocol<S: serde::Serializer>(security: &Security, out: S) -> Result<S::Ok, S::Error> {

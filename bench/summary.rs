@@ -32,6 +32,10 @@ pub(crate) const PARTS: [(&str, f64); 5] = [
 ];
 
 impl Summary {
+    /// Stands below a table that lacks a percentile.
+    pub const TOO_FEW_SAMPLES: &str = "a dash means too few samples: p50 needs 200, p99 needs 10,000, and each \
+        further 9 ten times as many";
+
     /// None if there is no sample.
     pub(crate) fn of(times: &Times) -> Option<Self> {
         let [p50, p90, p99, p99_9, p99_99] = PARTS.map(|(_, part)| percentile(times, part));

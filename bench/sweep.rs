@@ -176,16 +176,21 @@ fn saturate(
     Ok(true)
 }
 
-fn page(settings: &Settings, sweep: &Sweep) -> String {
-    let highest = match sweep.highest_valid_rate_per_s {
-        Some(rate) => format!("{rate:.0} records/s is the highest rate that was reached"),
-        None => "no rate was reached".to_owned(),
+/// A run may reach its rate and still not be valid, so this speaks only of validity.
+fn verdict(sweep: &Sweep) -> String {
+    let Some(rate) = sweep.highest_valid_rate_per_s else {
+        return "No run is valid: the table says why".to_owned();
     };
-    let limit = match sweep.saturated {
-        true => "a higher one was not",
+    let is_higher = |point: &SweepPoint| point.requested_rate_per_s > rate;
+    let limit = match sweep.points.iter().any(is_higher) {
+        true => "the table says why no higher one is valid",
         false => "no higher one was tried",
     };
-    let mut body = format!("<p>{highest}; {limit}.</p>\n");
+    format!("{rate:.0} records/s is the highest valid rate; {limit}")
+}
+
+fn page(settings: &Settings, sweep: &Sweep) -> String {
+    let mut body = format!("<p>{}.</p>\n", verdict(sweep));
     body += &chart(sweep).svg();
     body += "<p>Hollow and dashed where a run is not valid.</p>\n<table><tr><th>records/s</th>\
         <th>reached</th><th>p50 &micro;s</th><th>p99 &micro;s</th><th>p99.9 &micro;s</th>\
@@ -208,10 +213,8 @@ fn page(settings: &Settings, sweep: &Sweep) -> String {
             }
         );
     }
-    body += &format!(
-        "</table>\n<pre>{}</pre>\n",
-        escape(&sweep.command.join(" "))
-    );
+    body = report::end_latencies(&body);
+    body += &format!("<pre>{}</pre>\n", escape(&sweep.command.join(" ")));
     report::page(&format!("{} by load", settings.target.topic), &body)
 }
 
@@ -269,6 +272,32 @@ mod tests {
         let saturated = saturate(from, &Stop::default(), &mut try_rate).unwrap();
         assert!(saturated);
         assert_eq!(tried, expected);
+    }
+
+    #[test]
+    fn the_verdict_agrees_with_the_table() {
+        for (highest, says) in [
+            (None, "No run is valid"),
+            (Some(100.0), "why no higher one is valid"),
+            (Some(200.0), "no higher one was tried"),
+        ] {
+            let points = [100.0, 200.0].map(|rate| SweepPoint {
+                folder: String::new(),
+                requested_rate_per_s: rate,
+                rate_per_s: rate,
+                valid: highest == Some(rate),
+                reasons: Vec::new(),
+                publish_latency_us: None,
+                end_to_end_latency_us: None,
+            });
+            let said = verdict(&Sweep {
+                command: Vec::new(),
+                points: points.into(),
+                highest_valid_rate_per_s: highest,
+                saturated: true,
+            });
+            assert!(said.contains(says), "{said}");
+        }
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub(super) struct Leader {
 
 impl Layout {
     /// # Errors
-    /// If the cluster cannot be reached, or refuses; `Usage` if the topic has too few partitions.
+    /// If the cluster cannot be reached, or refuses; `Usage` if the topic has too few partitions or other replicas.
     pub(crate) fn open(settings: &Settings) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -142,14 +142,14 @@ async fn find_or_create(client: &Client, target: &Target) -> Result<TopicMetadat
             format!("the cluster names no topic '{name}'"),
         )
     })?;
-    let has = topic.partitions.len();
-    if i32::try_from(has).is_ok_and(|has| has < target.partitions) {
-        return Err(Error::usage(format!(
-            "topic '{name}' has {has} partitions, not {}",
-            target.partitions
-        )));
-    }
+    target.check_topic(topic.partitions.len(), replicas(&topic))?;
     Ok(topic)
+}
+
+/// Of the partition with the fewest: one that is being moved has more.
+fn replicas(topic: &TopicMetadata) -> Option<i16> {
+    let fewest = topic.partitions.values().map(|p| p.replicas.len()).min()?;
+    i16::try_from(fewest).ok()
 }
 
 async fn spans(client: &Client, target: &Target) -> Result<BTreeMap<PartitionIndex, Span>, Error> {
@@ -199,8 +199,7 @@ async fn durability(
     topic: &TopicMetadata,
 ) -> Vec<(String, String)> {
     let mut all = Vec::new();
-    let replicas = topic.partitions.values().map(|p| p.replicas.len()).min();
-    if let Some(replicas) = replicas {
+    if let Some(replicas) = replicas(topic) {
         all.push(("replicas".to_owned(), replicas.to_string()));
     }
     let mut resources = vec![("topic", ConfigResource::Topic(target.topic.clone()))];

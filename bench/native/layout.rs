@@ -34,7 +34,7 @@ pub(super) struct Owner {
 
 impl Layout {
     /// # Errors
-    /// If the broker cannot be reached, or refuses; `Usage` if the topic has too few partitions.
+    /// If the broker cannot be reached, or refuses; `Usage` if the topic has too few partitions or other replicas.
     pub(crate) fn open(settings: &Settings) -> Result<Self, Error> {
         runtime()?.block_on(Self::find(&settings.target))
     }
@@ -134,14 +134,8 @@ async fn find_or_create(client: &Client, target: &Target) -> Result<(), Error> {
         _ => {}
     }
     let topic = client.topic(name).await?;
-    let has = topic.partitions.len();
-    if i32::try_from(has).is_ok_and(|has| has < target.partitions) {
-        return Err(Error::usage(format!(
-            "topic '{name}' has {has} partitions, not {}",
-            target.partitions
-        )));
-    }
-    Ok(())
+    let told = client.describe_topic(name).await.ok();
+    target.check_topic(topic.partitions.len(), told.map(|told| told.replicas))
 }
 
 async fn spans(client: &Client, target: &Target) -> Result<Vec<Span>, Error> {

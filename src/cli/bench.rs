@@ -1,6 +1,6 @@
 //! `corelog bench`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -179,20 +179,21 @@ impl Run {
             every: self.every,
         });
         let (settings, route) = self.load.settings(self.rate, self.out, during)?;
+        let out = settings.out.clone();
         if !self.against.is_empty() {
             let other = brokers(&self.against, settings.target.driver)?;
             let rounds = usize::from(self.rounds);
             let compared = by_route(&route, settings, |settings| {
                 corelog_bench::against(settings, &other, rounds, &command(), stop, &mut say)
             });
-            return tell(&compared?, Format::Text);
+            return tell(&compared?, Format::Text, Some(&out));
         }
-        let result = settings.out.join("result.json");
         let outcome = by_route(&route, settings, |settings| {
             corelog_bench::run(settings, &command(), stop, &mut say)
         })?;
         print(&text(&outcome))?;
-        print(&format!("\n{}\n", result.display()))?;
+        name_report(&out)?;
+        print(&format!("{}\n", out.join("result.json").display()))?;
         judge(&outcome)
     }
 }
@@ -205,6 +206,7 @@ impl Sweep {
         };
         // Each run has its own rate.
         let (settings, route) = self.load.settings(Rate::Max, self.out, None)?;
+        let out = settings.out.clone();
         let sweep = by_route(&route, settings, |settings| {
             corelog_bench::sweep(settings, &rates, &command(), stop, &mut say)
         })?;
@@ -234,7 +236,8 @@ impl Sweep {
             "MAX US",
             "NOT VALID",
         ];
-        print(&table(&head, &rows))?;
+        print(&latencies(&head, &rows))?;
+        name_report(&out)?;
         match sweep.highest_valid_rate_per_s {
             Some(rate) => print(&format!(
                 "\n{rate:.0} records/s is the highest valid rate\n"
@@ -248,7 +251,7 @@ impl Compare {
     fn run(self) -> Result<(), Failure> {
         let compared = corelog_bench::compare(&self.a, &self.b, self.out.as_deref());
         let compared = compared.map_err(|error| failure(&error))?;
-        tell(&compared, self.format)
+        tell(&compared, self.format, self.out.as_deref())
     }
 }
 
@@ -272,7 +275,7 @@ impl Floor {
                 ]
             })
             .collect();
-        print(&table(
+        print(&latencies(
             &["FLOOR", "P50 US", "P99 US", "PER S", "MB/S"],
             &rows,
         ))
@@ -301,7 +304,7 @@ fn by_route<T>(
 }
 
 /// Prints a comparison, and judges it.
-fn tell(compared: &Comparison, format: Format) -> Result<(), Failure> {
+fn tell(compared: &Comparison, format: Format, out: Option<&Path>) -> Result<(), Failure> {
     if format == Format::Json {
         print_json(&serde_json::json!(compared))?;
     } else {
@@ -326,11 +329,25 @@ fn tell(compared: &Comparison, format: Format) -> Result<(), Failure> {
         for warning in &compared.warnings {
             print(&format!("({warning})\n"))?;
         }
+        out.map_or(Ok(()), name_report)?;
         print(&format!("\n{}\n", compared.verdict))?;
     }
     match compared.valid {
         true => Ok(()),
         false => Err(Failure::refused("a run is not valid".to_owned())),
+    }
+}
+
+fn name_report(out: &Path) -> Result<(), Failure> {
+    print(&format!("\n{}\n", out.join("report.html").display()))
+}
+
+/// A table of percentiles that explains its gaps.
+fn latencies(head: &[&str], rows: &[Vec<String>]) -> String {
+    let text = table(head, rows);
+    match rows.iter().flatten().any(|cell| cell == "-") {
+        true => format!("{text}({})\n", Summary::TOO_FEW_SAMPLES),
+        false => text,
     }
 }
 
@@ -386,7 +403,7 @@ fn text(outcome: &Outcome) -> String {
         .iter()
         .filter_map(|(name, summary)| Some(row(name, summary.as_ref()?)))
         .collect();
-    let mut text = table(&head, &rows);
+    let mut text = latencies(&head, &rows);
     text += &format!(
         "\n{:.0} records/s, {:.1} MB/s\n",
         outcome.rate_per_s,

@@ -31,7 +31,7 @@ pub(crate) struct LoadArgs {
     /// Partitions that are used, and created if need be.
     #[arg(long, value_name = "N", default_value_t = 1)]
     partitions: i32,
-    /// The replication factor of a topic that is created; the cluster's default if not given.
+    /// The replication factor that the topic must have. Without it, a new topic gets the cluster's default.
     #[arg(long, visible_alias = "replication-factor", value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
     /// After so long without an answer, the client driver asks again; also the native one with --during.

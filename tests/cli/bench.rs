@@ -115,6 +115,49 @@ fn what_cannot_be_run_says_why() {
     assert!(error.contains("has 1 partitions"), "{error}");
 }
 
+#[test]
+fn a_short_run_explains_itself_and_other_replicas_are_refused() {
+    let native = crate::free_address();
+    let broker = Broker::start_with(&["--listen-native", &native]);
+    for (driver, address) in [("kafka", &broker.address), ("native", &native)] {
+        let dir = tempfile::tempdir().unwrap();
+        let out = dir.path().to_str().unwrap();
+        let measure = |replicas: &str| {
+            let load = "bench run --topic t --rate 10 --duration 1s --warmup 0s --mode produce";
+            let rest = [
+                "--driver",
+                driver,
+                "-b",
+                address,
+                "--replicas",
+                replicas,
+                "--out",
+                out,
+            ];
+            let all: Vec<&str> = load.split(' ').chain(rest).collect();
+            broker.run(&all, "")
+        };
+        let (_, text, error) = measure("1");
+        let paths = format!("{out}/report.html\n{out}/result.json\n");
+        assert!(
+            text.ends_with(&paths) && text.contains("too few samples"),
+            "{text}{error}"
+        );
+        let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
+        for part in [
+            "too few samples",
+            "<td>replicas</td><td>1</td>",
+            "<td>acks</td>",
+            "<td>kernel</td>",
+        ] {
+            assert!(page.contains(part), "{part}");
+        }
+        assert_eq!(page.matches("<pre>").count(), 1, "only the command");
+        let (code, _, error) = measure("3");
+        assert!(code == 2 && error.contains("factor of 1, not 3"), "{error}");
+    }
+}
+
 /// A sweep leaves runs, each of which `compare` reads; the host is described without a broker.
 #[test]
 fn a_sweep_leaves_what_compare_reads() {
@@ -129,7 +172,9 @@ fn a_sweep_leaves_what_compare_reads() {
     let swept = json(&dir.path().join("sweep.json"));
     let highest = &swept["highest_valid_rate_per_s"];
     assert_eq!(code, i32::from(highest.is_null()), "{text}{error}");
-    assert!(text.contains("P99 US"), "{text}");
+    for part in ["P99 US", "too few samples", "report.html"] {
+        assert!(text.contains(part), "{text}");
+    }
     let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
     assert!(page.contains("Latency by load") && !page.contains("src="));
 
