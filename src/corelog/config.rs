@@ -75,7 +75,11 @@ impl Check {
             None => "corelog config explain".into(),
         };
         let mut lines = check(sources, &command).await?;
-        lines.push("the settings are good".into());
+        let verdict = match lines.iter().any(|line| line.starts_with("warning:")) {
+            true => "a node starts with these settings, but see the warnings above",
+            false => "the settings are good",
+        };
+        lines.push(verdict.into());
         print(&(lines.join("\n") + "\n"))
     }
 }

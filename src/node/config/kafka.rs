@@ -101,6 +101,15 @@ fn is_word(value: &str, word: Option<&str>) -> bool {
     word.is_some_and(|word| word.eq_ignore_ascii_case(value))
 }
 
+/// Whether the name is one of corelog's own that does nothing among Kafka's, even if it starts as those do.
+pub(super) fn is_corelogs(name: &str) -> bool {
+    KEYS.iter().any(|key| key.name == name)
+        && matches!(
+            meaning(name, "any"),
+            Meaning::Idle(_) | Meaning::Refused(_) | Meaning::Unknown(_)
+        )
+}
+
 /// Whether Kafka knows the name.
 pub(super) fn is_kafkas(name: &str) -> bool {
     // Some of corelog's own only start as Kafka's do.

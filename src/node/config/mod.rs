@@ -9,6 +9,7 @@ mod explanation;
 mod exposure;
 mod file_format;
 mod flags;
+mod idle;
 mod kafka;
 mod kafka_keys;
 pub(crate) mod listeners;

@@ -7,7 +7,10 @@ use corelog_base::{SavedText, Unit};
 use corelog_cluster::broker_definitions;
 
 use super::file_format::{File, guessed_lines, read};
-use super::kafka::{self, Meaning, PROTOCOLS, client_listeners, is_kafkas, setting_of};
+use super::idle::{Idle, idle_line};
+use super::kafka::{
+    self, Meaning, PROTOCOLS, client_listeners, is_corelogs, is_kafkas, setting_of,
+};
 use super::kafka_keys::rule;
 use super::quorum::{self, Directory};
 use crate::config::Settings;
@@ -36,16 +39,6 @@ pub(super) struct Pair {
 pub(super) struct Value {
     pub(super) text: String,
     pub(super) from: String,
-}
-
-/// One of Kafka's settings that has no effect here.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Idle {
-    pub(super) name: String,
-    pub(super) value: String,
-    pub(super) from: String,
-    /// A few words.
-    pub(super) why: String,
 }
 
 /// Settings out of several sources; a later one wins.
@@ -174,7 +167,7 @@ impl Sources {
     fn take_kafkas(&mut self, pairs: Vec<Pair>) {
         let is_own = |Pair { name, .. }: &Pair| {
             let is_in_section = name.strip_prefix(BROKER).is_some_and(is_kafkas);
-            (Settings::has(name) || is_in_section) && !is_kafkas(name)
+            is_corelogs(name) || ((Settings::has(name) || is_in_section) && !is_kafkas(name))
         };
         let (own, kafkas) = pairs.into_iter().partition(is_own);
         self.translate(kafkas, false);
@@ -233,7 +226,16 @@ impl Sources {
         let has_folders = self.kafka.get("log.dirs").is_some_and(|v| !v.is_empty());
         for pair in pairs {
             self.idle.remove(&pair.name);
+            let is_misplaced = strict && is_corelogs(&pair.name);
             match kafka::meaning(&pair.name, &pair.value) {
+                // Only a warning, because a node that has started with this must start again.
+                Meaning::Idle(_) if is_misplaced => {
+                    self.doubts.push(format!("warning: {}", misplaced(&pair)));
+                    self.note(pair, "it belongs above [broker]".into());
+                }
+                Meaning::Refused(_) | Meaning::Unknown(_) if is_misplaced => {
+                    self.wrong.push(misplaced(&pair));
+                }
                 Meaning::Own(..) if has_folders && pair.name == "log.dir" => {
                     self.note(pair, "log.dirs counts".into());
                 }
@@ -439,6 +441,13 @@ impl Sources {
     }
 }
 
+/// Of one of corelog's own settings in the section of Kafka's.
+fn misplaced(Pair { name, from, .. }: &Pair) -> String {
+    format!(
+        "{from}: {name} is corelog's setting: move it above [broker], or drop the prefix broker"
+    )
+}
+
 /// How many cores a start on this machine takes.
 fn cores(choice: &CoreChoice) -> usize {
     match choice {
@@ -449,41 +458,6 @@ fn cores(choice: &CoreChoice) -> usize {
         CoreChoice::Count(count) => usize::from(*count),
         CoreChoice::Cpus(cpus) => cpus.len(),
     }
-}
-
-/// Names that a line has; the others are counted.
-const NAMES_TOLD_MAX: usize = 6;
-
-/// All in one line: those that can be said otherwise first.
-fn idle_line(idle: &[Idle], explain: &str) -> Option<String> {
-    let mut reasons: Vec<(&str, Vec<&str>)> = Vec::new();
-    for one in idle {
-        match reasons.iter_mut().find(|(why, _)| *why == one.why) {
-            Some((_, names)) => names.push(&one.name),
-            None => reasons.push((&one.why, vec![&one.name])),
-        }
-    }
-    reasons.sort_by_key(|(why, _)| (!why.starts_with("unknown"), !why.starts_with("use ")));
-    let mut told = 0;
-    let mut parts = Vec::new();
-    for (why, names) in &reasons {
-        let room = NAMES_TOLD_MAX - told;
-        if room == 0 {
-            break;
-        }
-        let names = &names[..names.len().min(room)];
-        told += names.len();
-        parts.push(format!("{} ({why})", names.join(", ")));
-    }
-    let more = match idle.len() - told {
-        0 if idle.is_empty() => return None,
-        0 => String::new(),
-        count => format!(", {count} more"),
-    };
-    Some(format!(
-        "without effect here: {}{more}: `{explain}`",
-        parts.join(", ")
-    ))
 }
 
 /// What Kubernetes sets for each service of a namespace, here for one that is called `corelog`:

@@ -271,3 +271,25 @@ fn a_later_address_replaces_its_own_kind_only() {
     let listener = &settings.listeners().unwrap()[0];
     assert_eq!((listener.at.port(), listener.host.as_str()), (8, "c"));
 }
+
+#[test]
+fn corelogs_settings_under_broker_are_told_to_move() {
+    for name in ["join", "security.dir", "log.level", "kafka.listen"] {
+        let wrong = refused(sources(&format!("[broker]\n{name} = \"x\""), &[], &[]));
+        let says = format!("{name} is corelog's setting: move it above [broker]");
+        assert!(wrong[0].contains(&says), "{wrong:?}");
+    }
+    let mut kafkas = include_str!("kafka-4.4.txt").lines();
+    assert_eq!(kafkas.find(|name| is_corelogs(name)), None);
+}
+
+#[test]
+fn a_setting_that_starts_as_kafkas_do_counts_in_a_file_without_sections() {
+    for text in [
+        "metrics.listen = \"127.0.0.1:5\"",
+        "node.id=1\nmetrics.listen=127.0.0.1:5",
+    ] {
+        let all = sources(text, &[], &[]);
+        assert_eq!(all.values["metrics.listen"].text, "127.0.0.1:5");
+    }
+}
