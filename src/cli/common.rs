@@ -13,6 +13,7 @@ use corelog_client::{Client, Error, Kind, Options, TopicFilter, TopicMetadata};
 use super::address::KAFKA_PORT;
 use super::credentials::{Brokers, Credentials};
 use super::health::first_named;
+use super::patience::explain_waits;
 pub(crate) use super::terminal::table;
 use super::terminal::{harmless, visible};
 
@@ -62,8 +63,11 @@ pub(crate) struct Common {
 }
 
 impl Common {
+    /// For a command that is expected to end: if it takes long, the cause is printed.
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
-        self.client_with(Options::default()).await
+        let client = self.client_with(Options::default()).await?;
+        tokio::spawn(explain_waits(client.clone()));
+        Ok(client)
     }
 
     pub(crate) async fn client_with(&self, mut options: Options) -> Result<Client, Failure> {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use clap::Args;
 use corelog_base::Offset;
 use corelog_client::{
-    Assignment, Client, ConsumedRecord, Consumer, ConsumerOptions, Isolation, OutOfRange, Start,
-    TopicPartition,
+    Assignment, Client, ConsumedRecord, Consumer, ConsumerOptions, Isolation, Options, OutOfRange,
+    Start, TopicPartition,
 };
 use tokio::time::timeout;
 
@@ -103,7 +103,7 @@ impl Consume {
     }
 
     async fn consume(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+        let client = self.common.client_with(Options::default()).await?;
         if self.group.is_some() {
             return self.consume_in_group(client).await;
         }

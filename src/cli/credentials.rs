@@ -90,7 +90,7 @@ impl Credentials {
                 Properties::new(),
                 &Owner::default(),
                 brokers,
-                HOW.to_owned(),
+                format!("{HOW} {}", Directory::AFTER_JOIN),
             ),
         }
     }

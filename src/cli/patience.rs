@@ -1,13 +1,15 @@
-//! Says why nothing is written, while the client tries again and again.
+//! Says why a command waits, while the client tries again and again.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use corelog_client::Client;
+use corelog_client::{Broker, Client};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, interval};
+use tokio::time::{Instant, interval, sleep};
 
 use super::common::say;
+use super::recover::{NO_CONTROLLER, QUORUM_LOST};
+use super::screen::impatient;
 
 /// A silence that nobody asks about.
 const QUIET_MAX: Duration = Duration::from_secs(3);
@@ -69,4 +71,38 @@ async fn watch(client: Client, waits: Arc<Mutex<Option<Instant>>>) {
             said = Some((Instant::now(), why));
         }
     }
+}
+
+/// Runs beside a command until it ends, and says each new cause of a wait.
+pub(super) async fn explain_waits(client: Client) {
+    let (mut observer, mut said) = (None, None);
+    loop {
+        sleep(QUIET_MAX / 2).await;
+        // Earlier trouble has passed: the client tries again at least once per second.
+        let since = Instant::now();
+        sleep(QUIET_MAX / 2).await;
+        if observer.is_none() {
+            observer = second_client(&client).await;
+        }
+        let cause = controller_problem(observer.as_ref()).await;
+        let cause = cause.or_else(|| Some(client.trouble().since(since)?.to_string()));
+        if let Some(why) = cause.filter(|why| said.as_ref() != Some(why)) {
+            say(&format!("corelog: still waiting: {why}"));
+            said = Some(why);
+        }
+    }
+}
+
+/// A broker answers in order, so a question on the command's own connection would wait as long as the command.
+async fn second_client(client: &Client) -> Option<Client> {
+    let known = client.known();
+    let addresses: Vec<String> = known.brokers.values().map(Broker::address).collect();
+    let connected = Client::connect_secure(&addresses, impatient(), client.security().clone());
+    connected.await.ok()
+}
+
+async fn controller_problem(observer: Option<&Client>) -> Option<String> {
+    let mut problems = observer?.health().await.ok()?.problems.into_iter();
+    let found = problems.find(|one| [QUORUM_LOST, NO_CONTROLLER].contains(&one.kind.as_str()));
+    found.map(|problem| problem.message)
 }

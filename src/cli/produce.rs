@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use corelog_base::{PartitionIndex, TimestampMs};
-use corelog_client::{Acks, Delivered, Kind, NewRecord, Producer, ProducerOptions};
+use corelog_client::{Acks, Delivered, Kind, NewRecord, Options, Producer, ProducerOptions};
 use corelog_record::Codec;
 use serde_json::json;
 use tokio::time::sleep;
@@ -159,7 +159,7 @@ impl Produce {
             InputFormat::Template(f) => Reader::Template(f.reader().map_err(Failure::usage)?),
             InputFormat::Json => Reader::Json(JsonReader::default()),
         };
-        let client = self.common.client().await?;
+        let client = self.common.client_with(Options::default()).await?;
         let producer = Producer::new(&client, self.options())?;
         let mut input = read(reader, self.encoding);
         let mut flying = Flying::default();

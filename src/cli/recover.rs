@@ -9,9 +9,9 @@ use serde_json::json;
 use super::common::{Common, EXIT_PARTIAL, Failure, print, print_json};
 
 /// The kind of problem by which brokers say that the metadata has no quorum.
-const QUORUM_LOST: &str = "controller_quorum_lost";
+pub(super) const QUORUM_LOST: &str = "controller_quorum_lost";
 /// The metadata has no leader, and may still elect one.
-const NO_CONTROLLER: &str = "no_controller";
+pub(super) const NO_CONTROLLER: &str = "no_controller";
 
 /// Show the partitions that have lost the quorum of their replicas, and let them go on with what is left.
 #[derive(Args)]

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use corelog_cli::Failure;
-use corelog_node::{Flags, KEYS, Names, Settings, serve, wait_for_names};
+use corelog_node::{Flags, KEYS, Names, Settings, sandbox_hint, serve, wait_for_names};
 
 /// A look-up may fail between two that succeed. So settings with host names are refused only so many times in a row.
 const REFUSALS_MAX: u32 = 3;
@@ -35,19 +35,17 @@ fn keys() -> String {
 
 impl Serve {
     pub(crate) fn run(&self) -> ExitCode {
-        let settings = match self.settings() {
-            Ok(settings) => settings,
-            Err(failure) => return failure.tell(),
-        };
-        match serve(&settings) {
+        let served = self.settings().and_then(|settings| {
+            serve(&settings).map_err(|end| Failure {
+                code: end.exit_code(),
+                ..Failure::refused(end.words())
+            })
+        });
+        match served {
             Ok(()) => ExitCode::SUCCESS,
-            Err(end) => {
-                let code = end.exit_code();
-                Failure {
-                    code,
-                    ..Failure::refused(end.words())
-                }
-                .tell()
+            Err(failure) => {
+                let hint = sandbox_hint(&failure.message);
+                Failure { hint, ..failure }.tell()
             }
         }
     }

@@ -41,6 +41,7 @@ pub use cores::stages::CoreStats;
 pub use end::End;
 pub use host::listen_names::{Names, wait_for_names};
 pub use host::machine::{CoreMain, Machine, OnStart, Resources};
+pub use host::sandbox::sandbox_hint;
 #[cfg(debug_assertions)]
 pub use membership::planted;
 pub use membership::reclamation::reclaim;

@@ -39,6 +39,7 @@ use crate::host::memory::memory_bytes;
 use crate::host::panics::tell_panics;
 use crate::host::peer_address::{PeerAddress, by_default};
 use crate::host::runtime::{commit_mode, with_runtime};
+use crate::host::sandbox::warn_of_private_tmp;
 use crate::host::signals::Signals;
 use crate::host::systemd::Systemd;
 use crate::metrics_listener::open_metrics;
@@ -62,6 +63,7 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     tell_panics();
     corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
     check_owner(&settings.data)?;
+    warn_of_private_tmp(&settings.data);
     let settings = &with_runtime(settings)?;
     let runtime = Builder::new_current_thread()
         .enable_all()

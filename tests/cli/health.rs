@@ -1,5 +1,7 @@
 //! `cluster health` gives each state its own reason, whichever node is asked.
 
+use std::io::{BufRead, BufReader};
+
 use super::founding::{Node, cluster, nodes};
 use super::*;
 
@@ -19,6 +21,23 @@ fn until_found(node: &str, list: &str, kind: &str) -> (i32, Value, Value) {
     }
 }
 
+#[track_caller]
+fn says_while_it_waits(node: &str, command: &str, cause: &str) {
+    let mut process = Command::new(BINARY)
+        .args(command.split(' '))
+        .args(["-b", node])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(process.stderr.take().unwrap())
+        .lines()
+        .map_while(Result::ok);
+    let is_said = lines.any(|line| line.contains("still waiting") && line.contains(cause));
+    process.kill().unwrap();
+    process.wait().unwrap();
+    assert!(is_said, "{command}");
+}
+
 #[test]
 fn two_replicas_are_a_warning_and_a_lost_quorum_names_its_command() {
     let (mut nodes, _, brokers) = cluster(3);
@@ -35,6 +54,8 @@ fn two_replicas_are_a_warning_and_a_lost_quorum_names_its_command() {
     let (code, found, _) = until_found(&left, "problems", "controller_quorum_lost");
     let message = found["message"].as_str().unwrap();
     assert!(code == 1 && message.contains("corelog log recover"));
+    says_while_it_waits(&left, "group list", "corelog log recover");
+    says_while_it_waits(&left, "topic create waiting", "corelog log recover");
     let options = corelog_client::Options {
         request_timeout: Duration::from_secs(2),
         retry_for: Duration::ZERO,

@@ -4,6 +4,7 @@ mod administration;
 mod authority;
 mod authorization;
 mod bench;
+mod causes;
 mod certificates;
 mod copy;
 mod durability;

@@ -7,6 +7,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
+use super::sandbox::Started;
 use crate::config::settings::LatencyChoice;
 
 const DEVICE: &str = "/dev/cpu_dma_latency";
@@ -32,7 +33,8 @@ impl LatencyHold {
     }
 
     fn on(device: &Path) -> Result<Self, String> {
-        let held = request(device).map_err(|error| explain(device, &error))?;
+        let held =
+            request(device).map_err(|error| explain(device, &error, Started::of_process()))?;
         tracing::info!("wake-ups of CPUs are held low until the end of this process");
         Ok(Self {
             _device: Some(held),
@@ -47,8 +49,12 @@ fn request(device: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-fn explain(device: &Path, error: &io::Error) -> String {
+fn explain(device: &Path, error: &io::Error, started: Started) -> String {
     let how = match error.kind() {
+        io::ErrorKind::NotFound if started == Started::AsService => {
+            "corelog's systemd unit hides it: with `systemctl edit corelog`, set PrivateDevices=no, \
+             DevicePolicy=closed and DeviceAllow=/dev/cpu_dma_latency rw"
+        }
         io::ErrorKind::NotFound => {
             "this kernel or container does not have it: in Docker, add --device"
         }
@@ -94,7 +100,14 @@ mod tests {
         let refused = LatencyHold::on(dir.path()).unwrap_err();
         assert!(refused.contains("latency at normal"), "{refused}");
         assert!(refused.contains("corelog tune apply"), "{refused}");
-        let denied = explain(Path::new(DEVICE), &io::ErrorKind::PermissionDenied.into());
+        let told =
+            |kind: io::ErrorKind| explain(Path::new(DEVICE), &kind.into(), Started::AsService);
+        let hidden = told(io::ErrorKind::NotFound);
+        assert!(
+            hidden.contains("PrivateDevices=no") && !hidden.contains("kernel"),
+            "{hidden}"
+        );
+        let denied = told(io::ErrorKind::PermissionDenied);
         assert!(denied.contains("60-corelog.rules"), "{denied}");
     }
 }

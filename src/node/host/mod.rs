@@ -13,5 +13,6 @@ pub(crate) mod panics;
 pub(crate) mod peer_address;
 pub(crate) mod resolver;
 pub(crate) mod runtime;
+pub(crate) mod sandbox;
 pub(crate) mod signals;
 pub(crate) mod systemd;

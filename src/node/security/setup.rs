@@ -42,9 +42,10 @@ pub fn init(dir: &Directory) -> Result<(), String> {
 pub fn authority(dir: &Directory) -> Result<KeyRing, String> {
     dir.authority()?.ok_or_else(|| {
         format!(
-            "{} lacks the authority's key: run this on a node of the cluster, and name its security directory with \
-             --dir DIR. `corelog security init` makes a new one",
-            dir.path().display()
+            "{} lacks the authority's key: run this on a node of the cluster. {} Or give it with --dir DIR. \
+             Don't run `corelog security init` if any node has an authority already: it would make a second one",
+            dir.path().display(),
+            Directory::AFTER_JOIN
         )
     })
 }

@@ -62,6 +62,9 @@ impl Directory {
     pub const VARIABLE: &str = "CORELOG_SECURITY__DIR";
     /// The value of that setting for a node that is to use none.
     pub const OFF: &str = "off";
+    /// For a command that has found no directory: it can't know a node's `--data`.
+    pub const AFTER_JOIN: &str = "A node that has joined with a token keeps its keys in the folder 'security' of its \
+        data directory: name that folder in CORELOG_SECURITY__DIR.";
 
     pub fn at(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
