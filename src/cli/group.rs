@@ -176,13 +176,7 @@ impl Seek {
             .to
             .find(&client, &partitions, Isolation::Uncommitted)
             .await?;
-        for outside in places.iter().filter_map(Located::outside) {
-            say(&format!(
-                "corelog: warning: {outside}: consumers may go by auto.offset.reset"
-            ));
-        }
-        let moves = places.into_iter().map(|at| (at.partition, at.offset));
-        let moves: Vec<(TopicPartition, Offset)> = moves.collect();
+        let moves: Vec<(TopicPartition, Offset)> = places.into_iter().map(within_log).collect();
         let done = match self.dry {
             true => moves.iter().map(|(p, _)| (p.clone(), Ok(()))).collect(),
             false => {
@@ -313,6 +307,15 @@ impl Delete {
         }
         outcomes(done.len(), &failed, "delete group")
     }
+}
+
+/// Takes the nearer end for an offset outside the log, as Kafka's tool does.
+fn within_log(place: Located) -> (TopicPartition, Offset) {
+    let offset = place.offset.min(place.end).max(place.start);
+    if let Some(outside) = place.outside() {
+        say(&format!("corelog: warning: {outside}: taking {offset}"));
+    }
+    (place.partition, offset)
 }
 
 /// The protocol has no request that only checks a deletion.

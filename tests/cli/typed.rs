@@ -32,6 +32,23 @@ fn broker() -> Broker {
     broker
 }
 
+/// Commits any offset of t-0 for group `g`, as a consumer may.
+fn commit(broker: &Broker, offset: i64) {
+    use corelog_base::{Offset, PartitionIndex};
+    use corelog_client::{Client, Options, TopicPartition};
+
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.unwrap().block_on(async {
+        let client = Client::connect(&[&broker.address], Options::default())
+            .await
+            .unwrap();
+        let offsets = vec![(TopicPartition::new("t", PartitionIndex(0)), Offset(offset))];
+        client.commit_offsets("g", None, offsets).await.unwrap();
+    });
+}
+
 #[test]
 fn all_commands_read_times_and_partitions_alike() {
     let broker = broker();
@@ -60,6 +77,13 @@ fn all_commands_read_times_and_partitions_alike() {
     broker.check("group offset-delete g -t t -p 0,7", 2, "no partition 7");
     broker.check("consume t -e -p 0 -o 99", 0, "offset 99 is outside");
     broker.check("group seek g -t t -p 0 --to 99", 0, "offset 99 is outside");
+    let committed =
+        || broker.json(&["group", "describe", "g"])[0]["partitions"][0]["committed"].clone();
+    assert_eq!(committed(), 3);
+    broker.check("topic trim t -p 0 -o 1", 0, "");
+    broker.check("group seek g -t t -p 0 --to 0", 0, "taking 1");
+    assert_eq!(committed(), 1);
+    commit(&broker, 99);
     broker.check(
         "group describe g",
         0,
