@@ -218,7 +218,7 @@ pub(crate) fn hint_for(refusal: &str) -> Option<String> {
             "A topic's name has ASCII letters, digits, '.', '_' and '-'. Internal topics can't be \
              written, trimmed or given more partitions."
         }
-        n if n.contains("MESSAGE_TOO_LARGE") => {
+        n if n.contains("MESSAGE_TOO_LARGE") && !n.contains("max.decompressed") => {
             "The topic's setting max.message.bytes bounds a batch: 'corelog topic alter NAME --set \
              max.message.bytes=N'."
         }

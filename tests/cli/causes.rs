@@ -36,3 +36,18 @@ fn only_a_service_is_told_of_its_unit() {
     assert!(!told(serve.env_remove("NOTIFY_SOCKET")).contains("PrivateTmp"));
     assert!(told(serve.env("NOTIFY_SOCKET", dir.path().join("socket"))).contains("PrivateTmp"));
 }
+
+#[test]
+fn a_topic_shows_the_limit_at_which_it_refuses_a_compressed_batch() {
+    let broker = Broker::start_with(&["-s", "broker.socket.request.max.bytes=200000"]);
+    let produce = |bytes| broker.run(&["produce", "t", "-z", "zstd"], &"a".repeat(bytes));
+    assert_eq!(produce(199_000).0, 0);
+    let (_, _, error) = produce(201_000);
+    assert!(
+        error.contains("the limit is 200000 bytes") && !error.contains("max.message.bytes"),
+        "{error}"
+    );
+    let (_, out, _) = broker.run(&["topic", "describe", "t"], "");
+    let is_shown = |line: &str| line.contains("max.decompressed") && line.contains(" 200000");
+    assert!(out.lines().any(is_shown), "{out}");
+}

@@ -40,7 +40,23 @@ impl Image {
 
     /// Every configuration of a topic on which these are set.
     pub fn describe_topic_of(&self, configs: &Configs) -> Vec<DescribedConfig> {
-        self.describe_with(configs, topic_definitions())
+        self.with_limits(self.describe_with(configs, topic_definitions()))
+    }
+
+    /// No batch is decompressed beyond the largest request, so that is the default which counts. A value that somebody
+    /// has set is told as it is: tools that compare it with their own would set it again and again.
+    fn with_limits(&self, mut all: Vec<DescribedConfig>) -> Vec<DescribedConfig> {
+        let is_bounded = |config: &&mut DescribedConfig| {
+            config.name == "max.decompressed.message.bytes"
+                && config.source == ConfigSource::Default
+        };
+        if let Some(config) = all.iter_mut().find(is_bounded) {
+            config.value = Some(self.broker_settings().request_bytes_max.to_string());
+            for synonym in &mut config.synonyms {
+                synonym.value.clone_from(&config.value);
+            }
+        }
+        all
     }
 
     /// Every configuration of a group, whether there is one or not.
@@ -96,7 +112,7 @@ impl Image {
                 .unzip();
             described(definition, values, synonyms)
         };
-        broker_definitions().iter().map(describe).collect()
+        self.with_limits(broker_definitions().iter().map(describe).collect())
     }
 
     /// What is set for all brokers (Kafka's resource BROKER with an empty name), and only that.

@@ -173,7 +173,8 @@ impl Rules {
             recompressed: None,
         };
         if let Some(wanted) = self.codec.filter(|wanted| *wanted != codec) {
-            let batch = recompress(bytes, wanted, self.policy.decompressed_bytes_max)?;
+            let batch = recompress(bytes, wanted, self.policy.decompressed_bytes_max)
+                .map_err(|error| self.refusal(bytes, error))?;
             // What is stored must be within the bound too: consumers size their buffers by it.
             self.check_size(&batch)?;
             checked.header = BatchHeader {
@@ -187,6 +188,14 @@ impl Rules {
 
     /// Names the records at fault, so that a client can send the others again (KIP-467).
     fn refusal(&self, bytes: &[u8], error: corelog_record::Error) -> Refusal {
+        if error.kind == Kind::TooLarge {
+            let why = format!(
+                "{error}: the limit is {} bytes, the smaller of max.decompressed.message.bytes and \
+                 socket.request.max.bytes",
+                self.policy.decompressed_bytes_max
+            );
+            return Fault::new(batch_code(error.kind), why).into();
+        }
         let mut refusal = Refusal::from(error);
         if error.record.is_some()
             && let Ok(all) = refused_records(bytes, &self.policy, RECORDS_NAMED_MAX)
