@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use corelog_client::{Broker, Client};
+use corelog_client::{Broker, Client, Error};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval, sleep};
 
@@ -75,16 +75,20 @@ async fn watch(client: Client, waits: Arc<Mutex<Option<Instant>>>) {
 
 /// Runs beside a command until it ends, and says each new cause of a wait.
 pub(super) async fn explain_waits(client: Client) {
-    let (mut observer, mut said) = (None, None);
+    let (mut may_ask, mut said) = (true, None);
     loop {
         sleep(QUIET_MAX / 2).await;
         // Earlier trouble has passed: the client tries again at least once per second.
         let since = Instant::now();
         sleep(QUIET_MAX / 2).await;
-        if observer.is_none() {
-            observer = second_client(&client).await;
+        let mut cause = None;
+        if may_ask {
+            match controller_problem(&client).await {
+                Ok(problem) => cause = problem,
+                // A user without the ACL would fill the audit log with denials.
+                Err(error) => may_ask = error.is_retriable(),
+            }
         }
-        let cause = controller_problem(observer.as_ref()).await;
         let cause = cause.or_else(|| Some(client.trouble().since(since)?.to_string()));
         if let Some(why) = cause.filter(|why| said.as_ref() != Some(why)) {
             say(&format!("corelog: still waiting: {why}"));
@@ -94,15 +98,15 @@ pub(super) async fn explain_waits(client: Client) {
 }
 
 /// A broker answers in order, so a question on the command's own connection would wait as long as the command.
-async fn second_client(client: &Client) -> Option<Client> {
-    let known = client.known();
-    let addresses: Vec<String> = known.brokers.values().map(Broker::address).collect();
-    let connected = Client::connect_secure(&addresses, impatient(), client.security().clone());
-    connected.await.ok()
-}
-
-async fn controller_problem(observer: Option<&Client>) -> Option<String> {
-    let mut problems = observer?.health().await.ok()?.problems.into_iter();
+async fn controller_problem(client: &Client) -> Result<Option<String>, Error> {
+    let addresses: Vec<String> = client
+        .known()
+        .brokers
+        .values()
+        .map(Broker::address)
+        .collect();
+    let second = Client::connect_secure(&addresses, impatient(), client.security().clone()).await?;
+    let mut problems = second.health().await?.problems.into_iter();
     let found = problems.find(|one| [QUORUM_LOST, NO_CONTROLLER].contains(&one.kind.as_str()));
-    found.map(|problem| problem.message)
+    Ok(found.map(|problem| problem.message))
 }

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use corelog_faults::Serve;
 use serde_json::Value;
 
 use crate::founding::{Node, cluster, nodes};
 use crate::until::{until, until_json};
-use crate::{Broker, run};
+use crate::{BINARY, Broker, free_address, run, scratch};
 
 fn json(path: &Path) -> Value {
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
@@ -117,9 +118,10 @@ fn what_cannot_be_run_says_why() {
 
 #[test]
 fn a_short_run_explains_itself_and_other_replicas_are_refused() {
-    let native = crate::free_address();
-    let broker = Broker::start_with(&["--listen-native", &native]);
-    for (driver, address) in [("kafka", &broker.address), ("native", &native)] {
+    let (data, kafka, native) = (scratch(), free_address(), free_address());
+    let serve = Serve::new(BINARY).kafka(&kafka).native(&native);
+    let _broker = serve.data(data.path()).start();
+    for (driver, address) in [("kafka", &kafka), ("native", &native)] {
         let dir = tempfile::tempdir().unwrap();
         let out = dir.path().to_str().unwrap();
         let measure = |replicas: &str| {
@@ -135,7 +137,7 @@ fn a_short_run_explains_itself_and_other_replicas_are_refused() {
                 out,
             ];
             let all: Vec<&str> = load.split(' ').chain(rest).collect();
-            broker.run(&all, "")
+            run(&kafka, &all, "")
         };
         let (_, text, error) = measure("1");
         let paths = format!("{out}/report.html\n{out}/result.json\n");
