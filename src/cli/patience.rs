@@ -1,13 +1,15 @@
-//! Says why nothing is written, while the client tries again and again.
+//! Says why a command waits, while the client tries again and again.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use corelog_client::Client;
+use corelog_client::{Broker, Client, Error};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, interval};
+use tokio::time::{Instant, interval, sleep};
 
 use super::common::say;
+use super::recover::{NO_CONTROLLER, QUORUM_LOST};
+use super::screen::impatient;
 
 /// A silence that nobody asks about.
 const QUIET_MAX: Duration = Duration::from_secs(3);
@@ -69,4 +71,42 @@ async fn watch(client: Client, waits: Arc<Mutex<Option<Instant>>>) {
             said = Some((Instant::now(), why));
         }
     }
+}
+
+/// Runs beside a command until it ends, and says each new cause of a wait.
+pub(super) async fn explain_waits(client: Client) {
+    let (mut may_ask, mut said) = (true, None);
+    loop {
+        sleep(QUIET_MAX / 2).await;
+        // Earlier trouble has passed: the client tries again at least once per second.
+        let since = Instant::now();
+        sleep(QUIET_MAX / 2).await;
+        let mut cause = None;
+        if may_ask {
+            match controller_problem(&client).await {
+                Ok(problem) => cause = problem,
+                // A user without the ACL would fill the audit log with denials.
+                Err(error) => may_ask = error.is_retriable(),
+            }
+        }
+        let cause = cause.or_else(|| Some(client.trouble().since(since)?.to_string()));
+        if let Some(why) = cause.filter(|why| said.as_ref() != Some(why)) {
+            say(&format!("corelog: still waiting: {why}"));
+            said = Some(why);
+        }
+    }
+}
+
+/// A broker answers in order, so a question on the command's own connection would wait as long as the command.
+async fn controller_problem(client: &Client) -> Result<Option<String>, Error> {
+    let addresses: Vec<String> = client
+        .known()
+        .brokers
+        .values()
+        .map(Broker::address)
+        .collect();
+    let second = Client::connect_secure(&addresses, impatient(), client.security().clone()).await?;
+    let mut problems = second.health().await?.problems.into_iter();
+    let found = problems.find(|one| [QUORUM_LOST, NO_CONTROLLER].contains(&one.kind.as_str()));
+    Ok(found.map(|problem| problem.message))
 }
