@@ -93,6 +93,16 @@ pub fn apply(host: &Host, broker: &Broker, selection: &Selection) -> Result<Appl
     planned.retain(|(_, change)| paths.insert(change.path.clone()));
     for (finding, change) in &planned {
         former.note(finding, change);
+        if let Some(preference) = energy_preference(host, change) {
+            let name = "CPU energy preference".to_owned();
+            former.note(
+                &Finding {
+                    name,
+                    ..Finding::about(finding.setting, "")
+                },
+                &preference,
+            );
+        }
     }
     former.save(host)?;
     let mut steps = Vec::new();
@@ -153,6 +163,19 @@ pub fn undo(host: &Host, selection: &Selection) -> Result<Undone, Error> {
     Ok(Undone {
         outcomes: merged(steps),
         has_rebooted: former.has_rebooted,
+    })
+}
+
+/// What the kernel changes together with a governor. amd-pstate doesn't change it back, and refuses another preference
+/// while the governor is `performance`. So this is saved, and restored, after the governor.
+fn energy_preference(host: &Host, governor: &Change) -> Option<Change> {
+    let folder = governor.path.strip_suffix("/scaling_governor")?;
+    let path = format!("{folder}/energy_performance_preference");
+    let from = governor.form.read(host, &path)?;
+    Some(Change {
+        path,
+        from,
+        ..governor.clone()
     })
 }
 

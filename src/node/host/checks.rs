@@ -110,7 +110,8 @@ pub(crate) fn place_cores(
     }
     Err(format!(
         "cores names CPU {}, and this process may run on {}: name of these, or say how many \
-         cores, such as --cores {}. `corelog tune` proposes a list",
+         cores, such as --cores {}. `corelog tune` proposes a list. For CPUs of isolcpus, start the node with \
+         taskset, or set CPUAffinity in its unit",
         ranges(&refused),
         ranges(allowed),
         allowed.len().min(cpus.len()),

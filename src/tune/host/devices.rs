@@ -71,6 +71,15 @@ impl Disks {
         disks
     }
 
+    /// Most stacked devices pass requests on at once. One of dm-multipath queues them, and offers a choice of schedulers.
+    pub(crate) fn with_queues(&self, host: &Host) -> impl Iterator<Item = &Device> {
+        let queuing = self.stacked.iter().filter(move |device| {
+            let schedulers = host.line(&format!("{}/queue/scheduler", device.folder));
+            schedulers.is_some_and(|offer| offer.contains('['))
+        });
+        queuing.chain(&self.physical)
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = &Device> {
         self.stacked.iter().chain(&self.physical)
     }

@@ -4,12 +4,16 @@ use super::machine::Machine;
 use crate::finding::Finding;
 use crate::host::{Device, Disks, Host, Mount};
 
+/// Parts of the vendor or the model of a SCSI or ATA disk that a hypervisor provides.
+const VIRTUAL_MAKES: [&str; 6] = ["Virtual", "Msft", "VMware", "QEMU", "VBOX", "Google"];
+
 /// A disk that rotates gains by sorted and merged requests, so its queue stays as it is.
 pub(super) fn queue(machine: &Machine, row: Finding, disk: &Device) -> Finding {
     let path = format!("{}/queue/{}", disk.folder, row.setting.path);
     let (setting, row) = (row.setting, machine.compare(row, [path]));
+    let below = Disks::starting_at(machine.host, Some(disk.folder.clone())).physical;
     match row.now.clone() {
-        Some(now) if rotates(machine, disk) == Some(true) => {
+        Some(now) if below.iter().any(|one| rotates(machine, one) == Some(true)) => {
             Finding::about(setting, &disk.name).note(now)
         }
         _ => row,
@@ -102,6 +106,11 @@ fn rotates(machine: &Machine, disk: &Device) -> Option<bool> {
     let read = |file: &str| machine.host.line(&format!("{}/{file}", disk.folder));
     let rotates = read("queue/rotational")? == "1";
     let buses = ["/virtio", "/vbd-", "/VMBUS", "/virtual/"];
-    let is_virtual = buses.iter().any(|bus| disk.folder.contains(bus));
+    let make: String = ["device/vendor", "device/model"]
+        .into_iter()
+        .filter_map(read)
+        .collect();
+    let is_virtual = buses.iter().any(|bus| disk.folder.contains(bus))
+        || VIRTUAL_MAKES.iter().any(|name| make.contains(name));
     (!rotates || !is_virtual).then_some(rotates)
 }

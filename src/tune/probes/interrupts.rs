@@ -3,7 +3,7 @@
 use super::machine::Machine;
 use crate::cpus::{self, Cpus};
 use crate::finding::Finding;
-use crate::host::Device;
+use crate::host::{Device, Host};
 use crate::value::{Change, Form};
 
 const IRQBALANCE_SETTINGS: [&str; 2] = ["/etc/default/irqbalance", "/etc/sysconfig/irqbalance"];
@@ -93,15 +93,12 @@ pub(super) fn packet_steering(machine: &Machine, row: Finding, card: &Device) ->
 pub(super) fn irqbalance(machine: &Machine, row: Finding) -> Finding {
     let host = machine.host;
     let mut processes = host.numbered("/proc", "").into_iter();
-    let is_it = |pid| host.line(&format!("/proc/{pid}/comm")).as_deref() == Some("irqbalance");
-    if !processes.any(is_it) {
+    let is_it =
+        |pid: &usize| host.line(&format!("/proc/{pid}/comm")).as_deref() == Some("irqbalance");
+    let Some(pid) = processes.find(is_it) else {
         return row.good("not running");
-    }
-    let banned = IRQBALANCE_SETTINGS.iter().find_map(|path| {
-        let value = host.field(path, "IRQBALANCE_BANNED_CPULIST=");
-        cpus::from_list(value.first()?.trim_matches(['"', '\'']))
-    });
-    let banned = banned.unwrap_or_default();
+    };
+    let banned = banned_by_irqbalance(host, pid).unwrap_or_default();
     let now = match banned.is_empty() {
         true => "running".to_owned(),
         false => format!("avoids {}", cpus::list(&banned)),
@@ -113,6 +110,39 @@ pub(super) fn irqbalance(machine: &Machine, row: Finding) -> Finding {
     }
     let to_ban = cpus::list(&to_ban);
     row.manual(now, &to_ban).shown_as(format!("avoid {to_ban}"))
+}
+
+/// As irqbalance decides: by the mask, else by the list, else by the kernel's command line. Only root may read the
+/// environment of the process. Others read the file that it comes from, where the last line of a name counts.
+fn banned_by_irqbalance(host: &Host, pid: usize) -> Option<Cpus> {
+    let of_file = || IRQBALANCE_SETTINGS.iter().find_map(|path| host.text(path));
+    let text = host
+        .text(&format!("/proc/{pid}/environ"))
+        .or_else(of_file)
+        .unwrap_or_default();
+    let value = |name: &str| {
+        let mut pairs = text
+            .rsplit(['\0', '\n'])
+            .filter_map(|line| line.split_once('='));
+        let (_, value) = pairs.find(|(key, _)| key.trim() == name)?;
+        Some(value.trim().trim_matches(['"', '\''])).filter(|value| !value.is_empty())
+    };
+    let of_kernel =
+        |file: &str| cpus::from_list(&host.line(&format!("/sys/devices/system/cpu/{file}"))?);
+    match (
+        value("IRQBALANCE_BANNED_CPUS"),
+        value("IRQBALANCE_BANNED_CPULIST"),
+    ) {
+        (Some(mask), _) => cpus::from_mask(mask),
+        (None, Some(list)) => cpus::from_list(list),
+        (None, None) => Some(
+            ["isolated", "nohz_full"]
+                .into_iter()
+                .filter_map(of_kernel)
+                .flatten()
+                .collect(),
+        ),
+    }
 }
 
 /// Newer kernels make the file of a managed interrupt read-only.

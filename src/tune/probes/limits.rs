@@ -1,5 +1,6 @@
 //! Resource limits. Those of this process say nothing about a service, so an installed unit counts instead.
 
+use crate::cpus::{self, Cpus};
 use crate::finding::Finding;
 use crate::host::Host;
 use crate::table::Setting;
@@ -50,6 +51,19 @@ pub(super) fn limit(host: &Host, setting: &'static Setting, limit: &Limit) -> Fi
     }
 }
 
+/// The CPUs that the broker is started on. Empty if the unit doesn't say.
+pub(super) fn affinity(host: &Host) -> Cpus {
+    let lists: Vec<String> = match unit(host) {
+        // systemd merges these lines, and an empty one discards those before it.
+        Some(unit) => assignments(&unit, "CPUAffinity")
+            .take_while(|list| !list.is_empty())
+            .map(|list| list.replace(' ', ","))
+            .collect(),
+        None => host.field("/proc/self/status", "Cpus_allowed_list:"),
+    };
+    cpus::from_list(&lists.join(",")).unwrap_or_default()
+}
+
 /// The unit, followed by what `systemctl edit` has added.
 fn unit(host: &Host) -> Option<String> {
     let read = |folder: &&str| host.text(&format!("{folder}/{UNIT}"));
@@ -64,12 +78,16 @@ fn unit(host: &Host) -> Option<String> {
 
 /// The last `KEY=BOTH` or `KEY=SOFT:HARD`.
 fn assigned(unit: &str, key: &str) -> Vec<String> {
-    let mut pairs = unit.lines().rev().filter_map(|line| line.split_once('='));
-    let last = pairs.find(|(name, _)| name.trim() == key);
-    let values = last
-        .into_iter()
-        .flat_map(|(_, value)| value.trim().split(':'));
+    let values = assignments(unit, key)
+        .take(1)
+        .flat_map(|value| value.split(':'));
     values.map(str::to_owned).collect()
+}
+
+/// The values of `key`, the last one first.
+fn assignments<'a>(unit: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
+    let pairs = unit.lines().rev().filter_map(|line| line.split_once('='));
+    pairs.filter_map(move |(name, value)| (name.trim() == key).then_some(value.trim()))
 }
 
 fn number(text: &str) -> Option<u64> {

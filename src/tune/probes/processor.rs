@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use super::limits::affinity;
 use super::machine::Machine;
 use crate::cpus;
-use crate::finding::Finding;
+use crate::finding::{Finding, Verdict};
 use crate::host::{Device, Host};
 use crate::value::{Change, Form};
 
@@ -12,9 +13,23 @@ const CPU: &str = "/sys/devices/system/cpu/cpu";
 
 pub(super) fn cores(machine: &Machine, row: Finding) -> Finding {
     let now = cpus::list(&machine.layout.configured);
+    let usable = machine.topology.cpus(|_| true);
+    let isolated = &machine.layout.configured - &usable;
     match &machine.layout.proposed {
         _ if machine.topology.cores.is_empty() => row,
-        None => row.good(now),
+        None if isolated.is_subset(&affinity(machine.host)) => row.good(now),
+        None => {
+            let all = cpus::list(&(&usable | &isolated));
+            let verdict = Verdict::Manual(format!(
+                "the broker refuses to start, because isolcpus keeps it off {}: set CPUAffinity={all} with \
+                 `systemctl edit corelog`, or start it with `taskset -c {all}`",
+                cpus::named(&isolated)
+            ));
+            Finding {
+                verdict,
+                ..row.manual(now, &format!("CPUAffinity={all}"))
+            }
+        }
         // `--cores` takes a single number for a count.
         Some(one) if one.len() == 1 => row.manual(now, &format!("{0}-{0}", cpus::list(one))),
         Some(several) => row.manual(now, &cpus::list(several)),

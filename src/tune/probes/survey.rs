@@ -98,7 +98,7 @@ fn probe(machine: &Machine, setting: &'static Setting) -> Vec<Finding> {
         Probe::ManagedInterrupts => of_each(&mut machine.devices(), interrupts::managed),
         Probe::PacketSteering => of_each(&mut cards.iter(), interrupts::packet_steering),
         Probe::Irqbalance => of_host(interrupts::irqbalance),
-        Probe::Queue => of_each(&mut disks.physical.iter(), disk::queue),
+        Probe::Queue => of_each(&mut disks.with_queues(machine.host), disk::queue),
         Probe::WriteCache => of_each(&mut disks.all(), |machine, row, disk| {
             disk::write_cache(machine.host, row, disk)
         }),

@@ -308,3 +308,27 @@ fn no_write_reaches_a_write_cache_or_leaves_the_tree() {
     }
     assert_eq!((tree.values(), other.values()), before);
 }
+
+#[test]
+fn undo_brings_back_the_energy_preference_that_went_with_the_governor() {
+    let tree = Tree::cloud(&temp_dir());
+    let [governor, preference] = ["scaling_governor", "energy_performance_preference"]
+        .map(|file| format!("/sys/devices/system/cpu/cpu0/cpufreq/{file}"));
+    tree.put(&governor, "powersave");
+    tree.put(&preference, "balance_power");
+    let (before, file) = (tree.values(), tree.path(&preference));
+    let governor = tree.path(&governor);
+    let amd_pstate = host(&tree).with_writer(Box::new(move |path: &Path, value: &str| {
+        fs::write(path, value)?;
+        match fs::read_to_string(&governor)?.as_str() {
+            "performance" => fs::write(&file, "performance"),
+            _ => Ok(()),
+        }
+    }));
+    applied(&amd_pstate);
+    has(
+        &undone(&amd_pstate),
+        "changed | CPU energy preference | performance | balance_power",
+    );
+    assert_eq!(tree.values(), before);
+}

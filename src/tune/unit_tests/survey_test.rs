@@ -352,3 +352,61 @@ fn a_wrong_id_is_refused_with_the_one_that_was_meant() {
     assert!(matching("io_uring").has("kernel.io_uring_disabled"));
     assert!(!matching("swap").has("vm.swappiness"));
 }
+
+#[test]
+fn irqbalance_is_judged_by_the_value_that_it_reads() {
+    let tree = Tree::cloud(&temp_dir());
+    tree.put("/proc/8/comm", "irqbalance");
+    let (file, process) = ("/etc/default/irqbalance", "/proc/8/environ");
+    let good = "ok | irqbalance | avoids 1-3,5-7 | -";
+    let bad = "manual | irqbalance | avoids 0 | avoid 1-3,5-7";
+    for (path, text, expected) in [
+        ("/sys/devices/system/cpu/nohz_full", "1-3,5-7", good),
+        (file, "CPUS=00000001\nCPULIST=1-3,5-7", bad),
+        (file, "CPULIST=1-3,5-7\nCPULIST=0", bad),
+        (file, "CPUS=\nCPULIST=0\n CPULIST='1-3,5-7'", good),
+        (file, "CPUS=ee", good),
+        (process, "A=b\0CPULIST=0\0", bad),
+    ] {
+        tree.put(path, &text.replace("CPU", "IRQBALANCE_BANNED_CPU"));
+        check(&tree, &[expected]);
+    }
+}
+
+#[test]
+fn isolated_cpus_are_good_only_for_a_broker_that_is_started_on_them() {
+    let tree = Tree::cloud(&temp_dir());
+    let check = |row: &str| check_with(&tree, "/srv", Cores::Cpus(vec![2, 3]), &[row]);
+    let good = "ok | --cores | 2-3 | -";
+    let bad = "manual | --cores | 2-3 | CPUAffinity=0-7";
+    tree.put("/sys/devices/system/cpu/isolated", "2-3");
+    check(bad);
+    tree.add("/proc/self/status", "Cpus_allowed_list:\t0-7");
+    check(good);
+    for (unit, expected) in [
+        ("", bad),
+        ("CPUAffinity=0 2\nCPUAffinity=3", good),
+        ("CPUAffinity=2\nCPUAffinity=\nCPUAffinity=3", bad),
+    ] {
+        tree.put("/etc/systemd/system/corelog.service", unit);
+        check(expected);
+    }
+}
+
+#[test]
+fn a_multipath_device_has_a_scheduler_and_a_virtual_disk_may_not_rotate() {
+    let tree = Tree::cloud(&temp_dir());
+    let sda = "/sys/devices/pci0000:00/host0/block/sda";
+    let dm = "/sys/devices/virtual/block/dm-0";
+    tree.disk(sda, "[none] mq-deadline", "1");
+    tree.disk(dm, "none [mq-deadline]", "1");
+    tree.link(&format!("{dm}/slaves/sda"), sda);
+    tree.link("/sys/dev/block/253:0", dm);
+    tree.add("/proc/self/mountinfo", "30 20 253:0 / /srv rw - xfs a rw");
+    check(&tree, &["note | scheduler of dm-0 | mq-deadline | -"]);
+    for vendor in ["Msft    ", "VMware  "] {
+        tree.put(&format!("{sda}/device/vendor"), vendor);
+        check(&tree, &["unknown | kind of sda | - | -"]);
+        check(&tree, &["change | scheduler of dm-0 | mq-deadline | none"]);
+    }
+}
