@@ -11,6 +11,7 @@ use super::common::{
     Common, EXIT_PARTIAL, Failure, despite_offline, has_code, outcomes, print, print_json, say,
     table, topics_named,
 };
+use super::keyboard::until_quit;
 use super::screen::{REDRAW_EVERY, impatient, redraw};
 use super::terminal::{fields, visible};
 
@@ -19,7 +20,7 @@ pub(super) struct Describe {
     /// The groups, by their ids.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Go on, and show each change, until interrupted.
+    /// Go on, and show each change, until you press q or Ctrl-C.
     #[arg(short, long)]
     watch: bool,
     #[command(flatten)]
@@ -134,7 +135,7 @@ pub(super) fn shown<T: std::fmt::Display>(value: Option<T>) -> String {
 impl Describe {
     pub(super) async fn run(self) -> Result<(), Failure> {
         if self.watch {
-            return self.follow().await;
+            return until_quit(self.follow()).await;
         }
         let looked = self.look(&self.common.client().await?).await;
         looked.warnings.iter().for_each(|warning| say(warning));

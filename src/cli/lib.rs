@@ -31,6 +31,7 @@ mod health;
 mod hints;
 mod input;
 mod json;
+mod keyboard;
 mod leaving;
 mod listing;
 mod load;

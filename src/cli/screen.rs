@@ -34,8 +34,7 @@ pub(super) fn size() -> Option<(usize, usize)> {
     Some((columns.into(), lines.into()))
 }
 
-/// On a terminal, the text replaces all that is there. Elsewhere it follows, and an empty line after it. The terminal's
-/// modes are left alone, so nothing needs to be restored however the command ends.
+/// On a terminal, the text replaces all that is there. Elsewhere it follows, and an empty line after it.
 pub(super) fn redraw(text: &str) -> Result<(), Failure> {
     if !is_terminal() {
         return print(&format!("{text}\n"));
@@ -61,6 +60,18 @@ pub(super) fn wrapped(sentence: &str, columns: usize) -> String {
         text.extend([gap, word]);
     }
     text + "\n"
+}
+
+/// A name of at most `columns` characters, which is 1 or more. Its middle is left out: long names differ at their ends.
+pub(super) fn shortened(name: &str, columns: usize) -> String {
+    let mut letters: Vec<char> = name.chars().collect();
+    if letters.len() > columns {
+        let start = columns / 2;
+        let end = start + letters.len() - columns;
+        letters.drain(start..end);
+        letters[start] = '…';
+    }
+    letters.into_iter().collect()
 }
 
 /// The last column and the last line stay free. Otherwise the terminal would wrap or scroll.

@@ -7,6 +7,7 @@ use corelog_client::Client;
 use corelog_status::{Detail, Status};
 
 use super::common::{Common, Failure, print, run};
+use super::keyboard::until_quit;
 use super::screen::{self, REDRAW_EVERY, redraw};
 use super::terminal::visible;
 use super::top_text::{Layout, text};
@@ -15,7 +16,7 @@ use super::top_text::{Layout, text};
 const ROWS: usize = 10;
 
 /// Show what the cluster does and what is wrong with it: hints, nodes, topics, groups and clients. On a terminal it
-/// goes on until interrupted.
+/// goes on until you press q or Ctrl-C.
 #[derive(Args)]
 pub(super) struct Top {
     /// Print once and end. That is also done for JSON, and where the output is no terminal.
@@ -43,6 +44,10 @@ impl Top {
             let (columns, rows) = (usize::MAX, self.rows.unwrap_or(ROWS));
             return print(&text(&status, Layout { columns, rows }));
         }
+        until_quit(self.follow(&client, status)).await
+    }
+
+    async fn follow(&self, client: &Client, status: Status) -> Result<(), Failure> {
         let mut looked = Ok(status);
         loop {
             redraw(&match looked {
@@ -50,7 +55,7 @@ impl Top {
                 Err(Failure { message, .. }) => format!("not known\n  {}\n", visible(&message)),
             })?;
             tokio::time::sleep(REDRAW_EVERY).await;
-            looked = look(&client).await;
+            looked = look(client).await;
         }
     }
 

@@ -3,12 +3,15 @@
 use corelog_status::words::{bytes, count, counted, micros, name, seconds, trend};
 use corelog_status::{Client, Finding, Group, Move, Node, Status, Timing, Topic};
 
-use super::screen::wrapped;
+use super::screen::{shortened, wrapped};
 use super::terminal::{table, visible};
+
+/// A name is not shortened to fewer characters.
+const NAME_COLUMNS_MIN: usize = 12;
 
 #[derive(Clone, Copy)]
 pub(super) struct Layout {
-    /// Sentences are wrapped here.
+    /// Sentences are wrapped here, and names are shortened so that their figures end here.
     pub(super) columns: usize,
     /// Of each table but that of the nodes.
     pub(super) rows: usize,
@@ -20,7 +23,9 @@ pub(super) fn text(status: &Status, layout: Layout) -> String {
         .hints
         .iter()
         .map(|hint| format!("hint: {}", hint.message));
-    let sentences = hints.chain(status.findings.iter().map(finding));
+    let (problems, warnings): (Vec<_>, Vec<_>) = status.findings.iter().partition(|f| f.is_problem);
+    let sentences = problems.into_iter().map(finding).chain(hints);
+    let sentences = sentences.chain(warnings.into_iter().map(finding));
     let nodes = [
         "NODE",
         "STATE",
@@ -46,36 +51,23 @@ pub(super) fn text(status: &Status, layout: Layout) -> String {
         "PRINCIPAL",
     ];
     let moves = ["MOVING", "FROM", "TO", "REASON"];
+    let rows = usize::MAX;
+    let whole = Layout { rows, ..layout };
     let sections: [String; 7] = [
         summary(status).into_iter().map(wrap).collect(),
         sentences.map(wrap).collect(),
-        listed(&nodes, &status.nodes, (usize::MAX, 0), |one| {
+        listed(&nodes, &status.nodes, (whole, 0), |one| {
             node(one, status.now_ms)
         }),
-        listed(
-            &topics,
-            &status.topics,
-            (layout.rows, status.topic_count),
-            topic,
-        ),
-        listed(
-            &groups,
-            &status.groups,
-            (layout.rows, status.group_count),
-            group,
-        ),
+        listed(&topics, &status.topics, (layout, status.topic_count), topic),
+        listed(&groups, &status.groups, (layout, status.group_count), group),
         listed(
             &clients,
             &status.clients,
-            (layout.rows, status.clients.len()),
+            (layout, status.clients.len()),
             client,
         ),
-        listed(
-            &moves,
-            &status.moves,
-            (layout.rows, status.move_count),
-            moved,
-        ),
+        listed(&moves, &status.moves, (layout, status.move_count), moved),
     ];
     let sections: Vec<String> = sections.into_iter().filter(|s| !s.is_empty()).collect();
     sections.join("\n")
@@ -165,18 +157,35 @@ fn finding(finding: &Finding) -> String {
     line
 }
 
-/// The first `rows` items, and how many of `all` are left out. Empty without items.
+/// The first items, and how many of `all` are left out. Empty without items.
 fn listed<T>(
     head: &[&str],
     items: &[T],
-    (rows, all): (usize, usize),
+    (layout, all): (Layout, usize),
     row: impl Fn(&T) -> Vec<String>,
 ) -> String {
-    let rows: Vec<Vec<String>> = items.iter().take(rows).map(row).collect();
+    let mut rows: Vec<Vec<String>> = items.iter().take(layout.rows).map(row).collect();
+    shorten_names(head, &mut rows, layout.columns);
     match (rows.len(), all.saturating_sub(rows.len())) {
         (0, _) => String::new(),
         (_, 0) => table(head, &rows),
         (_, more) => format!("{}and {} more\n", table(head, &rows), count(more as u64)),
+    }
+}
+
+/// The first column gets the room that the figures leave. A principal comes after them, and may be cut off.
+fn shorten_names(head: &[&str], rows: &mut [Vec<String>], columns: usize) {
+    let width = |head: &[&str]| {
+        let text = table(head, rows);
+        text.lines()
+            .map(|line| line.chars().count())
+            .max()
+            .unwrap_or(0)
+    };
+    let figures = width(head.strip_suffix(&["PRINCIPAL"]).unwrap_or(head)) - width(&head[..1]);
+    let room = columns.saturating_sub(figures).max(NAME_COLUMNS_MIN);
+    for row in rows {
+        row[0] = shortened(&visible(&row[0]), room);
     }
 }
 
@@ -304,5 +313,17 @@ and 6 more
 ";
         let (columns, rows) = (100, 1);
         assert_eq!(text(&status, Layout { columns, rows }), expected);
+    }
+
+    #[test]
+    fn problems_come_first_and_a_long_name_leaves_room_for_the_figures() {
+        let json = r#"{"hints": [{"message": "h"}], "findings": [{"is_problem": true, "message": "p"}],
+            "groups": [{"id": "köln.example.billing.production.v2"}]}"#;
+        let status = Status::from_json(json.as_bytes()).unwrap();
+        let (columns, rows) = (44, 1);
+        let shown = text(&status, Layout { columns, rows });
+        assert!(shown.contains("problem: p\nhint: h\n"), "{shown}");
+        let group = "\nGROUP          MEMBERS  LAG  LAG-TIME  TREND\nköln.e…ion.v2  -";
+        assert!(shown.contains(group), "{shown}");
     }
 }

@@ -51,6 +51,7 @@ pub(crate) fn print_banner(
         settings.http_listen,
         protocol(settings, ListenerKind::Http, HTTP)
     )?;
+    writeln!(out, "  status page {}", status_page(settings, plan))?;
     if let Some(address) = settings.metrics_listen {
         writeln!(out, "  metrics     {address} (/metrics, no login)")?;
     }
@@ -89,6 +90,17 @@ fn print_listeners(out: &mut impl Write, settings: &Settings, plan: &Plan) -> io
         )?;
     }
     Ok(())
+}
+
+/// No browser opens 0.0.0.0, so the host that clients are told stands for it.
+fn status_page(settings: &Settings, plan: &Plan) -> String {
+    let at = settings.http_listen;
+    let has_tls = settings.protocol_of(ListenerKind::Http, HTTP).has_tls();
+    let scheme = if has_tls { "https" } else { "http" };
+    match plan.listeners.first().filter(|_| at.ip().is_unspecified()) {
+        Some(told) => format!("{scheme}://{}/", HostPort::of(told.host.clone(), at.port())),
+        None => format!("{scheme}://{at}/"),
+    }
 }
 
 /// It works in another terminal of this machine.

@@ -247,6 +247,34 @@ fn a_key_is_found_in_whichever_partition_it_is() {
 }
 
 #[test]
+fn the_start_names_the_page_and_top_leaves_the_terminal_as_it_was() {
+    let mut node = Node::new();
+    node.start(&[]);
+    let line = node.says("status page http://");
+    let kafka = node.kafka();
+    let (host, port) = kafka.split_once(':').unwrap();
+    let url = format!("http://{host}:{}/", port.parse::<u16>().unwrap() + 1);
+    assert!(line.contains(&url), "{line}");
+    until(&kafka, &["top"]);
+    let on_terminal = "import pty, sys; pty.spawn(sys.argv[1:])";
+    let script = r#"trap : INT; was=$(stty -g); "$0" top -b "$1" && [ "$(stty -g)" = "$was" ] && echo restored"#;
+    for key in [b"q", b"\x03"] {
+        let mut top = Command::new("timeout")
+            .args(["300", "python3", "-c", on_terminal])
+            .args(["sh", "-c", script, BINARY, kafka.as_str()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(top.stdout.take().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().contains("NODE")));
+        top.stdin.as_mut().unwrap().write_all(key).unwrap();
+        assert!(lines.any(|line| line.unwrap().contains("restored")));
+        top.wait().unwrap();
+    }
+}
+
+#[test]
 fn top_has_the_phases_of_the_slowest_requests() {
     let (_nodes, _, brokers) = cluster(3);
     until(&brokers, &["topic", "create", "slow", "-r", "3"]);
