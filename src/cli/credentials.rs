@@ -9,7 +9,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use corelog_auth::{ExposeSecret, SecretString};
+use corelog_auth::{ExposeSecret, SecretString, read_saved_text};
 use corelog_client::{Error, Mismatch, Properties, Security, SecurityError};
 use corelog_tls::Protocol;
 use corelog_tls::authority::Directory;
@@ -186,9 +186,9 @@ impl Credentials {
             if key == "sasl.password.file" && !value.is_empty() && owner.is_foreign() {
                 // The caller names this file, and the owner of the other settings may not be able to read it.
                 let unreadable = |e| Failure::usage(format!("{value} can't be read: {e}"));
-                let read = || std::fs::read_to_string(value).map_err(unreadable);
+                let read = || read_saved_text(Path::new(value)).map_err(unreadable);
                 let text = Owner::of_file(Path::new(value)).act(read)?;
-                let line = text.trim_start_matches('\u{feff}').lines().next();
+                let line = text.lines().next();
                 properties.set("sasl.password", line.unwrap_or_default());
             } else {
                 properties.set(key, value);

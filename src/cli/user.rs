@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_auth::{ExposeSecret, Hash, Mechanism, SecretString, random_password};
+use corelog_auth::{
+    ExposeSecret, Hash, Mechanism, SecretString, random_password, stray_characters,
+};
 use corelog_base::{Principal, SavedText};
 use corelog_client::Client;
 use serde_json::json;
@@ -207,7 +209,14 @@ fn read_password(path: &Path) -> Result<SecretString, Failure> {
     let saved = SavedText::decode(&bytes).map_err(|error| wrong(error.to_string()))?;
     match saved.text.lines().next() {
         None | Some("") => Err(wrong("has an empty first line".to_owned())),
-        Some(line) => Ok(line.into()),
+        Some(line) => {
+            if let Some(stray) = stray_characters(line) {
+                say(&format!(
+                    "The password {stray}. If that is not meant, correct the file and run 'corelog user password'."
+                ));
+            }
+            Ok(line.into())
+        }
     }
 }
 

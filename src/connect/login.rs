@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use corelog_auth::{
     ClientLogin, Credentials, ExposeSecret, Hash, Jaas, LoginModule, Mechanism, read_as_latin1,
+    stray_characters,
 };
 
 use crate::properties::secret_of;
@@ -102,6 +103,24 @@ impl Login {
         if let Source::Ambiguous { is_of_java, .. } = &self.0 {
             is_of_java.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// A likely cause, if a broker refuses this login.
+    pub(crate) fn doubt(&self) -> Option<String> {
+        let (Source::Password(written) | Source::Ambiguous { written, .. }) = &self.0 else {
+            return None;
+        };
+        let (Credentials::Plain { user, password } | Credentials::Scram { user, password, .. }) =
+            written
+        else {
+            return None;
+        };
+        let both = [
+            ("user's name", user.as_str()),
+            ("password", password.expose_secret()),
+        ];
+        both.iter()
+            .find_map(|(what, text)| Some(format!("the {what} {}", stray_characters(text)?)))
     }
 
     /// The mechanism's name, as a broker is told it.

@@ -201,3 +201,17 @@ fn quotas_are_set_and_honoured() {
         node.fails(&format!("quota set {wrong}"), 2, &[]);
     }
 }
+
+#[test]
+fn spaces_and_quotes_around_a_password_are_named() {
+    let node = SecureNode::start(&[]);
+    fs::write(node.path("input"), "secret \n").unwrap();
+    node.fails(
+        "user create ann --password-file input",
+        0,
+        &["ends with a space"],
+    );
+    let list = "topic list -X sasl.username=ann -X sasl.password";
+    node.ok(&format!("{list}.file=input"));
+    node.fails(&format!("{list}=\"secret\""), 1, &["password has quotes"]);
+}

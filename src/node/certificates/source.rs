@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use corelog_auth::read_saved_text;
 use corelog_base::TimestampMs;
 use corelog_front::{ClientNames, ListenerTls};
 use corelog_tls::{Acceptor, ClientAuth, Identity, ServerOptions, Stores, Trust};
@@ -185,8 +186,8 @@ impl Source {
                     format!("read {}: {why}", path.display()),
                 )
             };
-            let text = fs::read_to_string(path).map_err(unreadable)?;
-            stores.set(key, text.trim_end_matches(['\n', '\r']))?;
+            let text = read_saved_text(path).map_err(unreadable)?;
+            stores.set(key, text.trim_end_matches('\n'))?;
         }
         let missing = || {
             Error::new(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use corelog_base::TimestampMs;
 use corelog_broker::{Finding, FindingKind, Subject};
 use corelog_metrics::tallies::CERTIFICATE_EXPIRY;
-use corelog_tls::{date, now};
+use corelog_tls::{Certificate, date, now};
 
 use super::expiry::{warning, without_renewed};
 use super::source::Source;
@@ -23,6 +23,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Certificates {
     sources: Vec<Source>,
+    /// Of the certificate that the node issues itself.
+    own_lifetime: Duration,
     /// What the health has been told of [`EXPIRES`] and [`NOT_RELOADED`].
     told: [Option<String>; 2],
 }
@@ -52,6 +54,7 @@ impl Certificates {
         sources.iter_mut().for_each(|source| source.load(now()));
         let certificates = Self {
             sources,
+            own_lifetime: settings.security.certificate_lifetime,
             told: [None, None],
         };
         let mut wrong = certificates.failures();
@@ -177,16 +180,7 @@ impl Certificates {
                 );
             }
         }
-        let in_use = self.sources.iter().flat_map(|source| {
-            let chain = source
-                .identity
-                .iter()
-                .flat_map(|identity| identity.certificates());
-            let trusted = source.trust.iter().map(|trust| trust.certificates());
-            chain.chain(trusted.flat_map(without_renewed))
-        });
-        let expires = warning(in_use, now)
-            .map(|why| format!("{why}: replace its file; no restart is needed"));
+        let expires = self.expiring(now);
         let failure = self.failures().into_iter().next();
         let failure = failure.map(|why| format!("the old certificate stays in use: {why}"));
         let mut news = Vec::new();
@@ -201,6 +195,42 @@ impl Certificates {
             }
         }
         news
+    }
+
+    /// The certificates that expire soon. The remedy depends on who has issued them.
+    fn expiring(&self, now: TimestampMs) -> Option<String> {
+        let [mut own, mut authorities, mut files]: [Vec<&Certificate>; 3] = Default::default();
+        for source in &self.sources {
+            match &source.identity {
+                Some(identity) if source.is_own() => own.push(identity.certificate()),
+                Some(identity) => files.extend(identity.certificates()),
+                None => {}
+            }
+            let trusted = source.trust.iter().map(|trust| trust.certificates());
+            match source.listener {
+                None => authorities.extend(trusted.flat_map(without_renewed)),
+                Some(_) => files.extend(trusted.flat_map(without_renewed)),
+            }
+        }
+        files.retain(|one| !authorities.contains(one));
+        // The node's certificate is backdated, so its dates don't tell when a renewal is overdue.
+        let quarter_ms = i64::try_from(self.own_lifetime.as_millis() / 4).unwrap_or(i64::MAX);
+        own.retain(|one| one.not_after.0 - now.0 < quarter_ms);
+        let remedies = [
+            (
+                own,
+                "the node should have renewed it by now; see its log, and check its clock",
+            ),
+            (
+                authorities,
+                "make a new authority with `corelog security authority`",
+            ),
+            (files, "replace its file; no restart is needed"),
+        ];
+        let sentences = remedies.into_iter().filter_map(|(all, remedy)| {
+            Some(format!("{}: {remedy}", warning(all.into_iter(), now)?))
+        });
+        sentences.reduce(|first, next| format!("{first}. Also, {next}"))
     }
 
     /// Listeners share their files, so each line stands once.

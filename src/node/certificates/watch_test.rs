@@ -3,6 +3,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use corelog_base::TimestampMs;
+use corelog_tls::authority::{Authority, Directory};
 use corelog_tls::now;
 use corelog_tls::testing::TestAuthority;
 
@@ -140,4 +141,25 @@ fn a_certificate_of_short_life_is_named_in_its_last_quarter() {
         "the certificate of CN=short expires on 1970-01-05 00:00:00 UTC"
     );
     assert!(at(5 * DAY_MS).unwrap().contains("expired"));
+}
+
+#[test]
+fn nobody_is_told_to_replace_the_files_that_the_node_writes() {
+    let temp = tempfile::tempdir().unwrap();
+    let (dir, mut settings) = (Directory::at(temp.path()), Settings::default());
+    let authority = Authority::generate(now()).unwrap();
+    fs::write(dir.authority_certificate(), authority.anchor().pem()).unwrap();
+    fs::write(dir.node_key_store(), key_store("node", 8)).unwrap();
+    let path = temp.path().to_str().unwrap();
+    settings.set("security.dir", path).unwrap();
+    settings.set("security.certificate_seconds", "8d").unwrap();
+    let mut certificates = Certificates::load(&mut settings).unwrap();
+    assert_eq!(look(&mut certificates, in_days(5)), "");
+    for (at, remedy) in [
+        (in_days(7), "should have renewed"),
+        (authority.anchor().not_after(), "security authority"),
+    ] {
+        let told = look(&mut certificates, at);
+        assert!(told.contains(remedy) && !told.contains("replace"), "{told}");
+    }
 }

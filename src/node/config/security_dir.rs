@@ -13,6 +13,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use corelog_auth::read_saved_text;
 use corelog_base::Unit;
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, LEVELS};
 use corelog_peers::{Credentials, MutualTls, Stage};
@@ -120,7 +121,7 @@ impl SecuritySettings {
             Some(TokenSource::Text(token)) => Ok(Some(token.clone())),
             Some(TokenSource::File(path)) => {
                 let shown = path.display();
-                let text = std::fs::read_to_string(path);
+                let text = read_saved_text(path);
                 let text = text.map_err(|e| format!("read the token in {shown}: {e}"))?;
                 text.parse()
                     .map(Some)
@@ -227,7 +228,10 @@ impl Settings {
 
 #[cfg(test)]
 mod tests {
+    use corelog_auth::ExposeSecret;
     use corelog_base::NodeId;
+    use corelog_tls::authority::Authority;
+    use corelog_tls::now;
 
     use super::*;
 
@@ -289,5 +293,25 @@ mod tests {
         let refused = Settings::default().set("security.token", "corelog1.nearly");
         let refused = refused.unwrap_err();
         assert!(refused.contains("altered or cut short") && !refused.contains("nearly"));
+    }
+
+    #[test]
+    fn a_token_survives_mail_and_editors() {
+        let token = Authority::generate(now()).unwrap().token(now(), None);
+        let text = token.text();
+        let (start, end) = text.expose_secret().split_at(72);
+        let wide = format!("\u{feff}{start}{end}\r\n");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut settings = Settings::default();
+        let path = file.path().to_str().unwrap();
+        settings.set("security.token_file", path).unwrap();
+        for bytes in [
+            format!("> {start}\r\n> {end}\r\n").into_bytes(),
+            format!("“{start}=\n\u{200b}{end}”").into_bytes(),
+            wide.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ] {
+            std::fs::write(path, bytes).unwrap();
+            assert_eq!(settings.security.token().unwrap().unwrap().id(), token.id());
+        }
     }
 }

@@ -420,7 +420,8 @@ mod tests {
         assert_eq!(
             refused,
             "cores names CPU 8-9, and this process may run on 0-2,4: name of these, or say how \
-             many cores, such as --cores 4. `corelog tune` proposes a list"
+             many cores, such as --cores 4. `corelog tune` proposes a list. For CPUs of isolcpus, start the node \
+             with taskset, or set CPUAffinity in its unit"
         );
     }
 }

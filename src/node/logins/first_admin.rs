@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_auth::{SecretString, random_salt};
+use corelog_auth::{SecretString, random_salt, read_saved_text, stray_characters};
 use corelog_base::Principal;
 use corelog_broker::Broker;
 use corelog_cluster::{
@@ -26,14 +26,14 @@ impl FirstAdmin {
     /// The file can't be read, or doesn't hold one line.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let wrong = |why: &str| format!("sasl.admin_password_file: {}: {why}", path.display());
-        let text = std::fs::read_to_string(path).map_err(|error| wrong(&error.to_string()))?;
-        let mut lines = text
-            .trim_start_matches('\u{feff}')
-            .lines()
-            .filter(|line| !line.is_empty());
+        let text = read_saved_text(path).map_err(|error| wrong(&error.to_string()))?;
+        let mut lines = text.lines().filter(|line| !line.is_empty());
         let (Some(password), None) = (lines.next(), lines.next()) else {
             return Err(wrong("it must hold one line, the password"));
         };
+        if let Some(stray) = stray_characters(password) {
+            tracing::warn!("the password in {} {stray}", path.display());
+        }
         Ok(Self(stored_credentials(
             &SecretString::from(password),
             &random_salt(),

@@ -139,7 +139,9 @@ impl FromStr for Token {
     type Err = TokenRefusal;
 
     fn from_str(text: &str) -> Result<Self, TokenRefusal> {
-        Self::decode(text.trim()).ok_or(TokenRefusal::Altered)
+        // Mail and chat add line ends, quotes and the like. The checksum tells whether the rest is whole.
+        let is_foreign = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
+        Self::decode(&text.replace(is_foreign, "")).ok_or(TokenRefusal::Altered)
     }
 }
 
