@@ -1,9 +1,13 @@
 //! `corelog man-pages`.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use clap_mangen::Man;
+use clap_mangen::roff::{Roff, bold, roman};
 
 use super::common::{Failure, run};
 
@@ -17,9 +21,40 @@ pub(crate) struct ManPages {
 
 impl ManPages {
     pub(crate) fn run(self, command: clap::Command) -> ExitCode {
+        let mut command = command.disable_help_subcommand(true);
+        command.build();
         let written = std::fs::create_dir_all(&self.dir)
-            .and_then(|()| clap_mangen::generate_to(command, &self.dir))
+            .and_then(|()| write_pages(&command, &self.dir))
             .map_err(|e| Failure::refused(format!("write to {}: {e}", self.dir.display())));
         run(async move { written })
     }
+}
+
+fn write_pages(command: &clap::Command, dir: &Path) -> io::Result<()> {
+    let page = Man::new(command.clone().after_help(None::<&'static str>));
+    let mut file = File::create(dir.join(page.get_filename()))?;
+    page.render(&mut file)?;
+    if let Some(text) = command.get_after_help() {
+        notes(&text.to_string()).to_writer(&mut file)?;
+    }
+    let mut shown = command.get_subcommands().filter(|one| !one.is_hide_set());
+    shown.try_for_each(|one| write_pages(one, dir))
+}
+
+/// The text after the options. An indented line is an example, or a name and its meaning with two spaces between them.
+fn notes(text: &str) -> Roff {
+    let mut roff = Roff::new();
+    roff.control("SH", ["NOTES"]);
+    for line in text.lines() {
+        match line.strip_prefix("  ").map(|rest| rest.split_once("  ")) {
+            Some(Some((name, meaning))) => roff
+                .control("TP", [])
+                .text([bold(name)])
+                .text([roman(meaning.trim())]),
+            Some(None) => roff.control("nf", []).text([roman(line)]).control("fi", []),
+            None if line.is_empty() => roff.control("PP", []),
+            None => roff.text([roman(line)]),
+        };
+    }
+    roff
 }

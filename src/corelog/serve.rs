@@ -29,7 +29,7 @@ pub(crate) struct Serve {
 fn keys() -> String {
     let lines = KEYS
         .iter()
-        .map(|key| format!("  {:<26} {}", key.name, key.help));
+        .map(|key| format!("  {:<25}  {}", key.name, key.help));
     format!("Settings:\n{}", lines.collect::<Vec<_>>().join("\n"))
 }
 

@@ -102,7 +102,9 @@ fn each_command_has_a_man_page() {
     assert_eq!(run("", &arguments, ""), (0, String::new(), String::new()));
     for (page, words) in [
         ("corelog.1", "Exit codes"),
-        ("corelog-serve.1", "kafka.listen"),
+        ("corelog-serve.1", ".TP\n\\fBkafka.listen\\fR\naddress"),
+        ("corelog-serve.1", r"\fBsecurity.certificate_seconds\fR"),
+        ("corelog-top.1", "CORELOG_BOOTSTRAP"),
         ("corelog-topic-create.1", r"\-\-partitions"),
     ] {
         let text = fs::read_to_string(pages.join(page)).unwrap();
