@@ -7,10 +7,10 @@ use super::founding::{Node, cluster};
 use super::*;
 
 #[test]
-fn a_lost_node_is_a_warning_and_a_lost_quorum_an_error() {
+fn an_unreachable_node_is_a_warning_and_a_lost_quorum_an_error() {
     let (mut nodes, join, _) = cluster(3);
     let name = |node: &Node| format!("node {} at {}", node.identity().1, node.name());
-    let lost = format!("WARN {} is lost", name(&nodes[1]));
+    let lost = format!("WARN {} is unreachable", name(&nodes[1]));
     nodes[1].kill();
     nodes[0].says(&lost);
     nodes[2].kill();

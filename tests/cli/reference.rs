@@ -123,7 +123,7 @@ fn broker_row(definition: &Definition) -> Vec<String> {
     } else {
         "start"
     };
-    let mut meaning = definition.documentation.to_owned();
+    let mut meaning = definition.meaning().to_owned();
     let inherits = |other: &&Definition| {
         other
             .synonyms
@@ -131,11 +131,11 @@ fn broker_row(definition: &Definition) -> Vec<String> {
             .any(|(name, _)| *name == definition.name)
     };
     for (kind, definitions) in [
-        ("Topic", topic_definitions()),
-        ("Group", group_definitions()),
+        ("topic", topic_definitions()),
+        ("group", group_definitions()),
     ] {
         if let Some(other) = definitions.iter().find(inherits) {
-            meaning += &format!(" {kind} setting: `{}`.", other.name);
+            meaning += &format!(" It is the default of the {kind} setting `{}`.", other.name);
         }
     }
     let (name, changes) = (code(definition.name), format!("{scope}, {when}"));

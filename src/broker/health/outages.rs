@@ -64,7 +64,7 @@ impl Outages {
                 tracing::warn!(
                     under_replicated = health.under_replicated,
                     offline = health.leaderless,
-                    "node {node} at {address} is lost: start it, or check the network between the two"
+                    "node {node} at {address} is unreachable: start it, or check the network between the two"
                 );
             }
             Change::Ended(node) if view.image.node(node).is_some() => {

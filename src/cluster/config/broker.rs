@@ -3,7 +3,7 @@
 //! `Told` rows say what this broker does under the name that tools know; they cannot be set, for
 //! nothing would read them. `File` rows are read at start, `Dynamic` ones at any time.
 
-use super::topic::{CODECS, DURABILITIES, POLICIES, TIMESTAMPS};
+use super::topic::{CODECS, DURABILITIES, POLICIES, TIMESTAMPS, topic_definitions};
 use super::types::find;
 use super::{Access, Check, ConfigType, ConnectionLimits, Definition};
 use Access::{Dynamic, File, Told};
@@ -79,7 +79,7 @@ static DEFINITIONS: &[Definition] = &[
         "background.threads",
         Int,
         Some("1"),
-        "Each core has its own threads for cold file work.",
+        "Each core has its own threads for file operations that block.",
     ),
     told(
         "broker.id",
@@ -1019,6 +1019,16 @@ static DEFINITIONS: &[Definition] = &[
 ];
 
 impl Definition {
+    /// What users are told. The default of a topic setting has the text of that setting.
+    pub fn meaning(&self) -> &'static str {
+        if self.documentation != DEFAULT_OF_TOPICS {
+            return self.documentation;
+        }
+        let inherits = |topic: &&Self| topic.synonyms.iter().any(|(name, _)| *name == self.name);
+        let topic = topic_definitions().iter().find(inherits);
+        topic.unwrap_or(self).documentation
+    }
+
     /// Whether the broker does what a configuration file says under this name.
     pub fn is_obeyed(&self) -> bool {
         self.access != Told && self.documentation != NOT_READ && self.name != CORDONED
@@ -1051,7 +1061,7 @@ mod tests {
 
     #[test]
     fn what_topics_obey_may_be_set() {
-        for definition in crate::topic_definitions() {
+        for definition in topic_definitions() {
             for (synonym, _) in definition.synonyms {
                 let access = broker_definition(synonym).expect("listed").access;
                 let fixed = *synonym == "unclean.leader.election.enable";

@@ -131,6 +131,6 @@ fn described(
         read_only: matches!(definition.access, Access::Told | Access::File),
         sensitive,
         synonyms,
-        documentation: definition.documentation,
+        documentation: definition.meaning(),
     }
 }

@@ -53,7 +53,7 @@ pub struct Flags {
     /// Host that native clients are told; needed when listening on every address.
     #[arg(long, value_name = "HOST")]
     advertise_native: Option<String>,
-    /// Address for /live, /ready and /metrics.
+    /// Address for the status page, /live, /ready and /metrics.
     #[arg(long, value_name = "ADDR")]
     listen_http: Option<String>,
     /// Security of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.

@@ -290,7 +290,7 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "http.listen",
-        "address of /live, /ready, /metrics (127.0.0.1:9644)",
+        "address of the status page, /live, /ready and /metrics (127.0.0.1:9644)",
         |s, v| {
             s.http_listen = HostPort::one(v)?;
             Ok(())
@@ -316,7 +316,7 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "protocol",
-        "of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL (PLAINTEXT)",
+        "of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL (PLAINTEXT; a secured node has SASL_SSL, and SSL for HTTP beyond loopback)",
         |s, v| v.parse().map(|protocol| s.protocols.all = Some(protocol))
     ),
     key!(
@@ -399,7 +399,7 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "acl.enforce",
-        "allow nothing without an ACL, even if no listener authenticates (true if one does)",
+        "allow nothing without an ACL, even if no listener authenticates (true if a listener authenticates)",
         |s, v| {
             s.authorization.enforce = Some(flag(v)?);
             Ok(())
