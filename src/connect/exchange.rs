@@ -31,7 +31,8 @@ impl Exchange {
     /// # Errors
     /// If there is no token to be had.
     pub async fn start(login: &Login, address: &str) -> Result<Self, ConnectError> {
-        let context = format!("log in to {address} by {}", login.mechanism());
+        let mut context = format!("log in to {address} by {}", login.mechanism());
+        context.extend(login.doubt().map(|doubt| format!(" ({doubt})")));
         // Boxed, or the future of every call that may connect would hold an HTTP client.
         let started: Pin<Box<dyn Future<Output = _> + Send + '_>> = Box::pin(login.start());
         let started: Result<_, corelog_auth::Error> = started.await;

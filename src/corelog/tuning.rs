@@ -47,7 +47,7 @@ pub(crate) struct Tune {
 
 #[derive(Subcommand)]
 enum Command {
-    /// List the settings that deviate. Changes nothing and needs no root; exit code 1 if one does.
+    /// List the settings that deviate. Changes nothing and needs no root; exit code 1 if a setting deviates.
     Check {
         #[command(flatten)]
         only: Only,

@@ -1052,6 +1052,8 @@ mod tests {
     fn sorted_and_sound() {
         assert!(DEFINITIONS.is_sorted_by(|a, b| a.name < b.name));
         for definition in DEFINITIONS {
+            let name = definition.name;
+            assert_ne!(definition.meaning(), DEFAULT_OF_TOPICS, "{name}");
             if let Some(default) = definition.default {
                 let parsed = definition.parse(default);
                 assert_eq!(parsed.as_deref(), Ok(default), "{}", definition.name);
