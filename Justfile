@@ -136,7 +136,7 @@ peers-transactions *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run transactions {{ARGUMENTS}}
 
 # Three nodes beside three of Apache Kafka, and the aims of three replicas: rates, bytes written, CPU, repair and pauses.
-# docs/bench-cluster.md has the parts: just bench-cluster --rounds 1 --parts bytes fresh cpu disk
+# docs/internals/bench-cluster.md has the parts: just bench-cluster --rounds 1 --parts bytes fresh cpu disk
 bench-cluster *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run cluster {{ARGUMENTS}}
 

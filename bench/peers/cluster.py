@@ -3,7 +3,7 @@
 Both have three replicas, `min.insync.replicas=2` and producers with `acks=all`. corelog flushes each record
 first, Apache Kafka does not. One cluster runs at a time, in turns, with fresh folders. A pause is the
 longest that a record waited for its acknowledgement. Each figure is printed as soon as it is measured; a table
-of all figures and a table of the aims follow at the end. docs/bench-cluster.md describes the parts.
+of all figures and a table of the aims follow at the end. docs/internals/bench-cluster.md describes the parts.
 """
 
 import contextlib

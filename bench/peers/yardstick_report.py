@@ -13,6 +13,7 @@ FLUSHED, WRITTEN, KAFKA = "corelog, flushed", "corelog, written", "Apache Kafka"
 TAIL = "1000:16:12, half rate"
 # The part `one` runs its loads of single records no longer.
 SMALL_SECONDS = 5
+AIMS_PAGE = "internals/performance.md"
 COLUMNS = {
     "rate": "records/s", "p50": "p50, ms", "p99": "p99, ms", "p99.9": "p99.9, ms", "bytes": "bytes written per byte",
     "cpu": "CPU per record, µs", "instructions": "instructions per record", "allocations": "allocations per record",
@@ -122,16 +123,25 @@ def plot(runs: list[Run]) -> str:
     return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
 
 
-def rewrite(page: str, part: str, runs: list[Run], seconds: float) -> None:
+def replace(path: pathlib.Path, part: str, text: str) -> None:
     """Replaces what stands between the two marks of a part."""
-    path, mark = pathlib.Path(page), f"<!-- yardstick: {part} -->\n"
+    mark = f"<!-- yardstick: {part} -->\n"
     pieces = path.read_text().split(mark)
     if len(pieces) != 3:
-        raise SystemExit(f"{page} needs the line {mark.strip()} twice, around the tables to replace")
+        raise SystemExit(f"{path} needs the line {mark.strip()} twice, around the table to replace")
+    path.write_text(mark.join([pieces[0], text.rstrip() + "\n\n", pieces[2]]))
+
+
+def rewrite(page: str, part: str, runs: list[Run], seconds: float) -> None:
+    """Writes the figures of a part to the users' page, and its aims to the developers' page if that lies below it."""
+    path = pathlib.Path(page)
+    figures, _, aims = tables(part, runs).rstrip().partition("\n\n")
     count = len(rounds(runs, (*runs[0][:2], "")))
     method = f"Medians of {count} rounds" if count > 1 else "One run"
-    pieces[1] = f"{method}{'' if part in ('repair', 'counts') else f' of {seconds} s'}.\n\n{tables(part, runs)}\n"
+    text = f"{method}{'' if part in ('repair', 'counts') else f' of {seconds} s'}.\n\n{figures}"
     if part == "one":
-        pieces[1] += f"Loads of single records run for {min(seconds, SMALL_SECONDS)} s.\n\n"
+        text += f"\n\nLoads of single records run for {min(seconds, SMALL_SECONDS)} s."
         path.with_name("one-node.svg").write_text(plot(runs))
-    path.write_text(mark.join(pieces))
+    replace(path, part, text)
+    if (developers := path.parent / AIMS_PAGE).exists():
+        replace(developers, part, aims)

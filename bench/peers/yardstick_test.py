@@ -18,7 +18,12 @@ class Report(unittest.TestCase):
         with tempfile.TemporaryDirectory() as folder:
             page, mark = pathlib.Path(folder, "page.md"), "<!-- yardstick: one -->\n"
             page.write_text(mark.join(["before\n", "stale\n", "after\n"]))
+            aims = page.parent / report.AIMS_PAGE
+            aims.parent.mkdir()
+            aims.write_text(page.read_text())
             report.rewrite(str(page), "one", RUNS, 30)
+            self.assertIn("| **0.8** | 1.1 |", aims.read_text().split(mark)[1])
+            self.assertNotIn("| aim |", page.read_text())
             before, tables, after = page.read_text().split(mark)
             self.assertEqual((before, after), ("before\n", "after\n"))
             self.assertTrue(tables.startswith("Medians of 3 rounds of 30 s."), tables)

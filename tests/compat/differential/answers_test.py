@@ -35,7 +35,7 @@ class Comparison(unittest.TestCase):
         self.assertFalse(known.covers("Produce: leader: ErrorCode: 0 -> 3 (v3-4)"))
 
     def test_the_page_names_every_listed_difference(self):
-        page = (HERE.parents[2] / "docs" / "kafka-differences.md").read_text()
+        page = (HERE.parents[2] / "docs" / "internals" / "kafka-answers.md").read_text()
         for entry in answers.known_in((HERE / "differences.toml").read_text()):
             self.assertIn(entry.name, page)
 
