@@ -1,23 +1,14 @@
 // The view of the whole cluster.
 
+import { ROWS, firstRows } from "./lists.js";
+import { blames, notes } from "./notes.js";
 import {
-  button, bytes, chart, count, counted, el, meter, micros, name, note, plain, rate, seconds, section, table, topicLink,
+  button, bytes, chart, count, counted, el, known, meter, micros, name, rate, redraw, seconds, section, table, topicLink,
   warnIf, withProperties,
 } from "./parts.js";
 
 /** Between two points of the history. */
 const POINT_SECONDS = 10;
-/** Rows of a list until the viewer asks for all. */
-const ROWS = 8;
-const LEADS = {
-  quorum_lost: "Quorum lost.",
-  node_down: "Node down.",
-  disk_filling: "Disk filling up.",
-  slow_disk: "Slow disk.",
-  hot_core: "Hot core.",
-  tiny_batches: "Tiny batches.",
-  lagging_group: "Lagging group.",
-};
 const PHASES = [
   ["queue", "waits behind earlier requests"],
   ["hop", "checked, and taken to its core"],
@@ -27,7 +18,8 @@ const PHASES = [
 ];
 
 export function clusterView() {
-  const node = el("div");
+  const [upper, lower, lists] = [el("div"), el("div"), ["topics", "groups"].map(firstRows)];
+  const node = el("div", upper, el("div.pair", lists.map((list) => list.node)), lower);
   const opened = new Set();
   const update = (status) => {
     /** The first rows of a list, or all that were told. */
@@ -40,38 +32,16 @@ export function clusterView() {
         : all > rows.length && `and ${count(all - rows.length)} more`;
       return [table(columns, shown), rest && el("p.faint", rest)];
     };
-    node.replaceChildren(el("div",
-      notes(status), cards(status), phases(status), nodes(status),
-      el("div.pair", topics(status, listed), groups(status, listed)),
-      clients(status, listed), moves(status, listed)));
+    redraw(upper, notes(status), cards(status), phases(status), nodes(status));
+    lists.forEach((list) => list.update(status));
+    redraw(lower, clients(status, listed), moves(status, listed));
   };
   return { node, update };
 }
 
-/** Whether a hint of this kind is about this subject. */
-function blames(status, kind, key, value) {
-  return status.hints.some((hint) => hint.kind === kind && hint[key] === value);
-}
-
-function notes(status) {
-  const hints = status.hints.map((hint) => {
-    const isGrave = hint.kind === "quorum_lost" || hint.kind === "node_down";
-    const age = hint.since_ms !== null && el("span.faint", `(for ${seconds((status.now_ms - hint.since_ms) / 1000)})`);
-    const sentence = hint.message[0].toUpperCase() + hint.message.slice(1);
-    const lead = hint.kind === "hot_core" && hint.partition !== null ? "Hot partition." : LEADS[hint.kind];
-    return note(isGrave, lead ?? "Hint.", plain(sentence), ". ", age);
-  });
-  // The hint says the same.
-  const isTold = (finding) => finding.kind === "controller_quorum_lost" && blames(status, "quorum_lost", "node", null);
-  const findings = status.findings.filter((finding) => !isTold(finding)).map((finding) => {
-    const more = finding.partition_count > 1 ? ` and ${count(finding.partition_count - 1)} more` : "";
-    return note(finding.is_problem, finding.is_problem ? "Problem." : "Warning.",
-      finding.node !== null && `Node ${finding.node}: `, finding.partition && `${finding.partition.join("-")}${more}: `,
-      plain(finding.message), finding.command && ["; run ", el("code", finding.command)], ".");
-  });
-  const isAlone = !status.is_upgrade_finalized && status.nodes.length > 1;
-  const alone = isAlone && note(false, "Upgrade not finalized.", `Until it is, these are the figures of node ${status.answered_by} only.`);
-  return withProperties(el("div", hints, findings, alone), { id: "notes" });
+/** Bytes without records come from a version that counts none, or from less than one record per second. */
+function recordRate(figures) {
+  return figures.in_records_per_second || (figures.in_bytes_per_second > 0 ? null : 0);
 }
 
 function cards(status) {
@@ -79,13 +49,15 @@ function cards(status) {
     const values = [...status.history.map((point) => point[key]), now];
     if (values.length === 1) values.push(now);
     const age = (index) => seconds((values.length - 1 - index) * POINT_SECONDS);
-    return el("div.card", el("div.faint", title), el("div.value", value),
+    return el("div.card", el("div.faint", title), el("div.value", status.nodes.some((node) => node.figures) ? value : known(null)),
       chart(values, (at, index) => `${spell(at)}, ${age(index)} ago`),
       el("div.axis", el("span", `last ${age(0)}`), el("span", `peak ${spell(Math.max(...values))}`)));
   };
+  const isCounted = status.nodes.every(({ figures }) => !figures || recordRate(figures) !== null);
+  const records = el("small", known(isCounted ? status.in_records_per_second : null, count), " records/s");
   const p99 = status.produce.p99_us;
   return el("div.cards",
-    curve("in", "in", status.in_bytes_per_second, rate),
+    curve("in", "in", status.in_bytes_per_second, rate, [rate(status.in_bytes_per_second), " ", records]),
     curve("out", "out", status.out_bytes_per_second, rate),
     curve("produce, p99", "p99_us", p99, micros, status.produce.count ? micros(p99) : "–"),
     diskCard(status));
@@ -157,6 +129,7 @@ function nodes(status) {
     ["node", (node) => [el("b", String(node.id)), " ", el("span.faint", name(node.address), node.rack && [", ", name(node.rack)])], "words"],
     ["state", state],
     ["leads", (node) => `${count(node.leads)} of ${count(node.replicas)}`],
+    ["records/s", measured((figures) => known(recordRate(figures), count))],
     ["in", measured((figures) => rate(figures.in_bytes_per_second))],
     ["out", measured((figures) => rate(figures.out_bytes_per_second))],
     ["produce, p99", measured(({ produce }) => (produce.count ? micros(produce.p99_us) : "–"))],
@@ -164,35 +137,6 @@ function nodes(status) {
     ["disk", measured(disk), "words"],
     ["busiest core", measured(core), "words"],
   ], status.nodes));
-}
-
-function topics(status, listed) {
-  return section("topics", "Topics", "the busiest first", listed("topics", [
-    ["topic", (topic) => topicLink(topic.name), "words"],
-    ["partitions", (topic) => count(topic.partitions)],
-    ["in", (topic) => warnIf(blames(status, "hot_core", "topic", topic.name), rate(topic.in_bytes_per_second))],
-    ["out", (topic) => rate(topic.out_bytes_per_second)],
-    ["on disk", (topic) => warnIf(blames(status, "disk_filling", "topic", topic.name), bytes(topic.size_bytes))],
-  ], status.topics, status.topic_count, "No topics to show."));
-}
-
-function trend(group) {
-  const change = group.trend_records_per_minute;
-  if (change === null) return "–";
-  if (change === 0) return group.members === 0 && group.lag_records > 0 ? "nobody reads" : "steady";
-  const size = Math.abs(change);
-  return `${change > 0 ? "grows" : "shrinks"} ${size < 120 ? `${size}/min` : `${count(Math.floor(size / 60))}/s`}`;
-}
-
-function groups(status, listed) {
-  const marked = (cell) => (group) => warnIf(blames(status, "lagging_group", "group", group.id), cell(group));
-  return section("groups", "Consumer groups", "the largest lag first", listed("groups", [
-    ["group", (group) => name(group.id), "words"],
-    ["members", (group) => (group.members === null ? "–" : count(group.members))],
-    ["lag", marked((group) => count(group.lag_records))],
-    ["in time", marked((group) => seconds(group.lag_seconds))],
-    ["trend", marked(trend)],
-  ], status.groups, status.group_count, "No groups to show."));
 }
 
 function clients(status, listed) {

@@ -1,7 +1,10 @@
 // Asks for the status every two seconds, and shows the view that the address names.
 
 import { clusterView } from "./cluster.js";
-import { ask, count, counted, el, note } from "./parts.js";
+import { groupView } from "./group.js";
+import { isList, listView } from "./lists.js";
+import { place } from "./live.js";
+import { ask, count, counted, el, isViewerBusy, note } from "./parts.js";
 import { topicView } from "./topic.js";
 
 const ASK_EVERY_MS = 2000;
@@ -10,11 +13,18 @@ const byId = (id) => document.getElementById(id);
 /** Has `node`, which is shown, and `update(status)`. */
 let view;
 let latest;
-let isPressed = false;
+
+function chosenView() {
+  const { topic, group, view: id } = place();
+  if (topic !== undefined) return ["topics", topicView(topic)];
+  if (group !== undefined) return ["groups", groupView(group)];
+  return isList(id) ? [id, listView(id)] : ["cluster", clusterView()];
+}
 
 function route() {
-  const topic = new URLSearchParams(location.hash.slice(1)).get("topic");
-  view = topic === null ? clusterView() : topicView(topic);
+  const [tab, chosen] = chosenView();
+  view = chosen;
+  for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.dataset.tab === tab ? "page" : null;
   byId("view").replaceChildren(view.node);
   if (latest) view.update(latest);
 }
@@ -48,8 +58,7 @@ async function look() {
   byId("silence").replaceChildren();
   byId("view").classList.remove("stale");
   showHeader(latest);
-  // A redraw would swallow a click, or take away text that the viewer is about to copy.
-  if (!isPressed && getSelection().isCollapsed) view.update(latest);
+  if (!isViewerBusy()) view.update(latest);
 }
 
 async function keepLooking() {
@@ -60,8 +69,6 @@ async function keepLooking() {
   }
 }
 
-addEventListener("pointerdown", () => (isPressed = true));
-for (const event of ["pointerup", "pointercancel", "contextmenu", "blur"]) addEventListener(event, () => (isPressed = false));
 addEventListener("hashchange", route);
 route();
 keepLooking();

@@ -1,4 +1,4 @@
-// What both views are made of. A string only ever becomes a text node or the value of a fixed attribute.
+// What all views are made of. A string only ever becomes a text node or the value of a fixed attribute.
 
 const SVG = "http://www.w3.org/2000/svg";
 /** A node that takes longer is told to be silent. */
@@ -28,8 +28,39 @@ export function name(text) {
   return el("bdi", text === "" ? el("span.faint", "no name") : plain(short));
 }
 
-export function topicLink(topic, text = topic) {
-  return withProperties(el("a", text), { href: "#" + new URLSearchParams({ topic }) });
+export const link = (place, text) => withProperties(el("a", text), { href: "#" + new URLSearchParams(place) });
+export const topicLink = (topic, text = topic) => link({ topic }, text);
+export const groupLink = (group, text = name(group)) => link({ group }, text);
+
+/** A figure that is not known never looks like zero. */
+export function known(value, spell) {
+  return value == null ? withProperties(el("span.faint", "–"), { title: "not known" }) : spell(value);
+}
+
+export function card(title, value, ...remark) {
+  return el("div.card", el("div.faint", title), el("div.value", value), el("div.faint", remark));
+}
+
+/** A cell with a figure, and a bar that compares it with the largest of its column. */
+export function portion(rows, key, spell) {
+  const top = Math.max(...rows.map((row) => row[key] ?? 0), 1);
+  return (row) => known(row[key], (value) => el("span.portion", spell(value), meter((100 * value) / top)));
+}
+
+let isPressed = false;
+addEventListener("pointerdown", () => (isPressed = true));
+for (const event of ["pointerup", "pointercancel", "contextmenu", "blur"]) addEventListener(event, () => (isPressed = false));
+
+/** A redraw would swallow a click, or take away text that the viewer is about to copy. */
+export const isViewerBusy = () => isPressed || !getSelection().isCollapsed;
+
+/** Replaces the children. The keyboard's focus stays on the same link or button. */
+export function redraw(node, ...children) {
+  const focused = document.activeElement;
+  const twins = () => [...node.querySelectorAll("a, button")].filter((one) => one.isEqualNode(focused));
+  const index = twins().indexOf(focused);
+  node.replaceChildren(...el("div", children).childNodes);
+  twins()[index]?.focus({ preventScroll: true });
 }
 
 export function warnIf(isDue, ...content) {
@@ -92,6 +123,7 @@ const rounded = (value) => value.toFixed(value < 9.95 ? 1 : 0);
 
 export const count = (number) => number.toLocaleString("en-US");
 export const counted = (number, one) => `${count(number)} ${one}${number === 1 ? "" : "s"}`;
+export const offset = (text) => known(text, () => count(BigInt(text)));
 export const rate = (number) => `${bytes(number)}/s`;
 
 export function bytes(number) {

@@ -1,56 +1,72 @@
-// The view of one topic: its partitions, and its records by offset, time or key.
+// The view of one topic: its figures, groups, settings, partitions and records.
 
-import { ask, button, bytes, count, counted, el, name, note, rate, section, table, withProperties } from "./parts.js";
+import { figure } from "./lists.js";
+import { gapNotes, pager, place, source } from "./live.js";
+import { hintNotes } from "./notes.js";
+import {
+  bytes, card, count, el, groupLink, known, name, offset, portion, rate, redraw, seconds, section, table, withProperties,
+} from "./parts.js";
 import { recordsPart } from "./records.js";
 
-/** Each look at the partitions asks their leaders. */
-const PARTITIONS_EVERY_MS = 5000;
-
 export function topicView(topic) {
-  const summary = el("p.faint");
-  const records = recordsPart(topic, () => partitions.total());
-  const partitions = partitionsPart(topic, records.showNewest);
-  const node = el("div",
-    el("p", withProperties(el("a", "← Cluster"), { href: "#" })), el("h2", "Topic ", name(topic)), summary,
-    partitions.node, records.node);
+  const [hints, summary, rows, records] = [el("div"), el("div"), el("div"), recordsPart(topic)];
+  const about = source("topic", () => ({ topic }), (answer) =>
+    redraw(summary, gapNotes(answer), cards(answer.topic), el("div.pair", groups(answer), settings(answer))));
+  const partitions = source("partitions", () => ({ topic, first: place().first }), (answer) =>
+    redraw(rows, partitionsTable(answer.partitions, records.showNewest), pager({ ...answer, matching: answer.partition_count }, partitions.load)));
+  const node = el("div", el("h2.title", el("span.faint", "Topic "), name(topic)), hints, el("div", about.failure, summary),
+    section("partitions", "Partitions", "click one for its newest records", partitions.failure, rows), records.node);
   const update = (status) => {
-    const found = status.topics.find((known) => known.name === topic);
-    summary.textContent = found ? [
-      counted(found.partitions, "partition"), `replication factor ${found.replicas}`, `in ${rate(found.in_bytes_per_second)}`,
-      `out ${rate(found.out_bytes_per_second)}`, `${bytes(found.size_bytes)} on disk`,
-    ].join(" · ") : "";
+    redraw(hints, hintNotes(status, (hint) => hint.topic === topic));
+    about.refresh();
     partitions.refresh();
   };
   return { node, update };
 }
 
-function partitionsPart(topic, choose) {
-  const content = el("div");
-  let [first, total, askedAt] = [0, 0, -Infinity];
-  const offset = (text) => (text === null ? "–" : count(BigInt(text)));
+function cards(topic) {
+  return el("div.cards",
+    card("in", known(topic.in_bytes_per_second, rate), known(topic.in_records_per_second, count), " records/s"),
+    card("out", known(topic.out_bytes_per_second, rate), "to consumers"),
+    card("on disk", known(topic.size_bytes, bytes), "all replicas that answer"),
+    card("partitions", count(topic.partitions), `replication factor ${topic.replicas}`));
+}
+
+function groups({ groups: all, group_count: total }) {
+  return section("readers", "Consumer groups", "and their lag in this topic", total === 0 ? el("p.faint", "No groups to show.") : table([
+    ["group", (group) => groupLink(group.id), "words"],
+    figure("lag", "lag_records", count),
+    figure("in time", "lag_seconds", seconds),
+  ], all), total > all.length && el("p.faint", `and ${count(total - all.length)} more`));
+}
+
+function settings({ settings: all }) {
+  const value = (key) => (setting) => known(setting[key], (text) => (text === "" ? el("span.faint", "empty") : name(text)));
+  const none = all === null ? "You need an ACL for DescribeConfigs on this topic." : "All settings have their defaults.";
+  return section("settings", "Settings", "that differ from the defaults", all?.length ? table([
+    ["setting", (setting) => withProperties(el("code", setting.name), { title: setting.documentation }), "words"],
+    ["value", value("value"), "words"],
+    ["default", value("default"), "words"],
+    ["set on", (setting) => setting.set_on],
+  ], all) : el("p.faint", none));
+}
+
+function partitionsTable(rows, choose) {
   const replicas = (row) => row.replicas.map((node, index) =>
     [index > 0 && ", ", row.out_of_sync.includes(node) ? el("span.warn", `${node} (out of sync)`) : String(node)]);
   const link = (row) => withProperties(el("a", `partition ${row.partition}`), {
     href: location.hash,
     onclick: (event) => { event.preventDefault(); choose(row.partition); },
   });
-  const load = async () => {
-    askedAt = performance.now();
-    try {
-      const answer = await ask("partitions", { topic, first });
-      total = answer.partition_count;
-      const turn = (text, to) => to >= 0 && to < total && [button(text, () => { first = to; load(); }), " "];
-      content.replaceChildren(table([
-        ["partition", link],
-        ["leader", (row) => (row.leader === null ? el("span.bad", "offline") : `node ${row.leader}`)],
-        ["replicas", replicas],
-        ["first offset", (row) => offset(row.start)],
-        ["next offset", (row) => offset(row.end)],
-      ], answer.partitions), el("p", turn("Previous partitions", first - answer.per_page), turn("Next partitions", first + answer.per_page)));
-    } catch (error) {
-      content.replaceChildren(note(true, "No partitions:", `${error.message}.`));
-    }
-  };
-  const refresh = () => performance.now() - askedAt >= PARTITIONS_EVERY_MS && load();
-  return { node: section("partitions", "Partitions", null, content), refresh, total: () => total };
+  return table([
+    ["partition", link],
+    ["leader", (row) => (row.leader === null ? el("span.bad", "offline") : `node ${row.leader}`)],
+    ["replicas", replicas, "words"],
+    ["first offset", (row) => offset(row.start)],
+    ["next offset", (row) => offset(row.end)],
+    figure("records/s", "in_records_per_second", count),
+    ["in", portion(rows, "in_bytes_per_second", rate)],
+    figure("out", "out_bytes_per_second", rate),
+    ["size", portion(rows, "size_bytes", bytes)],
+  ], rows);
 }

@@ -1,0 +1,70 @@
+// All topics and all groups: their first rows for the overview, and their own views.
+
+import { gapNotes, list, place, source } from "./live.js";
+import { blames } from "./notes.js";
+import { bytes, count, el, groupLink, known, link, rate, redraw, seconds, section, table, topicLink, warnIf } from "./parts.js";
+
+/** Rows of a list in the overview. */
+export const ROWS = 8;
+const LISTS = new Map([
+  ["topics", { title: "Topics", remark: "the busiest first", columns: topicColumns }],
+  ["groups", { title: "Consumer groups", remark: "the largest lag first", columns: groupColumns }],
+]);
+
+export const isList = (id) => LISTS.has(id);
+
+export function listView(id) {
+  const { title, columns } = LISTS.get(id);
+  let status;
+  const [gaps, rows] = [el("div"), list(`Search ${id}`, () => data.load())];
+  const data = source(id, place, (page) => {
+    redraw(gaps, gapNotes(page));
+    rows.show(columns(status), page);
+  });
+  return { node: section(id, title, null, data.failure, gaps, rows.node), update: (latest) => { status = latest; data.refresh(); } };
+}
+
+export function firstRows(id) {
+  const { title, remark, columns } = LISTS.get(id);
+  let status;
+  const content = el("div");
+  const data = source(id, () => ({}), ({ rows, total }) => redraw(content,
+    total > 0 ? table(columns(status).filter(([, , kind]) => kind !== "detail"), rows.slice(0, ROWS)) : el("p.faint", `No ${id} to show.`),
+    total > ROWS && el("p", link({ view: id }, `All ${count(total)} ${id}`))));
+  return { node: section(id, title, remark, data.failure, content), update: (latest) => { status = latest; data.refresh(); } };
+}
+
+/** A column that shows one figure, and sorts by it. */
+export function figure(title, key, spell, { kind = "", isBlamed = () => false } = {}) {
+  return [title, (row) => warnIf(isBlamed(row), known(row[key], spell)), kind, key];
+}
+
+function topicColumns(status) {
+  const by = (kind) => ({ isBlamed: (topic) => blames(status, kind, "topic", topic.name) });
+  return [
+    ["topic", (topic) => topicLink(topic.name), "words", "name"],
+    figure("partitions", "partitions", count),
+    figure("replication factor", "replicas", count, { kind: "detail" }),
+    figure("records/s", "in_records_per_second", count),
+    figure("in", "in_bytes_per_second", rate, by("hot_core")),
+    figure("out", "out_bytes_per_second", rate),
+    figure("on disk", "size_bytes", bytes, by("disk_filling")),
+  ];
+}
+
+function groupColumns(status) {
+  const isBlamed = (group) => status?.hints.some((hint) => hint.group === group.id);
+  return [
+    ["group", (group) => groupLink(group.id), "words", "name"],
+    figure("members", "members", count),
+    figure("lag", "lag_records", count, { isBlamed }),
+    figure("in time", "lag_seconds", seconds, { isBlamed }),
+    ["trend", (group) => warnIf(isBlamed(group), known(group.trend_records_per_minute, (change) => trend(group, change))), "", "trend_records_per_minute"],
+  ];
+}
+
+function trend(group, change) {
+  if (change === 0) return group.members === 0 && group.lag_records > 0 ? "nobody reads" : "steady";
+  const size = Math.abs(change);
+  return `${change > 0 ? "grows" : "shrinks"} ${size < 120 ? `${size}/min` : `${count(Math.floor(size / 60))}/s`}`;
+}

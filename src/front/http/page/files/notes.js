@@ -1,0 +1,44 @@
+// Hints, problems and warnings.
+
+import { count, el, groupLink, note, plain, seconds, withProperties } from "./parts.js";
+
+const LEADS = {
+  quorum_lost: "Quorum lost.",
+  node_down: "Node down.",
+  disk_filling: "Disk filling up.",
+  slow_disk: "Slow disk.",
+  hot_core: "Hot core.",
+  tiny_batches: "Tiny batches.",
+  lagging_group: "Lagging group.",
+};
+
+/** Whether a hint of this kind is about this subject. */
+export function blames(status, kind, key, value) {
+  return status?.hints.some((hint) => hint.kind === kind && hint[key] === value);
+}
+
+export function hintNotes(status, isWanted) {
+  return status.hints.filter(isWanted).map((hint) => {
+    const isGrave = hint.kind === "quorum_lost" || hint.kind === "node_down";
+    const age = hint.since_ms !== null && el("span.faint", `(for ${seconds((status.now_ms - hint.since_ms) / 1000)})`);
+    const sentence = hint.message[0].toUpperCase() + hint.message.slice(1);
+    const lead = hint.kind === "hot_core" && hint.partition !== null ? "Hot partition." : LEADS[hint.kind];
+    return note(isGrave, lead ?? "Hint.", plain(sentence), ". ", age, hint.group !== null && [" ", groupLink(hint.group, "Members")]);
+  });
+}
+
+/** Red notes stand above amber ones. */
+export function notes(status) {
+  // The hint says the same.
+  const isTold = (finding) => finding.kind === "controller_quorum_lost" && blames(status, "quorum_lost", "node", null);
+  const findings = status.findings.filter((finding) => !isTold(finding)).map((finding) => {
+    const more = finding.partition_count > 1 ? ` and ${count(finding.partition_count - 1)} more` : "";
+    return note(finding.is_problem, finding.is_problem ? "Problem." : "Warning.",
+      finding.node !== null && `Node ${finding.node}: `, finding.partition && `${finding.partition.join("-")}${more}: `,
+      plain(finding.message), finding.command && ["; run ", el("code", finding.command)], ".");
+  });
+  const isAlone = !status.is_upgrade_finalized && status.nodes.length > 1;
+  const alone = isAlone && note(false, "Upgrade not finalized.", `Until it is, these are the figures of node ${status.answered_by} only.`);
+  const all = [...hintNotes(status, () => true), ...findings].sort((a, b) => b.matches(".grave") - a.matches(".grave"));
+  return withProperties(el("div", all, alone), { id: "notes" });
+}
