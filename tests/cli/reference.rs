@@ -4,9 +4,10 @@
 use corelog_base::NodeId;
 use corelog_client::{Client, Options};
 use corelog_cluster::{
-    Access, Check, ConfigType, Definition, Local, broker_definitions, group_definitions,
-    topic_definitions,
+    Access, Check, ConfigType, Definition, Local, ResourceType, broker_definitions,
+    group_definitions, topic_definitions,
 };
+use corelog_front::kafka::Api;
 use corelog_node::KEYS;
 use corelog_wire::kafka::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
@@ -276,6 +277,77 @@ version 0, because older librdkafka chooses its codecs by that; versions 0 to 2 
         table(&["feature", "supported", "finalized in a new cluster"], features),
     );
     check("kafka-apis.md", &page);
+}
+
+/// The conditions that handlers add to their row of the table.
+fn acl_note(key: ApiKey) -> &'static str {
+    match key {
+        ApiKey::Produce => "The transactional id only if a batch is transactional.",
+        ApiKey::Fetch => {
+            "The cluster only with a replica id. Unlike in Kafka, Read is still needed."
+        }
+        ApiKey::Metadata | ApiKey::StreamsGroupHeartbeat => "To create a topic, as CreateTopics.",
+        ApiKey::FindCoordinator => "The cluster only for a share partition.",
+        ApiKey::InitProducerId => "The cluster only without an id. Write on any topic also does.",
+        ApiKey::AddPartitionsToTxn => "The cluster only from version 4 on, and then nothing else.",
+        ApiKey::DescribeConfigs | ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => {
+            "The cluster only for brokers and log levels."
+        }
+        ApiKey::DescribeCluster => "Only for corelog's health, status and `may-stop`.",
+        ApiKey::DescribeTransactions => "Topics without Describe are left out.",
+        ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::StreamsGroupDescribe => {
+            "All of the group's topics. Unlike in Kafka, also those that are only subscribed to."
+        }
+        _ => "",
+    }
+}
+
+#[test]
+fn acls() {
+    use ResourceType::{Cluster, Group, Topic, TransactionalId};
+    let head = [
+        "request",
+        "transactional id",
+        "group",
+        "topic",
+        "cluster",
+        "or only, on the cluster",
+        "note",
+    ];
+    let rows = Api::TABLE.iter().map(|api| {
+        let on = |kind| api.needs.on(kind, "").map(|want| want.operation);
+        let operations = [
+            on(TransactionalId),
+            on(Group),
+            on(Topic),
+            on(Cluster),
+            api.needs.instead,
+        ];
+        let mut row = vec![format!("{:?}", api.key)];
+        row.extend(operations.map(|one| one.map(|one| format!("{one:?}")).unwrap_or_default()));
+        row.push(acl_note(api.key).to_owned());
+        row
+    });
+    let page = format!(
+        "# ACLs of each request
+
+A request needs these [operations](../authorization.md) on each resource that it names. Lists leave out what the client
+may not describe. An allow of Read, Write, Delete or Alter includes Describe, and one of AlterConfigs includes
+DescribeConfigs. A deny includes nothing.
+
+{}
+Unlike in Kafka, naming a share group's dead-letter topic needs Write on that topic, and Create if it doesn't exist.
+
+`corelog cluster drain`, `undrain`, `remove`, `recover` and `upgrade` need Alter on the cluster.
+
+A native call needs the same as Kafka's request. Subscribe is a Fetch, DescribeTopic a DescribeConfigs, GroupHeartbeat a
+ConsumerGroupHeartbeat, InitTransactions an InitProducerId, and EndTransaction an EndTxn.
+",
+        table(&head, rows),
+    );
+    check("acls.md", &page);
 }
 
 #[test]
