@@ -4,9 +4,6 @@ use corelog_rt::{Choice, CommitMode, RuntimeKind, choose_runtime};
 
 use crate::config::Settings;
 
-/// As measured in `docs/runtimes.md`.
-const EPOLL_COST: &str = "about 20 % more CPU per request";
-
 /// The settings with the runtime that the cores will run on. Warns if that is epoll because io_uring is refused.
 ///
 /// # Errors
@@ -18,7 +15,7 @@ pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, String> {
     })?;
     if let Choice::Fallback(why) = &choice {
         tracing::warn!(
-            "using the epoll runtime, which is as durable and takes {EPOLL_COST}, because {why}"
+            "using the epoll runtime, which is as durable and takes more CPU per request, because {why}"
         );
     }
     Ok(Settings {
