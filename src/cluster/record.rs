@@ -94,6 +94,9 @@ pub const LEVEL_OF_JOIN_TOKENS: u16 = 6;
 /// From this level on, the figures that a node sends for the status may exceed 256 KiB.
 pub const LEVEL_OF_LONG_REPORTS: u16 = 6;
 
+/// From this level on, nodes ask each other about single topics and groups for the status page.
+pub const LEVEL_OF_LOOKUPS: u16 = 6;
+
 /// From this level on, a cluster has users, ACLs and quotas.
 pub(crate) const LEVEL_OF_POLICY: u16 = 5;
 

@@ -30,5 +30,5 @@ pub use linger::linger;
 pub use operation::{api_name, error_name};
 pub use quota::Ledger;
 pub use sasl::Sasl;
-pub use status::Desk;
+pub use status::{Backlog, Breakdown, Desk, PartitionLag};
 pub use tls::{ClientNames, ListenerTls};

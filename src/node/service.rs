@@ -102,6 +102,7 @@ impl<'a> Watch<'a> {
         }
         let board = self.process.board();
         board.desk().set_report(report, &figures.cluster);
+        board.desk().add_breakdown(self.observer.take_breakdown());
         board.set_figures(figures);
     }
 }

@@ -71,6 +71,33 @@ impl Secured {
     }
 }
 
+fn check_topics_and_groups(node: &Secured) {
+    for path in [
+        "/api/topics",
+        "/api/groups",
+        "/api/topic?topic=open",
+        "/api/group?group=open-readers",
+    ] {
+        node.until("admin", "topic list", |_| {
+            node.check_page("admin", path, 200).contains("secret")
+        });
+        let shown = node.check_page("viewer", path, 200);
+        assert!(
+            shown.contains("open") && !shown.contains("secret"),
+            "{shown}"
+        );
+        node.check_page("nobody", path, 403);
+    }
+    for (user, settings) in [("viewer", "\"settings\":null"), ("admin", "\"settings\":[")] {
+        assert!(
+            node.check_page(user, "/api/topic?topic=listed", 200)
+                .contains(settings)
+        );
+    }
+    node.check_page("viewer", "/api/group?group=none", 403);
+    node.check_page("admin", "/api/group?group=none", 404);
+}
+
 #[test]
 fn a_viewer_sees_what_its_acls_allow() {
     let node = Secured::start();
@@ -78,6 +105,8 @@ fn a_viewer_sees_what_its_acls_allow() {
         "topic create open listed secret",
         "group seek open-readers --to start -t open",
         "group seek secret-readers --to start -t secret",
+        "group seek open-readers --to start -t secret",
+        "group seek secret-readers --to start -t open",
         "user create viewer --password-file FILE",
         "user create nobody --password-file FILE",
         "acl allow viewer --read open --group open-readers",
@@ -109,6 +138,7 @@ fn a_viewer_sees_what_its_acls_allow() {
         refusal
     );
 
+    check_topics_and_groups(&node);
     node.check_page("nobody", "/api/status", 403);
     node.check_page("nobody", "/metrics", 403);
     node.check_page("viewer", "/metrics", 200);
@@ -194,4 +224,27 @@ fn a_search_uses_the_fetch_quota_even_if_it_finds_nothing() {
     node.check_page("admin", path, 200);
     node.until("admin", "quota delete viewer", |(code, ..)| *code == 0);
     node.check_page("viewer", path, 200);
+}
+
+#[test]
+fn the_page_uses_the_request_quota() {
+    let node = with_records();
+    node.until(
+        "admin",
+        "quota set viewer --request-time 0.001",
+        |(code, ..)| *code == 0,
+    );
+    let has_waited = |line: &str| {
+        let seconds = line
+            .rsplit(' ')
+            .next()
+            .and_then(|last| last.parse::<f64>().ok());
+        line.contains("request_percentage") && seconds > Some(0.0)
+    };
+    node.until("admin", "topic list", |_| {
+        node.check_page("viewer", "/api/topic?topic=open", 200);
+        node.check_page("admin", "/metrics", 200)
+            .lines()
+            .any(has_waited)
+    });
 }

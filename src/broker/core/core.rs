@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_cluster::Local;
 use corelog_log::Log;
@@ -15,6 +14,7 @@ use corelog_rt::mesh::Mesh;
 use corelog_rt::{Credit, Credits, Gate, Notify, Runtime, Shared};
 
 use super::answer::answer;
+use super::bulletin::Published;
 use super::pending::Pending;
 use super::transport::Peers;
 use crate::effects::Effects;
@@ -46,7 +46,7 @@ pub(crate) struct Core {
     /// The nodes that know which partitions are led here.
     pub(super) told: Shared<BTreeSet<NodeId>>,
     /// What other nodes get who ask for this one's figures.
-    pub(crate) bulletin: Shared<Bytes>,
+    pub(crate) bulletin: Shared<Published>,
     pub(crate) producer_ids: Shared<ProducerIds>,
     /// Proposals wait in the groups for the flush task.
     pub(super) proposals: Notify,

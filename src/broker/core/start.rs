@@ -132,7 +132,7 @@ impl Opened {
                 .collect(),
             peers: setup.peers,
             told: Shared::new(BTreeSet::new()),
-            bulletin: Shared::new(bytes::Bytes::new()),
+            bulletin: Shared::new(Default::default()),
             producer_ids: Shared::new(ProducerIds::default()),
             proposals: Notify::new(),
             disk_turns: Turns::new(DISK_TURNS),

@@ -193,7 +193,8 @@ impl Broker {
             .ok_or(Error::Unavailable)
     }
 
-    fn find_coordinator_partition(&self, kind: Kind, key: &str) -> Option<PartitionKey> {
+    /// As [`Broker::coordinator_partition`], but None if the topic is not there.
+    pub fn find_coordinator_partition(&self, kind: Kind, key: &str) -> Option<PartitionKey> {
         self.image(|image| {
             let topic = image.topic_named(kind.topic())?;
             let index = kind.partition_of(key, topic.partition_count())?;

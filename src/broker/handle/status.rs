@@ -1,5 +1,6 @@
 //! What the status page needs from other nodes: their figures, and the records of partitions that they lead.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,12 +21,24 @@ impl Broker {
     /// Sets what other nodes get from [`Broker::bulletins`]. They ask core 0. It must be short, because votes and
     /// heartbeats wait behind it.
     pub fn set_bulletin(&self, text: Bytes) {
-        self.0.bulletin.with(|own| *own = text);
+        self.0.bulletin.with(|own| own.text = text);
     }
 
     /// The bulletins of the other nodes that answer within a second. Empty until the upgrade is finalized.
     pub async fn bulletins(&self) -> Vec<(NodeId, Bytes)> {
-        bulletin::of_others(&self.0).await
+        bulletin::of_others(&self.0, None).await
+    }
+
+    /// Sets how core 0 answers the [`Broker::look_up`] of another node. None is sent as no bytes.
+    pub fn answer_lookups(&self, answer: impl Fn(Bytes) -> bulletin::Answering + 'static) {
+        self.0
+            .bulletin
+            .with(|own| own.lookups = Some(Rc::new(answer)));
+    }
+
+    /// What the other nodes answer within two seconds. Empty below feature level 6.
+    pub async fn look_up(&self, question: Bytes) -> Vec<(NodeId, Bytes)> {
+        bulletin::of_others(&self.0, Some(question)).await
     }
 
     /// An offset of a partition, whichever node leads it. It is negative if no record matches.

@@ -7,6 +7,7 @@ use super::frame::{Frame, FrameError, header};
 
 const ASK: u8 = 60;
 const TELL: u8 = 61;
+const LOOKUP: u8 = 62;
 
 /// Each has the slot of the question at its asker.
 #[derive(Debug)]
@@ -15,12 +16,17 @@ pub(crate) enum Bulletin {
     Ask(u64, CoreId),
     /// The broker never looks into these bytes.
     Tell(u64, Bytes),
+    /// As `Ask`, with a question that the broker never looks into. From feature level 6 on.
+    Lookup(u64, CoreId, Bytes),
 }
 
 impl Bulletin {
     pub(super) fn encode(&self) -> Vec<Bytes> {
         match self {
             Self::Ask(slot, core) => vec![header(ASK, core.0.into(), *slot)],
+            Self::Lookup(slot, core, text) => {
+                vec![header(LOOKUP, core.0.into(), *slot), text.clone()]
+            }
             Self::Tell(slot, text) => vec![header(TELL, 0, *slot), text.clone()],
         }
     }
@@ -38,6 +44,11 @@ impl Bulletin {
             // The bytes outlive the connection's buffer.
             TELL => Ok(Frame::Bulletin(Self::Tell(
                 slot,
+                Bytes::copy_from_slice(body),
+            ))),
+            LOOKUP => Ok(Frame::Bulletin(Self::Lookup(
+                slot,
+                core,
                 Bytes::copy_from_slice(body),
             ))),
             _ => Err(FrameError),
@@ -59,6 +70,8 @@ mod tests {
         };
         let ask = Bulletin::Ask(7, CoreId(2));
         check(ask, b"\x01\x3c\x02\0\0\0\0\0\x07\0\0\0\0\0\0\0");
+        let lookup = Bulletin::Lookup(7, CoreId(2), Bytes::from_static(b"{}"));
+        check(lookup, b"\x01\x3e\x02\0\0\0\0\0\x07\0\0\0\0\0\0\0{}");
         let tell = Bulletin::Tell(7, Bytes::from_static(b"{}"));
         check(tell, b"\x01\x3d\0\0\0\0\0\0\x07\0\0\0\0\0\0\0{}");
     }

@@ -15,7 +15,8 @@
 //! change users, ACLs or quotas. Kinds 60 and 61 are a [`Bulletin`].
 //!
 //! Once it has level 6, kind 22 is a change with the client that asks for it: the kind of the change's own frame (1 byte), the
-//! length of the client's archive (4), that archive, and the body of the change's own frame.
+//! length of the client's archive (4), that archive, and the body of the change's own frame. Kind 62 is a lookup for the status
+//! page, which kind 61 answers.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{CoreId, Gathered, GroupId, LogIndex, NodeId, Offset, TimestampMs};

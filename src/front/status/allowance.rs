@@ -1,10 +1,12 @@
 //! A viewer's quotas. It shares them with its principal's clients on this node, and has no client id.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_cluster::QuotaKind;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::desk::Desk;
 use super::errand::Errand;
@@ -14,8 +16,31 @@ use crate::quota::Account;
 
 /// A request with a longer wait is refused.
 const WAIT_MAX: Duration = Duration::from_secs(3);
+/// Stands for the work that cores and other nodes do for one request.
+const REQUEST_OVERHEAD: Duration = Duration::from_micros(100);
 
 impl Desk {
+    /// Charges the request quota with the time for which a request holds this thread. Waiting is free, and a refusal is not.
+    pub(crate) async fn metered(
+        &self,
+        viewer: &Viewer,
+        request: impl Future<Output = Result<String, Refusal>>,
+    ) -> Result<String, Refusal> {
+        self.admit(viewer, QuotaKind::Request).await?;
+        let (account, now) = self.account(viewer).await?;
+        let (mut request, began) = (pin!(request), Instant::now());
+        account.charge_quietly(now, QuotaKind::Request, REQUEST_OVERHEAD.as_secs_f64());
+        // Each step is charged at once, because the viewer may leave before the answer.
+        poll_fn(move |cx| {
+            let start = Instant::now();
+            let polled = request.as_mut().poll(cx);
+            let seconds = start.elapsed().as_secs_f64();
+            account.charge_quietly(now + began.elapsed(), QuotaKind::Request, seconds);
+            polled
+        })
+        .await
+    }
+
     /// Waits until the viewer's present debt is paid.
     pub(super) async fn admit(&self, viewer: &Viewer, kind: QuotaKind) -> Result<(), Refusal> {
         let (account, now) = self.account(viewer).await?;

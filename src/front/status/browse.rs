@@ -54,8 +54,9 @@ impl Desk {
         first: usize,
     ) -> Result<Value, Refusal> {
         let image = self.image().await?;
-        self.permissions(&image, viewer)?.describe_topic(name)?;
-        let _turn = self.turn().await?;
+        let permissions = self.permissions(&image, viewer)?;
+        permissions.describe_topic(name, "/api/partitions")?;
+        let turn = self.turn().await?;
         let topic = topic(&image, name)?;
         let mut rows = JoinSet::new();
         for partition in topic.partitions().iter().skip(first).take(PARTITIONS_MAX) {
@@ -69,10 +70,16 @@ impl Desk {
         let mut rows = rows.join_all().await;
         rows.sort_by_key(|(key, _)| *key);
         let rows: Result<Vec<Value>, Refusal> = rows.into_iter().map(|(_, row)| row).collect();
+        let mut rows = rows?;
+        drop(turn);
+        if permissions.may_describe_cluster() {
+            self.add_loads(&image, topic, first, &mut rows).await?;
+        }
         Ok(json!({
+            "first": first,
             "partition_count": topic.partition_count(),
             "per_page": PARTITIONS_MAX,
-            "partitions": rows?,
+            "partitions": rows,
         }))
     }
 
@@ -212,7 +219,7 @@ impl Desk {
     }
 }
 
-fn topic<'i>(image: &'i Image, name: &str) -> Result<&'i Topic, Refusal> {
+pub(super) fn topic<'i>(image: &'i Image, name: &str) -> Result<&'i Topic, Refusal> {
     let found = image.topic_named(name);
     found.ok_or_else(|| Refusal::NotFound("there is no such topic".to_owned()))
 }

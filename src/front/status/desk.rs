@@ -1,17 +1,19 @@
 //! Where the node leaves its figures, and where listeners ask for the status.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use corelog_base::{NodeId, Principal};
 use corelog_broker::Broker;
 use corelog_cluster::{AclFilter, Image, Permission, ResourceType};
-use corelog_metrics::{ClusterFigures, Detail, Report};
+use corelog_metrics::{ClusterFigures, Detail, Report, Status};
 use corelog_rt::Runtime;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::sleep;
 
+use super::breakdown::{Breakdown, Breakdowns};
 use super::errand::Errands;
 use super::permission::Permissions;
 use super::readers::Readers;
@@ -28,6 +30,8 @@ const INQUIRY_MAX: Duration = Duration::from_secs(10);
 const COLLECT_EVERY: Duration = Duration::from_secs(30);
 /// Requests for partitions and records that are worked on at a time. Each may hold a large batch.
 const BROWSERS_MAX: usize = 2;
+/// Lookups that this node has under way at a time. Each holds an answer of every node.
+const LOOKUPS_MAX: usize = 8;
 
 /// One per node. Clones share it, on any thread.
 #[derive(Clone, Default)]
@@ -38,6 +42,9 @@ pub(super) struct Shared {
     pub(super) errands: Errands,
     pub(super) browsers: Semaphore,
     pub(super) readers: Readers,
+    pub(super) lookups: Semaphore,
+    breakdowns: Mutex<Breakdowns>,
+    housekeeping: OnceLock<Handle>,
     survey: Survey,
     inquiries: mpsc::Sender<Inquiry>,
     /// Until the housekeeping thread takes it.
@@ -65,6 +72,9 @@ impl Default for Shared {
             errands: Errands::default(),
             browsers: Semaphore::new(BROWSERS_MAX),
             readers: Readers::default(),
+            lookups: Semaphore::new(LOOKUPS_MAX),
+            breakdowns: Mutex::default(),
+            housekeeping: OnceLock::new(),
             survey: Survey::default(),
             inquiries,
             inquired: Mutex::new(Some(inquired)),
@@ -87,6 +97,12 @@ impl Desk {
             ledger: ledger.clone(),
         });
         self.0.errands.run_on(broker);
+        let desk = self.clone();
+        broker.answer_lookups(move |question| {
+            let thread = desk.0.housekeeping.get();
+            let task = thread.map(|thread| thread.spawn(desk.clone().answer_lookup(question)));
+            Box::pin(async move { task?.await.ok() })
+        });
     }
 
     /// Starts its tasks on the housekeeping thread.
@@ -95,6 +111,7 @@ impl Desk {
         let Some(mut inquired) = inquired.unwrap_or_else(PoisonError::into_inner).take() else {
             return;
         };
+        self.0.housekeeping.get_or_init(Handle::current);
         let desk = self.clone();
         tokio::spawn(async move {
             while let Some(Inquiry {
@@ -131,25 +148,36 @@ impl Desk {
 
     /// What a viewer may see of the status, as JSON. For the housekeeping thread.
     pub(crate) async fn status(&self, viewer: &Viewer, detail: Detail) -> Result<String, Refusal> {
-        let (
-            Shared {
-                errands, survey, ..
-            },
-            node,
-        ) = (&*self.0, self.attached()?.node);
-        let surveyed = survey.status(node, errands).await;
-        let surveyed = surveyed
-            .map_err(|why| Refusal::Unavailable(format!("ask core 0 of node {node}: {why}")))?;
+        let surveyed = self.surveyed().await?;
         let (status, image) = &*surveyed;
         let permissions = self.permissions(image, viewer)?;
         permissions.describe_cluster("/api/status")?;
         let mut status = status.clone();
         if detail == Detail::Everything {
-            status.findings = survey.findings().await;
+            status.findings = self.0.survey.findings().await;
         }
         Ok(status
             .shown(detail, &|resource| permissions.may_describe(resource))
             .to_json())
+    }
+
+    /// The whole status, with the metadata by which it was made.
+    pub(super) async fn surveyed(&self) -> Result<Arc<(Status, Arc<Image>)>, Refusal> {
+        let node = self.attached()?.node;
+        let surveyed = self.0.survey.status(node, &self.0.errands).await;
+        surveyed.map_err(|why| Refusal::Unavailable(format!("ask core 0 of node {node}: {why}")))
+    }
+
+    /// Called once per interval.
+    pub fn add_breakdown(&self, latest: Breakdown) {
+        self.breakdowns().add(latest);
+    }
+
+    pub(super) fn breakdowns(&self) -> MutexGuard<'_, Breakdowns> {
+        self.0
+            .breakdowns
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether an ACL allows `User:ANONYMOUS` something on the cluster. One for `User:*` may be meant for those who log in.

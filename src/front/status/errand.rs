@@ -9,6 +9,8 @@ use corelog_broker::{Broker, ClusterHealth, OffsetQuery, PartitionKey, Result, S
 use corelog_cluster::Image;
 use tokio::sync::{mpsc, oneshot};
 
+use super::description::{Coordination, describe};
+
 /// Errands that wait for core 0.
 const WAITING_MAX: usize = 256;
 
@@ -19,6 +21,11 @@ pub(super) enum Errand {
     /// By the clock that quotas use.
     Now(oneshot::Sender<Monotonic>),
     Bulletins(oneshot::Sender<Vec<(NodeId, Bytes)>>),
+    Lookup(Bytes, oneshot::Sender<Vec<(NodeId, Bytes)>>),
+    Group(
+        String,
+        oneshot::Sender<corelog_coordinator::Result<Coordination>>,
+    ),
     /// As far as core 0 has heard.
     Health(oneshot::Sender<ClusterHealth>),
     Findings(oneshot::Sender<Vec<Summary>>),
@@ -100,6 +107,8 @@ async fn run(broker: Broker, errand: Errand) {
         Errand::Image(to) => answer(to, broker.shared_image()),
         Errand::Now(to) => answer(to, broker.runtime().now()),
         Errand::Bulletins(to) => answer(to, broker.bulletins().await),
+        Errand::Lookup(question, to) => answer(to, broker.look_up(question).await),
+        Errand::Group(id, to) => answer(to, describe(&broker, &id).await),
         Errand::Health(to) => answer(to, broker.health()),
         Errand::Findings(to) => answer(to, broker.cluster_findings().await),
         Errand::Replicas(key, to) => {

@@ -8,6 +8,12 @@ use super::refusal::Refusal;
 use super::survey::wall;
 use crate::access::{Access, Viewer};
 
+const DESCRIBE_CLUSTER: Want<'static> = (
+    AclOperation::Describe,
+    ResourceType::Cluster,
+    CLUSTER_RESOURCE,
+);
+
 /// For one request.
 pub(super) struct Permissions<'a> {
     pub(super) access: &'a Access,
@@ -25,18 +31,33 @@ impl Permissions<'_> {
     }
 
     pub(super) fn describe_cluster(&self, route: &'static str) -> Result<(), Refusal> {
-        let want = (
-            AclOperation::Describe,
-            ResourceType::Cluster,
-            CLUSTER_RESOURCE,
-        );
-        self.check(want, route, "Describe on the cluster")
+        self.check(DESCRIBE_CLUSTER, route, "Describe on the cluster")
+    }
+
+    /// Rates and sizes need it, as DescribeLogDirs does.
+    pub(super) fn may_describe_cluster(&self) -> bool {
+        self.allows(DESCRIBE_CLUSTER)
+    }
+
+    pub(super) fn may_describe_configs(&self, topic: &str) -> bool {
+        self.allows((AclOperation::DescribeConfigs, ResourceType::Topic, topic))
+    }
+
+    pub(super) fn describe_group(&self, id: &str) -> Result<(), Refusal> {
+        let want = (AclOperation::Describe, ResourceType::Group, id);
+        self.check(want, "/api/group", "Describe on this group")
+    }
+
+    /// As in Kafka, only a classic group is described to a viewer who may not describe its members' topics.
+    pub(super) fn describe_assigned(&self, topic: &str) -> Result<(), Refusal> {
+        let want = (AclOperation::Describe, ResourceType::Topic, topic);
+        self.check(want, "/api/group", "Describe on all topics of this group")
     }
 
     /// A forbidden topic is refused whether it exists or not.
-    pub(super) fn describe_topic(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn describe_topic(&self, name: &str, route: &'static str) -> Result<(), Refusal> {
         let want = (AclOperation::Describe, ResourceType::Topic, name);
-        self.check(want, "/api/partitions", "Describe on this topic")
+        self.check(want, route, "Describe on this topic")
     }
 
     pub(super) fn read_topic(&self, name: &str, readers: &Readers) -> Result<(), Refusal> {

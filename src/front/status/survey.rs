@@ -123,6 +123,14 @@ impl Known {
     }
 }
 
+/// A sentence for each node whose topics and groups a status lacks.
+pub(super) fn gaps(status: &Status) -> Vec<String> {
+    let silent = status.nodes.iter().filter(|node| node.figures.is_none());
+    silent
+        .map(|node| format!("node {} has not told its figures", node.id))
+        .collect()
+}
+
 pub(super) fn wall() -> TimestampMs {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))

@@ -7,6 +7,7 @@ use corelog_base::{Offset, TimestampMs, TopicId};
 use corelog_broker::PartitionKey;
 use corelog_broker::sample::{GroupsSample, Progress};
 use corelog_cluster::Image;
+use corelog_front::{Backlog, PartitionLag};
 use corelog_metrics::{Arrivals, Group, NAMED_MAX, REST, Ranked, Ranking, lag_records};
 
 use super::sampling::Interval;
@@ -30,6 +31,7 @@ struct Coordinated {
     /// When the last sample came that was measured, and the lags in it.
     sampled: f64,
     lags: HashMap<String, Lag>,
+    by_partition: Arc<[PartitionLag]>,
     /// Since when the members of a group read a topic, at most.
     reading: HashMap<(Arc<str>, TopicId), f64>,
 }
@@ -110,6 +112,13 @@ impl Groups {
         (named.collect(), rest.into_iter().map(row).collect())
     }
 
+    pub(super) fn by_partition(&self) -> Vec<Arc<[PartitionLag]>> {
+        self.cores
+            .iter()
+            .map(|core| Arc::clone(&core.by_partition))
+            .collect()
+    }
+
     fn watch(&mut self, now: f64, key: PartitionKey, end: Offset) -> &mut Watched {
         let watched = self.partitions.entry(key).or_insert_with(|| Watched {
             log_start: Offset(0),
@@ -129,6 +138,7 @@ impl Coordinated {
         };
         let before = std::mem::take(&mut self.reading);
         let mut lags: HashMap<&str, Lag> = HashMap::new();
+        let mut by_partition = Vec::new();
         for row in sample.pages.iter().flatten() {
             let mut since = 0.0;
             if row.members > Some(0) {
@@ -139,10 +149,22 @@ impl Coordinated {
             let name = &row.group[..row.group.floor_char_boundary(NAME_BYTES_MAX)];
             let sum = lags.entry(name).or_default();
             sum.members = sum.members.max(row.members);
-            if let Some(watched) = partitions.get_mut(&key(row)) {
-                sum.add(&watched.lag((now, wall_ms), since, row));
-            }
+            let watched = partitions.get_mut(&key(row));
+            let end = watched.as_ref().map(|one| Offset(one.arrivals.end()));
+            let lag = watched.map(|watched| watched.lag((now, wall_ms), since, row));
+            sum.add(&lag.unwrap_or_default());
+            by_partition.push(PartitionLag {
+                group: Arc::clone(&row.group),
+                key: key(row),
+                committed: row.offset,
+                end,
+                lag: Backlog {
+                    lag_records: lag.map(|lag| lag.records),
+                    lag_seconds: lag.map(|lag| lag.seconds.round() as u64),
+                },
+            });
         }
+        self.by_partition = by_partition.into();
         let lags = lags.into_iter().map(|(name, lag)| (name.to_owned(), lag));
         (self.sampled, self.lags) = (at, lags.collect());
     }

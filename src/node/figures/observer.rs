@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId};
 use corelog_broker::sample::{ClusterSample, CoreSample};
+use corelog_front::Breakdown;
 use corelog_metrics::{CoreFigures, Disk, Figures, Recorder};
 
 use super::clients::Clients;
 use super::groups::Groups;
 use super::sampling::{Interval, Sample};
-use super::topics::Topics;
+use super::topics::{Topics, breakdown};
 use super::{cluster, requests};
 
 /// Without a sample of any core for so long, figures are made all the same.
@@ -27,6 +28,7 @@ pub(crate) struct Observer {
     topics: Topics,
     groups: Groups,
     clients: Clients,
+    breakdown: Breakdown,
 }
 
 impl Observer {
@@ -41,6 +43,7 @@ impl Observer {
             topics: Topics::new(),
             groups: Groups::new(count),
             clients: Clients::new(),
+            breakdown: Breakdown::default(),
         }
     }
 
@@ -71,6 +74,11 @@ impl Observer {
     pub(crate) fn look(&mut self, now: Duration) -> Option<Figures> {
         let is_due = now.saturating_sub(self.made) >= SILENCE_MAX;
         is_due.then(|| self.figures(now)).flatten()
+    }
+
+    /// Of the interval of the last figures.
+    pub(crate) fn take_breakdown(&mut self) -> Breakdown {
+        std::mem::take(&mut self.breakdown)
     }
 
     /// None before the metadata's core has told of the cluster: a figure of 0 would look like a lost quorum.
@@ -108,6 +116,11 @@ impl Observer {
             other_groups,
             clients: self.clients.figures(seconds, &self.cores),
             ..self.disk_figures()
+        };
+        self.breakdown = Breakdown {
+            seconds,
+            lags: self.groups.by_partition(),
+            ..breakdown(&self.cores)
         };
         self.fresh.fill(false);
         self.cores.iter_mut().for_each(forget_counts);

@@ -7,6 +7,7 @@ use corelog_base::TopicId;
 use corelog_broker::PartitionKey;
 use corelog_broker::sample::{ClusterSample, ReplicaSample};
 use corelog_cluster::Image;
+use corelog_front::Breakdown;
 use corelog_metrics::{
     HOT_PARTITIONS_MAX, NAMED_MAX, PartitionFigures, REST, Ranked, Ranking, TopicFigures,
     TopicShare, Traffic,
@@ -141,6 +142,31 @@ impl<'a> Active<'a> {
             traffic: self.traffic,
             core_share: self.work as f64 / all,
         })
+    }
+}
+
+/// The traffic and the sizes of single partitions.
+pub(super) fn breakdown(cores: &[Interval]) -> Breakdown {
+    let replicas = cores.iter().flat_map(|core| &core.broker.replicas);
+    let written = replicas.clone().filter(|one| one.traffic.in_bytes > 0);
+    let read = cores.iter().flat_map(|core| &core.broker.delivered);
+    let read = read.map(|(&key, &out_bytes)| {
+        (
+            key,
+            Traffic {
+                out_bytes,
+                ..Traffic::default()
+            },
+        )
+    });
+    let led = replicas.filter(|one| one.leads);
+    Breakdown {
+        traffic: written
+            .map(|one| (one.key, produced(one)))
+            .chain(read)
+            .collect(),
+        sizes: led.map(|one| (one.key, one.size_bytes)).collect(),
+        ..Breakdown::default()
     }
 }
 

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 
-use crate::status::{Filter, Position, Refusal, Search};
+use crate::status::{Filter, Listing, Position, Refusal, Search};
 
 /// Each field of each record is compared with the text.
 const TEXT_BYTES_MAX: usize = 256;
@@ -15,6 +15,24 @@ impl Query<'_> {
     pub(super) fn topic(&self) -> Result<String, Refusal> {
         let name = self.value("topic", "a topic's name")?;
         name.ok_or_else(|| Refusal::Invalid("name a topic with topic=NAME".to_owned()))
+    }
+
+    pub(super) fn group(&self) -> Result<String, Refusal> {
+        let id = self.text("group")?;
+        id.ok_or_else(|| Refusal::Invalid("name a group with group=ID".to_owned()))
+    }
+
+    pub(super) fn text(&self, name: &str) -> Result<Option<String>, Refusal> {
+        self.value(name, "UTF-8")
+    }
+
+    pub(super) fn listing(&self) -> Result<Listing, Refusal> {
+        Ok(Listing {
+            search: self.sought("search")?,
+            sort: self.text("sort")?,
+            order: self.text("order")?,
+            first: self.number("first")?.unwrap_or(0),
+        })
     }
 
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Refusal> {
@@ -49,12 +67,17 @@ impl Query<'_> {
         })
     }
 
-    fn filter(&self) -> Result<Filter, Refusal> {
-        let text: String = self.value("text", "UTF-8")?.unwrap_or_default();
+    fn sought(&self, name: &str) -> Result<String, Refusal> {
+        let text = self.text(name)?.unwrap_or_default();
         if text.len() > TEXT_BYTES_MAX {
             let why = format!("search for a text of at most {TEXT_BYTES_MAX} bytes");
             return Err(Refusal::Invalid(why));
         }
+        Ok(text)
+    }
+
+    fn filter(&self) -> Result<Filter, Refusal> {
+        let text = self.sought("text")?;
         Ok(Filter {
             key: self.bytes("key")?,
             uppercase_text: (!text.is_empty()).then(|| text.to_uppercase()),

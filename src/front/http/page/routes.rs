@@ -14,13 +14,13 @@ use super::super::board::Board;
 use super::super::origin::Origin;
 use super::query::Query;
 use crate::access::Viewer;
-use crate::status::Refusal;
+use crate::status::{Desk, Refusal};
 
 const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// (path, type, content)
-const FILES: [(&str, &str, &str); 10] = [
+const FILES: [(&str, &str, &str); 14] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -42,6 +42,10 @@ const FILES: [(&str, &str, &str); 10] = [
     ("/page/record.js", SCRIPT, include_str!("files/record.js")),
     ("/page/tail.js", SCRIPT, include_str!("files/tail.js")),
     ("/page/records.js", SCRIPT, include_str!("files/records.js")),
+    ("/page/group.js", SCRIPT, include_str!("files/group.js")),
+    ("/page/lists.js", SCRIPT, include_str!("files/lists.js")),
+    ("/page/live.js", SCRIPT, include_str!("files/live.js")),
+    ("/page/notes.js", SCRIPT, include_str!("files/notes.js")),
     ("/page/topic.js", SCRIPT, include_str!("files/topic.js")),
 ];
 
@@ -111,23 +115,41 @@ async fn data(board: &Board, name: &str, visit: &Visit<'_>) -> Result<String, Re
         let why = "on this machine, open the page as localhost or by an address, such as http://127.0.0.1:9644/";
         return Err(Refusal::Forbidden(why.to_owned()));
     }
+    if name == "records" && origin == Some(Origin::Network) {
+        let why = "beyond loopback, records are shown only after a login: turn on logins, or open this page on the \
+                   node's machine or through an SSH tunnel";
+        return Err(Refusal::Forbidden(why.to_owned()));
+    }
     let (desk, query) = (board.desk(), Query(visit.uri.query().unwrap_or_default()));
-    match name {
-        "status" => desk.status(&viewer, Detail::Everything).await,
+    desk.metered(&viewer, route(&desk, &viewer, name, query))
+        .await
+}
+
+async fn route(
+    desk: &Desk,
+    viewer: &Viewer,
+    name: &str,
+    query: Query<'_>,
+) -> Result<String, Refusal> {
+    let answer = match name {
+        "status" => return desk.status(viewer, Detail::Everything).await,
+        "topics" => desk.topics(viewer, query.listing()?).await,
+        "topic" => desk.topic(viewer, &query.topic()?).await,
+        "groups" => desk.groups(viewer, query.listing()?).await,
+        "group" => {
+            let (id, member) = (query.group()?, query.text("member")?);
+            desk.group(viewer, &id, member, query.listing()?).await
+        }
         "partitions" => {
             let (topic, first) = (query.topic()?, query.number("first")?.unwrap_or(0));
-            Ok(desk.partitions(&viewer, &topic, first).await?.to_string())
+            desk.partitions(viewer, &topic, first).await
         }
-        "records" if origin == Some(Origin::Network) => {
-            let why = "beyond loopback, records are shown only after a login: turn on logins, or open this page on the \
-                       node's machine or through an SSH tunnel";
-            Err(Refusal::Forbidden(why.to_owned()))
-        }
-        "records" => Ok(desk.records(&viewer, query.search()?).await?.to_string()),
+        "records" => desk.records(viewer, query.search()?).await,
         _ => Err(Refusal::NotFound(
-            "here are status, partitions and records".to_owned(),
+            "here are status, topics, topic, groups, group, partitions and records".to_owned(),
         )),
-    }
+    };
+    Ok(answer?.to_string())
 }
 
 fn response(status: StatusCode, kind: &'static str, body: Bytes) -> Response<Full<Bytes>> {

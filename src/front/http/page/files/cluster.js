@@ -39,9 +39,9 @@ export function clusterView() {
   return { node, update };
 }
 
-/** Bytes without records come from a version that counts none, or from less than one record per second. */
+/** A request per second without a record per second comes from a version that counts no records. */
 function recordRate(figures) {
-  return figures.in_records_per_second || (figures.in_bytes_per_second > 0 ? null : 0);
+  return figures.in_records_per_second || (figures.in_bytes_per_second > 0 && figures.produce.count >= 10 ? null : 0);
 }
 
 function cards(status) {

@@ -27,7 +27,7 @@ function cards(answer) {
     card("state", answer.state.replace(/\B(?=[A-Z])/g, " "), name([`${answer.type} group`, answer.assignor].filter(Boolean).join(", "))),
     card("members", count(answer.member_count), `coordinated by node ${answer.coordinator}`),
     card("lag", known(answer.lag_records, count), "records"),
-    card("in time", known(answer.lag_seconds, seconds), "age of the oldest such record"));
+    card("in time", known(answer.lag_seconds, seconds), "age of the oldest uncommitted record"));
 }
 
 function members(group, { members: all, member_count: total, type }) {

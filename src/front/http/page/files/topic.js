@@ -12,8 +12,11 @@ export function topicView(topic) {
   const [hints, summary, rows, records] = [el("div"), el("div"), el("div"), recordsPart(topic)];
   const about = source("topic", () => ({ topic }), (answer) =>
     redraw(summary, gapNotes(answer), cards(answer.topic), el("div.pair", groups(answer), settings(answer))));
-  const partitions = source("partitions", () => ({ topic, first: place().first }), (answer) =>
-    redraw(rows, partitionsTable(answer.partitions, records.showNewest), pager({ ...answer, matching: answer.partition_count }, partitions.load)));
+  // A link to a record replaces the address, which must not turn the page.
+  let { first } = place();
+  const turn = () => { first = place().first; partitions.load(); };
+  const partitions = source("partitions", () => ({ topic, first }), (answer) =>
+    redraw(rows, partitionsTable(answer.partitions, records.showNewest), pager({ ...answer, matching: answer.partition_count }, turn)));
   const node = el("div", el("h2.title", el("span.faint", "Topic "), name(topic)), hints, el("div", about.failure, summary),
     section("partitions", "Partitions", "click one for its newest records", partitions.failure, rows), records.node);
   const update = (status) => {
