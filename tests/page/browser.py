@@ -91,7 +91,7 @@ class Browser:
             self.requests.append(details["request"]["url"])
 
     def run(self, script):
-        answer = self.call("Runtime.evaluate", expression=script, returnByValue=True)
+        answer = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
         assert "exceptionDetails" not in answer, f"{script}: {answer}"
         return answer["result"].get("value")
 
@@ -105,6 +105,12 @@ class Browser:
             assert time.monotonic() < deadline, f"{selector} never shows {words!r}: {self.text()}\n{self.errors}"
             time.sleep(0.1)
         return text
+
+    def wait(self, condition):
+        deadline = time.monotonic() + WAIT_SECONDS
+        while not self.run(condition):
+            assert time.monotonic() < deadline, f"never true: {condition}: {self.text()}\n{self.errors}"
+            time.sleep(0.1)
 
     def open(self, url):
         self.call("Page.navigate", url=url)
@@ -127,6 +133,7 @@ class Browser:
 if __name__ == "__main__":
     with Browser() as browser:
         browser.open(sys.argv[1])
+        browser.wait("[...document.querySelectorAll('section')].every((one) => one.querySelector('table, p, form'))")
         with open(f"{sys.argv[2]}.txt", "w") as shown:
             shown.write(browser.text() + "\n")
         browser.screenshots(sys.argv[2])

@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -40,6 +41,14 @@ def corelog(*arguments, given=b""):
     while (ended := subprocess.run(command, input=given, capture_output=True, check=False)).returncode:
         assert not given and time.monotonic() < deadline, ended
         time.sleep(0.2)
+
+
+def client(stack, client_id, *arguments):
+    command = [BINARY, *arguments, "-b", f"{HOSTS[0]}:{PORT}", "-X", f"client.id={client_id}"]
+    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
+    stack.callback(process.wait)
+    stack.callback(process.kill)
+    return process
 
 
 def fill():
@@ -78,6 +87,11 @@ def click(browser, text):
     browser.run(f"[...document.querySelectorAll('a, button')].find((one) => one.textContent === {json.dumps(text)}).click()")
 
 
+def until_column(browser, part, title, expected):
+    cells = json.dumps(f'{part} [data-column="{title}"]')
+    browser.wait(f"[...document.querySelectorAll({cells})].map((cell) => cell.textContent).join() === {json.dumps(expected)}")
+
+
 def check_looks(browser, name):
     """Nothing that a client wrote is markup, both schemes differ, and a phone needs no scrolling sideways."""
     assert browser.run("document.querySelectorAll('img, bdi b, pre b').length") == 0
@@ -102,6 +116,10 @@ def check_cluster(browser):
 def check_topic(browser):
     click(browser, "orders")
     assert "53" in browser.until("#partitions", "partition 2")
+    browser.wait("document.querySelectorAll('#partitions [data-column=size] .portion').length === 3")
+    assert GROUP in browser.until("#readers", "153")
+    assert "retention.ms\t-1\t604800000\ttopic" in browser.text("#settings")
+    assert "cleanup.policy" not in browser.text("#settings")
     # Each node leads one of them.
     for partition in range(3):
         found = search(browser, f"{partition} @ 7", partition=partition, offset=7)
@@ -122,15 +140,78 @@ def check_topic(browser):
     check_looks(browser, "topic")
 
 
+def check_group(browser, stack):
+    click(browser, GROUP)
+    until_column(browser, "#lags", "lag", "53,50,50")
+    # Two of the nodes don't coordinate it.
+    for host in reversed(HOSTS):
+        browser.open(f"http://{host}:{PORT + 1}/{browser.run('location.hash')}")
+        until_column(browser, "#lags", "lag", "53,50,50")
+    assert "no members" in browser.text("#members")
+    check_looks(browser, "empty-group")
+    corelog("topic", "create", "jobs", "-p", "2", "-r", "3")
+    members = [client(stack, name, "consume", "jobs", "-g", "workers") for name in ["quick", MARKUP]]
+    click(browser, "Groups")
+    browser.until("#groups", "workers")
+    click(browser, "workers")
+    until_column(browser, "#members", "partitions", "1,1")
+    members[1].send_signal(signal.SIGSTOP)
+    for partition in "01":
+        corelog("produce", "jobs", "-p", partition, given=b"job\n" * 70)
+    until_column(browser, "#members", "lag", "70,0")
+    until_column(browser, "#members", "client id", f"{MARKUP},quick")
+    until_column(browser, "#lags", "read by", f"{MARKUP},quick")
+    assert browser.text("#members [data-column=host]").startswith("127.")
+    click(browser, MARKUP)
+    until_column(browser, "#lags", "lag", "70")
+    check_looks(browser, "group")
+
+
+def check_lists(browser):
+    corelog("topic", "create", *(f"many-{n:02}" for n in range(52)), "-p", "1", "-r", "1")
+    click(browser, "Topics")
+    browser.until("#topics .pager", "1 to 50")
+    browser.run("document.querySelector('[type=search]').focus()")
+    browser.call("Input.insertText", text="MANY")
+    browser.until(".search", "52 of")
+    # The next refresh replaces the table, and typing goes on.
+    browser.run("document.querySelector('table').id = 'before'")
+    browser.wait("!document.getElementById('before')")
+    browser.call("Input.insertText", text="-")
+    for order in ["ascending", "descending"]:
+        click(browser, "topic")
+        browser.until(f"[aria-sort={order}]", "topic")
+    check_looks(browser, "topics")
+    click(browser, "Next")
+    until_column(browser, "#topics", "topic", "many-01,many-00")
+    browser.run("document.querySelector('#view').replaceChildren()")
+    browser.open(f"{PAGE}?again{browser.run('location.hash')}")
+    until_column(browser, "#topics", "topic", "many-01,many-00")
+    assert browser.run("document.querySelector('[type=search]').value") == "MANY-"
+
+
+def check_order_of_notes(browser):
+    hint = {"kind": "slow_disk", "message": "slow", "since_ms": None, "group": None}
+    status = {"nodes": [], "hints": [hint], "findings": [{"is_problem": True, "message": "corrupt", "node": None}]}
+    shown = browser.run(f"import('{PAGE}page/notes.js').then(({{ notes }}) => notes({json.dumps(status)}).textContent)")
+    assert shown.startswith("Problem. corrupt.Slow disk."), shown
+
+
 def check_outages(browser, nodes):
-    click(browser, "← Cluster")
+    click(browser, "Cluster")
     nodes[2].kill()
     assert f"Node 3 at {HOSTS[2]}:{PORT} is down" in browser.until("#notes", "Node down.")
+    # Some topics had their only replica there.
+    click(browser, "Topics")
+    browser.until("#topics", "node 3 has not told its figures")
+    browser.until("#topics tbody tr:last-child [data-column='on disk']", "\N{EN DASH}")
+    click(browser, "Cluster")
     nodes[1].kill()
     assert "nodes 2 and 3 are down" in browser.until("#notes", "Quorum lost.")
     assert browser.text("#verdict") == "not healthy"
     assert browser.errors == [], browser.errors
-    assert all(url.startswith((PAGE, "data:")) for url in browser.requests), browser.requests
+    own = ("data:", *(f"http://{host}:{PORT + 1}/" for host in HOSTS))
+    assert all(url.startswith(own) for url in browser.requests), browser.requests
     nodes[0].kill()
     browser.until("#silence", "this node doesn't answer")
 
@@ -145,6 +226,9 @@ def main():
         fill()
         check_cluster(browser)
         check_topic(browser)
+        check_group(browser, stack)
+        check_lists(browser)
+        check_order_of_notes(browser)
         check_outages(browser, nodes)
     print(f"the status page works; screenshots are in {DIR}")
 
