@@ -124,7 +124,13 @@ impl Credentials {
 
     fn found(&self, mut found: Found, brokers: &Brokers<'_>) -> Result<Route, Failure> {
         let path = found.path.display();
-        let origin = format!("The settings are from {path}. {HOW}");
+        let origin = match found.is_of_node {
+            true => format!(
+                "The settings are from {path}, and trust only the cluster's authority: with a certificate of your \
+                 own, see docs/tls.md. {HOW}"
+            ),
+            false => format!("The settings are from {path}. {HOW}"),
+        };
         let mut first = found.choices.remove(0);
         // Somebody who names a user wants to be neither the node nor nobody.
         let names_login = self
