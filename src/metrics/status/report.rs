@@ -6,7 +6,7 @@ use crate::figures::ClusterFigures;
 use crate::recent::RecentFigures;
 use crate::troubles::Hint;
 
-/// Of an encoded report. It shares a connection with votes and heartbeats.
+/// Of an encoded report.
 const LONG_REPORT_BYTES_MAX: usize = 4 << 20;
 /// A node below feature level 6 reads no more.
 pub(super) const REPORT_BYTES_MAX: usize = 256 << 10;
