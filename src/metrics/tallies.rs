@@ -24,6 +24,8 @@ pub static CONNECTIONS_LIMITED: Tally = Tally::new();
 pub static THROTTLED_SECONDS: Tally = Tally::new();
 /// When a certificate expires, in seconds since 1970. By what the certificate is for.
 pub static CERTIFICATE_EXPIRY: Tally = Tally::new();
+/// In seconds, with the same label.
+pub static CERTIFICATE_LIFETIME: Tally = Tally::new();
 
 /// A counter or a gauge with one label, whose value is "" if it has none.
 pub struct Tally(Mutex<BTreeMap<String, f64>>);

@@ -219,6 +219,8 @@ metrics! {
 
     Gauge "certificate_expiry_timestamp_seconds" [certificate] "When a certificate expires, in seconds since 1970"
         Source::Tally(&tallies::CERTIFICATE_EXPIRY);
+    Gauge "certificate_lifetime_seconds" [certificate] "Time for which the certificate of the node or of a listener was issued"
+        Source::Tally(&tallies::CERTIFICATE_LIFETIME);
     Counter "tls_handshakes_failed_total" [listener] "TLS handshakes that failed" Source::Tally(&tallies::HANDSHAKES_FAILED);
     Counter "logins_failed_total" [mechanism] "Logins that were refused" Source::Tally(&tallies::LOGINS_FAILED);
     Counter "requests_denied_total" [operation] "Operations that no ACL has allowed" Source::Tally(&tallies::REQUESTS_DENIED);

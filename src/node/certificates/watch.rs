@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_base::TimestampMs;
 use corelog_broker::{Finding, FindingKind, Subject};
-use corelog_metrics::tallies::CERTIFICATE_EXPIRY;
+use corelog_metrics::tallies::{CERTIFICATE_EXPIRY, CERTIFICATE_LIFETIME};
 use corelog_tls::{Certificate, date, now};
 
 use super::expiry::{warning, without_renewed};
@@ -174,10 +174,10 @@ impl Certificates {
     pub(super) fn news(&mut self, now: TimestampMs) -> Vec<(FindingKind, Option<String>)> {
         for source in &self.sources {
             if let (Some(listener), Some(identity)) = (&source.listener, &source.identity) {
-                CERTIFICATE_EXPIRY.set(
-                    &listener.label(),
-                    (identity.certificate().not_after.0 / 1000) as f64,
-                );
+                let (label, own) = (listener.label(), identity.certificate());
+                let (from, until) = (own.not_before.0 / 1000, own.not_after.0 / 1000);
+                CERTIFICATE_EXPIRY.set(&label, until as f64);
+                CERTIFICATE_LIFETIME.set(&label, (until - from) as f64);
             }
         }
         let expires = self.expiring(now);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::TimestampMs;
-use corelog_metrics::tallies::CERTIFICATE_EXPIRY;
+use corelog_metrics::tallies::{CERTIFICATE_EXPIRY, CERTIFICATE_LIFETIME};
 use corelog_peers::{MutualTls, Stage};
 use corelog_tls::authority::{Directory, Holder, KeyRing, Membership, Order};
 use corelog_tls::{Identity, date, now};
@@ -140,6 +140,7 @@ impl Keeper {
     fn publish(&self) {
         let (keys, expires) = (self.keys.clone(), self.stored.certificate().not_after);
         show_expiry("node", expires);
+        CERTIFICATE_LIFETIME.set("node", self.order.lifetime.as_secs_f64());
         show_expiry("authority", keys.signer().anchor().not_after());
         self.in_use.send_replace(InUse { keys, expires });
     }

@@ -36,6 +36,21 @@ tests:
               summary: The certificate SSL of node 3 expires in 13d 23h 58m 0s.
               runbook_url: docs/monitor.md#certificates
 
+  # A certificate of one hour is not renewed.
+  - interval: 1m
+    input_series:
+      - { series: 'corelog_certificate_expiry_timestamp_seconds{job="j",node="3",certificate="node"}', values: 3600x60 }
+      - { series: 'corelog_certificate_lifetime_seconds{job="j",node="3",certificate="node"}', values: 3600x60 }
+    alert_rule_test:
+      - { eval_time: 44m, alertname: CorelogCertificateExpiring }
+      - eval_time: 50m
+        alertname: CorelogCertificateExpiring
+        exp_alerts:
+          - exp_labels: { job: j, node: "3", certificate: node, severity: warning }
+            exp_annotations:
+              summary: The certificate node of node 3 expires in 10m 0s.
+              runbook_url: docs/monitor.md#certificates
+
   # A topic's only partition keeps a core busy, and many topics another one.
   - interval: 15s
     input_series:
