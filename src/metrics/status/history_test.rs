@@ -341,6 +341,21 @@ fn a_group_that_keeps_up_catches_up_or_is_abandoned_is_no_news() {
 }
 
 #[test]
+fn a_member_that_stops_within_a_small_backlog_is_named() {
+    let stops = |members, second: u64| {
+        let mut groups = committing(members, second, second.saturating_sub(5));
+        groups[0].lag_records = 500;
+        groups
+    };
+    check_says(
+        |s, f| f.groups = stops(1, s),
+        "group search lags by 40 s and 500 records in topic clicks, and it doesn't catch up; a member has not \
+         committed for 40 s",
+    );
+    check_silent(|s, f| f.groups = stops(0, s));
+}
+
+#[test]
 fn ordinary_but_odd_consumers_are_not_blamed() {
     for every in [60, 120, 300] {
         check_silent(|s, f| f.groups = committing(1, s, s % every));

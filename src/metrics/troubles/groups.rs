@@ -67,8 +67,13 @@ impl Lags {
             return false;
         };
         let is_abandoned = group.members == Some(0) && group.lag_seconds > ABANDONED_SECONDS;
+        // A group without members may have left its backlog on purpose.
+        let excused = match group.members {
+            Some(0) => lag.records_left,
+            _ => 0,
+        };
         let has_stopped =
-            lag.is_overdue(group) && group.lag_records >= lag.records_left + GROWING_RECORDS_MIN;
+            lag.is_overdue(group) && group.lag_records >= excused + GROWING_RECORDS_MIN;
         let stays_behind = match group.trend_records_per_minute {
             Some(1..) => group.lag_records >= GROWING_RECORDS_MIN,
             Some(0) => group.lag_records >= STANDING_RECORDS_MIN && group.members != Some(0),
