@@ -177,7 +177,12 @@ impl Certificates {
                 let (label, own) = (listener.label(), identity.certificate());
                 let (from, until) = (own.not_before.0 / 1000, own.not_after.0 / 1000);
                 CERTIFICATE_EXPIRY.set(&label, until as f64);
-                CERTIFICATE_LIFETIME.set(&label, (until - from) as f64);
+                // The node's certificate is backdated.
+                let lifetime = match source.is_own() {
+                    true => self.own_lifetime.as_secs_f64(),
+                    false => (until - from) as f64,
+                };
+                CERTIFICATE_LIFETIME.set(&label, lifetime);
             }
         }
         let expires = self.expiring(now);
