@@ -1,6 +1,6 @@
 """Each alert is quiet, then fires when its trouble is provoked, and names the culprit.
 
-Three alerts, and one cause of another, can't be provoked within seconds. `promtool test rules` has those, in rules_test.yml.
+Two alerts, and one cause each of two more, can't be provoked within seconds. `promtool test rules` has those, in rules_test.yml.
 """
 
 import argparse
@@ -91,6 +91,16 @@ def a_healthy_cluster_under_load_is_quiet(trial):
 
     until(trial.everything, is_quiet)
     print(f"no alert for {QUIET_SECONDS} s")
+
+
+def a_hot_partition_is_named(trial):
+    # A flush per record keeps the core busy, and a quarter of this rate still has enough bytes.
+    one_by_one = {"linger.ms": 0, "batch.num.messages": 1, "max.in.flight": 1}
+    with (
+        trial.provokes(HotPartition=r"^Partition clicks-2 on node \d is hot") as fired,
+        producing(trial.bootstrap, "clicks", 2000, 1100, partition=2, **one_by_one),
+    ):
+        fired()
 
 
 def clients_are_named(trial):
@@ -208,6 +218,7 @@ def main():
         stack.enter_context(producing(trial.bootstrap, "steady", 20, 100))
         with consuming(trial.bootstrap, "steady", "billing"):
             a_healthy_cluster_under_load_is_quiet(trial)
+            a_hot_partition_is_named(trial)
             clients_are_named(trial)
             lag_counts_partitions_that_the_coordinator_has_no_replica_of(trial)
             disks_are_named(trial)
