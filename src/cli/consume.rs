@@ -207,7 +207,7 @@ impl Consume {
         // Every way out commits and leaves: else the next member waits for this one's session.
         let left = tokio::select! {
             left = member.leave() => left,
-            () = stop.asked() => Err(Failure::refused(
+            _ = stop.asked() => Err(Failure::refused(
                 "stopped before the group was left: what was read last may be read again",
             )),
         };
@@ -221,7 +221,7 @@ impl Consume {
         while left > 0 {
             let records = tokio::select! {
                 records = member.poll() => records?,
-                () = stop.asked() => break,
+                _ = stop.asked() => break,
             };
             let wanted = usize::try_from(left).unwrap_or(usize::MAX);
             let mut rest = &records[..records.len().min(wanted)];
@@ -332,7 +332,7 @@ async fn hand_over(
     tokio::select! {
         written = output.written() => return Ok(written.map(|()| Handed::Over)?),
         failed = member.stay() => match failed? {},
-        () = stop.asked() => {}
+        _ = stop.asked() => {}
     }
     match timeout(LAST_PIECE_WAIT, output.written()).await {
         Ok(written) => Ok(written.map(|()| Handed::Last)?),

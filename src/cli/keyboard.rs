@@ -23,11 +23,14 @@ pub(super) async fn until_quit(
         _ => return watch.await,
     };
     let mut stop = Stop::listen()?;
-    tokio::select! {
-        ended = watch => ended,
-        () = keyboard.quit() => Ok(()),
-        () = stop.asked() => Ok(()),
-    }
+    let signal = tokio::select! {
+        ended = watch => return ended,
+        () = keyboard.quit() => return Ok(()),
+        signal = stop.asked() => signal,
+    };
+    drop(keyboard);
+    // The code that a shell reports for a process which the signal has ended.
+    std::process::exit(128 + signal.as_raw_value())
 }
 
 /// Restores the terminal's modes when it is dropped.

@@ -22,11 +22,11 @@ impl Stop {
     }
 
     /// The next of them. Cancel-safe.
-    pub(super) async fn asked(&mut self) {
+    pub(super) async fn asked(&mut self) -> SignalKind {
         tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            _ = self.hang_up.recv() => {}
+            _ = self.interrupt.recv() => SignalKind::interrupt(),
+            _ = self.terminate.recv() => SignalKind::terminate(),
+            _ = self.hang_up.recv() => SignalKind::hangup(),
         }
     }
 }

@@ -260,8 +260,8 @@ fn the_start_names_the_page_and_top_leaves_the_terminal_as_it_was() {
     assert!(line.contains(&url), "{line}");
     until(&kafka, &["top"]);
     let on_terminal = "import pty, sys; pty.spawn(sys.argv[1:])";
-    let script = r#"trap : INT; was=$(stty -g); "$0" top -b "$1" && [ "$(stty -g)" = "$was" ] && echo restored"#;
-    for key in [b"q", b"\x03"] {
+    let script = r#"trap : INT; was=$(stty -g); "$0" top -b "$1"; code=$?; [ "$(stty -g)" = "$was" ] && echo restored $code"#;
+    for (key, end) in [(b"q", "restored 0"), (b"\x03", "restored 130")] {
         let mut top = Command::new("timeout")
             .args(["300", "python3", "-c", on_terminal])
             .args(["sh", "-c", script, BINARY, kafka.as_str()])
@@ -272,7 +272,7 @@ fn the_start_names_the_page_and_top_leaves_the_terminal_as_it_was() {
         let mut lines = BufReader::new(top.stdout.take().unwrap()).lines();
         assert!(lines.any(|line| line.unwrap().contains("NODE")));
         top.stdin.as_mut().unwrap().write_all(key).unwrap();
-        assert!(lines.any(|line| line.unwrap().contains("restored")));
+        assert!(lines.any(|line| line.unwrap().contains(end)));
         top.wait().unwrap();
     }
 }

@@ -20,6 +20,7 @@ use crate::remote::{Bulletin, Frame};
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// A lookup may wait for a coordinator.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
+const URGENT_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) type Answering = Pin<Box<dyn Future<Output = Option<Bytes>>>>;
 
@@ -57,10 +58,10 @@ pub(crate) async fn of_others(here: &Core, lookup: Option<Bytes>) -> Vec<(NodeId
 }
 
 pub(super) fn hear(here: &Rc<Core>, from: NodeId, bulletin: Bulletin) {
-    let tell = move |here: &Core, slot, core, text| {
+    let tell = move |here: &Core, slot, core, text: Bytes| {
+        let traffic = traffic(text.len());
         let frame = Frame::Bulletin(Bulletin::Tell(slot, text)).encode();
-        // Behind records it would be late just when a node is slow.
-        here.peers.send(from, core, Traffic::Urgent, frame);
+        here.peers.send(from, core, traffic, frame);
     };
     match bulletin {
         Bulletin::Ask(slot, core) => {
@@ -84,5 +85,24 @@ pub(super) fn hear(here: &Rc<Core>, from: NodeId, bulletin: Bulletin) {
         }
         // The asker has given up, or was an earlier start of this node.
         Bulletin::Tell(..) => {}
+    }
+}
+
+/// Behind records a bulletin is late just when a node is slow. But a long one must not delay votes and heartbeats.
+fn traffic(bytes: usize) -> Traffic {
+    match bytes <= URGENT_BYTES_MAX {
+        true => Traffic::Urgent,
+        false => Traffic::Bulk,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_short_bulletin_travels_with_the_votes() {
+        assert_eq!(traffic(256 << 10), Traffic::Urgent);
+        assert_eq!(traffic((256 << 10) + 1), Traffic::Bulk);
     }
 }

@@ -27,7 +27,7 @@ function cards(answer) {
     card("state", answer.state.replace(/\B(?=[A-Z])/g, " "), name([`${answer.type} group`, answer.assignor].filter(Boolean).join(", "))),
     card("members", count(answer.member_count), `coordinated by node ${answer.coordinator}`),
     card("lag", known(answer.lag_records, count), "records"),
-    card("in time", known(answer.lag_seconds, seconds), "age of the oldest uncommitted record"));
+    card("lag in time", known(answer.lag_seconds, seconds), "age of the oldest uncommitted record"));
 }
 
 function members(group, { members: all, member_count: total, type }) {
@@ -38,7 +38,7 @@ function members(group, { members: all, member_count: total, type }) {
     ["member id", (member) => el("span.faint", name(member.id), member.instance_id !== null && [", instance ", name(member.instance_id)]), "words"],
     ["partitions", (member) => known(member.partitions, count)],
     ["lag", portion(all, "lag_records", count)],
-    figure("in time", "lag_seconds", seconds),
+    figure("lag in time", "lag_seconds", seconds),
   ], all), total > all.length && el("p.faint", `and ${count(total - all.length)} more`));
 }
 
@@ -54,6 +54,6 @@ function columns(group, { type, partitions, members }) {
     [type === "share" ? "start offset" : "committed offset", committed],
     ["next offset", (row) => offset(row.end)],
     ["lag", portion(partitions.rows, "lag_records", count), "", "lag_records"],
-    figure("in time", "lag_seconds", seconds),
+    figure("lag in time", "lag_seconds", seconds),
   ];
 }

@@ -58,7 +58,7 @@ function groupColumns(status) {
     ["group", (group) => groupLink(group.id), "words", "name"],
     figure("members", "members", count),
     figure("lag", "lag_records", count, { isBlamed }),
-    figure("in time", "lag_seconds", seconds, { isBlamed }),
+    figure("lag in time", "lag_seconds", seconds, { isBlamed }),
     ["trend", (group) => warnIf(isBlamed(group), known(group.trend_records_per_minute, (change) => trend(group, change))), "", "trend_records_per_minute"],
   ];
 }

@@ -39,7 +39,7 @@ function groups({ groups: all, group_count: total }) {
   return section("readers", "Consumer groups", "and their lag in this topic", total === 0 ? el("p.faint", "No groups to show.") : table([
     ["group", (group) => groupLink(group.id), "words"],
     figure("lag", "lag_records", count),
-    figure("in time", "lag_seconds", seconds),
+    figure("lag in time", "lag_seconds", seconds),
   ], all), total > all.length && el("p.faint", `and ${count(total - all.length)} more`));
 }
 
