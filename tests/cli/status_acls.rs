@@ -59,13 +59,18 @@ impl Secured {
         until_it(&self.address, &all, holds).1
     }
 
-    #[track_caller]
-    fn check_page(&self, user: &str, path: &str, expected: u16) -> String {
+    fn page(&self, user: &str, path: &str) -> (u16, String) {
         let login = STANDARD.encode(format!("{user}:{PASSWORD}"));
         let login = format!("Authorization: Basic {login}");
         // As through a proxy: without a login, that gets no records.
         let headers = ["Host: node.test", "X-Forwarded-For: 192.0.2.7", &login];
         let (code, _, body) = get(&self.address, path, &headers);
+        (code, body)
+    }
+
+    #[track_caller]
+    fn check_page(&self, user: &str, path: &str, expected: u16) -> String {
+        let (code, body) = self.page(user, path);
         assert_eq!(code, expected, "{user} {path}: {body}");
         body
     }
@@ -224,6 +229,23 @@ fn a_search_uses_the_fetch_quota_even_if_it_finds_nothing() {
     node.check_page("admin", path, 200);
     node.until("admin", "quota delete viewer", |(code, ..)| *code == 0);
     node.check_page("viewer", path, 200);
+}
+
+#[test]
+fn reads_that_come_together_do_not_pass_the_fetch_quota() {
+    let node = with_records();
+    node.until("admin", "quota set viewer --fetch 1", |(code, ..)| {
+        *code == 0
+    });
+    node.check_page("viewer", "/api/partitions?topic=open", 200);
+    let read = || node.page("viewer", "/api/records?topic=open").0;
+    let codes = std::thread::scope(|scope| {
+        let readers = [(); 8].map(|()| scope.spawn(read));
+        readers.map(|reader| reader.join().unwrap())
+    });
+    // The node works on two at a time.
+    let served = codes.iter().filter(|code| **code == 200).count();
+    assert!((1..=2).contains(&served), "{codes:?}");
 }
 
 #[test]

@@ -43,6 +43,20 @@ impl Desk {
 
     /// Waits until the viewer's present debt is paid.
     pub(super) async fn admit(&self, viewer: &Viewer, kind: QuotaKind) -> Result<(), Refusal> {
+        let (account, debt) = self.check_debt(viewer, kind).await?;
+        if !debt.is_zero() {
+            account.note_wait(kind, debt);
+            sleep(debt).await;
+        }
+        Ok(())
+    }
+
+    /// Refuses a viewer whose debt is too large to wait for.
+    pub(super) async fn check_debt(
+        &self,
+        viewer: &Viewer,
+        kind: QuotaKind,
+    ) -> Result<(Account, Duration), Refusal> {
         let (account, now) = self.account(viewer).await?;
         let debt = account.debt(now, kind);
         if debt > WAIT_MAX {
@@ -53,11 +67,7 @@ impl Desk {
                 debt.as_secs()
             )));
         }
-        if !debt.is_zero() {
-            account.note_wait(kind, debt);
-            sleep(debt).await;
-        }
-        Ok(())
+        Ok((account, debt))
     }
 
     /// Says how long it takes until the amount is paid for.

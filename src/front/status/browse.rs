@@ -73,7 +73,7 @@ impl Desk {
         let mut rows = rows?;
         drop(turn);
         if permissions.may_describe_cluster() {
-            self.add_loads(&image, topic, first, &mut rows).await?;
+            self.add_loads(&image, topic, first, &mut rows).await;
         }
         Ok(json!({
             "first": first,
@@ -90,6 +90,8 @@ impl Desk {
             .read_topic(&search.topic, &self.0.readers)?;
         self.admit(viewer, QuotaKind::Fetch).await?;
         let _turn = self.turn().await?;
+        // Requests that came together were all admitted before the first one was charged.
+        self.check_debt(viewer, QuotaKind::Fetch).await?;
         let topic = topic(&image, &search.topic)?;
         let key = partition_of(topic, &search)?;
         let replicas = self.ask(|to| Errand::Replicas(key, to)).await?;
@@ -141,10 +143,13 @@ impl Desk {
                 .await?;
             // Decompressing must not hold up the probes, which this thread answers too.
             let taken = spawn_blocking(move || {
+                let began = Instant::now();
                 scan.take(&batches);
-                scan
+                (scan, began.elapsed().as_secs_f64())
             });
-            scan = taken.await.map_err(Refusal::unavailable)?;
+            let (advanced, seconds) = taken.await.map_err(Refusal::unavailable)?;
+            scan = advanced;
+            let debt = debt.max(self.charge(viewer, QuotaKind::Request, seconds).await?);
             if scan.next == at {
                 // Compaction has left no record from here on.
                 scan.next = end;
@@ -198,7 +203,9 @@ impl Desk {
     }
 
     pub(super) async fn image(&self) -> Result<Arc<Image>, Refusal> {
-        self.ask(Errand::Image).await
+        let node = self.attached()?.node;
+        let asked = self.0.errands.ask(CORE_MAX, Errand::Image);
+        asked.await.map_err(|why| Refusal::of_core(node, &why))
     }
 
     pub(super) async fn ask<T>(

@@ -165,7 +165,7 @@ impl Desk {
     pub(super) async fn surveyed(&self) -> Result<Arc<(Status, Arc<Image>)>, Refusal> {
         let node = self.attached()?.node;
         let surveyed = self.0.survey.status(node, &self.0.errands).await;
-        surveyed.map_err(|why| Refusal::Unavailable(format!("ask core 0 of node {node}: {why}")))
+        surveyed.map_err(|why| Refusal::of_core(node, &why))
     }
 
     /// Called once per interval.

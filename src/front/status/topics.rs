@@ -106,12 +106,13 @@ impl Desk {
         topic: &Topic,
         first: usize,
         rows: &mut [Value],
-    ) -> Result<(), Refusal> {
+    ) {
         let index = |index: usize| i32::try_from(index).unwrap_or(i32::MAX);
         let partitions = index(first)..index(first.saturating_add(rows.len()));
         let gathered = self
             .look_up(image, Lookup::Loads(topic.id.0, partitions.clone()))
-            .await?;
+            .await
+            .unwrap_or_default();
         for (index, row) in partitions.zip(rows) {
             // Followers serve consumers too.
             let loads = gathered
@@ -127,7 +128,6 @@ impl Desk {
             row["out_bytes_per_second"] = sum(|load| load.out_bytes).into();
             row["size_bytes"] = size.into();
         }
-        Ok(())
     }
 }
 
