@@ -128,6 +128,9 @@ pub struct Group {
     pub lag_records: u64,
     /// The age of the oldest record that it has not committed. At most as long as this node has watched the partition.
     pub lag_seconds: u64,
+    /// The present end of a partition is unknown, so the lag may be larger.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lag_partial: bool,
     /// The longest time for which records have waited in a partition without any commit there. 0 for a share group.
     pub uncommitted_seconds: u64,
     /// In milliseconds since 1970. None before the first commit, and for a share group.

@@ -29,7 +29,7 @@ pub struct PartitionLag {
     pub group: Arc<str>,
     pub key: PartitionKey,
     pub committed: Option<Offset>,
-    /// None if nobody has told the high watermark. The lag is then unknown too.
+    /// None if nobody tells the present high watermark. The lag is then unknown too.
     pub end: Option<Offset>,
     pub lag: Backlog,
 }

@@ -55,7 +55,7 @@ impl Desk {
                 json!(shown)
             },
         )?;
-        page["gaps"] = gaps(status).into();
+        page["gaps"] = gaps(status, image.level()).into();
         Ok(page)
     }
 

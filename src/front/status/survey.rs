@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use corelog_base::{NodeId, TimestampMs};
-use corelog_cluster::Image;
+use corelog_cluster::{Image, LEVEL_OF_LONG_REPORTS};
 use corelog_metrics::{Finding, Heard, Report, Status};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -123,15 +123,31 @@ impl Known {
     }
 }
 
-/// A sentence for each node whose topics and groups a status lacks.
-pub(super) fn gaps(status: &Status) -> Vec<String> {
+/// A sentence for each reason why a status may lack figures of topics and groups.
+pub(super) fn gaps(status: &Status, level: u16) -> Vec<String> {
+    let may_be_cut = status.nodes.len() > 1 && level < LEVEL_OF_LONG_REPORTS;
+    let cut = "other nodes tell only their largest figures until the upgrade is finalized";
     let silent = status.nodes.iter().filter(|node| node.figures.is_none());
     silent
         .map(|node| format!("node {} has not told its figures", node.id))
+        .chain(may_be_cut.then(|| cut.to_owned()))
         .collect()
 }
 
 pub(super) fn wall() -> TimestampMs {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_may_be_incomplete_until_the_upgrade_is_finalized() {
+        let two = r#"{"nodes": [{"id": 1, "figures": {}}, {"id": 2, "figures": {}}]}"#;
+        let status: Status = serde_json::from_str(two).unwrap();
+        assert!(gaps(&status, LEVEL_OF_LONG_REPORTS).is_empty());
+        assert_eq!(gaps(&status, LEVEL_OF_LONG_REPORTS - 1).len(), 1);
+    }
 }

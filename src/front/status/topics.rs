@@ -65,7 +65,7 @@ impl Desk {
             ],
             |row| json!(row),
         )?;
-        page["gaps"] = gaps(status).into();
+        page["gaps"] = gaps(status, image.level()).into();
         Ok(page)
     }
 

@@ -133,6 +133,7 @@ fn groups(figures: &[&RecentFigures]) -> Vec<Group> {
         let add = |sum: &mut Group| {
             if group.members.is_none() {
                 sum.lag_records += group.lag_records;
+                sum.is_lag_partial |= group.is_lag_partial;
                 sum.lag_seconds = sum.lag_seconds.max(group.lag_seconds);
                 let trends = sum
                     .trend_records_per_minute

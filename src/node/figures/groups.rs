@@ -50,6 +50,7 @@ struct Lag {
     members: Option<u32>,
     records: u64,
     seconds: f64,
+    is_partial: bool,
     uncommitted_seconds: f64,
     last_commit: Option<TimestampMs>,
     /// With its records.
@@ -150,9 +151,13 @@ impl Coordinated {
             let sum = lags.entry(name).or_default();
             sum.members = sum.members.max(row.members);
             let watched = partitions.get_mut(&key(row));
-            let end = watched.as_ref().map(|one| Offset(one.arrivals.end()));
+            // An end from before this sample only gives a lower bound.
+            let current = watched.as_ref().filter(|one| one.arrivals.looked() >= at);
+            let end = current.map(|one| Offset(one.arrivals.end()));
             let lag = watched.map(|watched| watched.lag((now, wall_ms), since, row));
             sum.add(&lag.unwrap_or_default());
+            sum.is_partial |= end.is_none();
+            let lag = end.and(lag);
             by_partition.push(PartitionLag {
                 group: Arc::clone(&row.group),
                 key: key(row),
@@ -203,6 +208,7 @@ impl Watched {
             members: row.members,
             records,
             seconds,
+            is_partial: false,
             uncommitted_seconds: pause.min(seconds).min(now - since),
             last_commit: row.committed_at,
             worst: (records > 0).then_some((records, key(row))),
@@ -215,6 +221,7 @@ impl Lag {
         self.members = self.members.max(other.members);
         self.records = self.records.saturating_add(other.records);
         self.seconds = self.seconds.max(other.seconds);
+        self.is_partial |= other.is_partial;
         self.uncommitted_seconds = self.uncommitted_seconds.max(other.uncommitted_seconds);
         self.last_commit = self.last_commit.max(other.last_commit);
         self.worst = self.worst.max(other.worst);
@@ -227,6 +234,7 @@ impl Lag {
             members: self.members.filter(|_| name != REST),
             lag_records: self.records,
             lag_seconds: self.seconds.round() as u64,
+            is_lag_partial: self.is_partial,
             uncommitted_seconds: self.uncommitted_seconds as u64,
             last_commit_ms: self.last_commit.map(|at| at.0),
             topic: topic.map(|topic| topic.name.clone()),

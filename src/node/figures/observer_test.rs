@@ -222,6 +222,26 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
 }
 
 #[test]
+fn a_lag_is_only_known_while_the_leader_tells_the_end() {
+    let (image, mut observer) = (image(2), Observer::new(NODE, 1));
+    for (second, end, sum) in [(1, None, 5), (2, Some(7_u32), 12), (3, None, 12)] {
+        let told = end.map(|end| (key(1), Offset(end.into())));
+        let sample = GroupsSample {
+            pages: vec![vec![progress("g", 0, 0), progress("g", 1, 0)]],
+            ends: told.into_iter().collect(),
+            ..GroupsSample::default()
+        };
+        observer.take(second * SECOND, CoreId(0), Sample::Groups(sample));
+        let figures = take(&mut observer, second, 0, interval(&image, [replica(0, 5)])).unwrap();
+        assert_eq!(figures.groups[0].lag_records, sum);
+        assert_eq!(figures.groups[0].is_lag_partial, end.is_none());
+        let cores = observer.take_breakdown().lags;
+        let lags = cores[0].iter().map(|row| row.lag.lag_records);
+        assert_eq!(Vec::from_iter(lags), [Some(5), end.map(u64::from)]);
+    }
+}
+
+#[test]
 fn a_move_is_counted_by_its_reason() {
     let (mut image, node) = (image(2), NodeId(2));
     let _ = Arc::make_mut(&mut image).apply(&Record::Moving {

@@ -28,15 +28,16 @@ export function firstRows(id) {
   const { title, remark, columns } = LISTS.get(id);
   let status;
   const content = el("div");
-  const data = source(id, () => ({}), ({ rows, total }) => redraw(content,
+  const data = source(id, () => ({}), ({ rows, total, gaps }) => redraw(content,
     total > 0 ? table(columns(status).filter(([, , kind]) => kind !== "detail"), rows.slice(0, ROWS)) : el("p.faint", `No ${id} to show.`),
+    gaps.length > 0 && el("p.faint", `May be incomplete: ${gaps.join("; ")}.`),
     total > ROWS && el("p", link({ view: id }, `All ${count(total)} ${id}`))));
   return { node: section(id, title, remark, data.failure, content), update: (latest) => { status = latest; data.refresh(); } };
 }
 
 /** A column that shows one figure, and sorts by it. */
-export function figure(title, key, spell, { kind = "", isBlamed = () => false } = {}) {
-  return [title, (row) => warnIf(isBlamed(row), known(row[key], spell)), kind, key];
+export function figure(title, key, spell, { kind = "", isBlamed = () => false, isPartial = () => false } = {}) {
+  return [title, (row) => warnIf(isBlamed(row), known(row[key], (value) => (isPartial(row) ? `at least ${spell(value)}` : spell(value)))), kind, key];
 }
 
 function topicColumns(status) {
@@ -54,16 +55,18 @@ function topicColumns(status) {
 
 function groupColumns(status) {
   const isBlamed = (group) => status?.hints.some((hint) => hint.group === group.id);
+  const isPartial = (group) => group.is_lag_partial;
   return [
     ["group", (group) => groupLink(group.id), "words", "name"],
     figure("members", "members", count),
-    figure("lag", "lag_records", count, { isBlamed }),
-    figure("in time", "lag_seconds", seconds, { isBlamed }),
+    figure("lag", "lag_records", count, { isBlamed, isPartial }),
+    figure("in time", "lag_seconds", seconds, { isBlamed, isPartial }),
     ["trend", (group) => warnIf(isBlamed(group), known(group.trend_records_per_minute, (change) => trend(group, change))), "", "trend_records_per_minute"],
   ];
 }
 
 function trend(group, change) {
+  if (group.is_lag_partial) return known(null);
   if (change === 0) return group.members === 0 && group.lag_records > 0 ? "nobody reads" : "steady";
   const size = Math.abs(change);
   return `${change > 0 ? "grows" : "shrinks"} ${size < 120 ? `${size}/min` : `${count(Math.floor(size / 60))}/s`}`;
