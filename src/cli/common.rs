@@ -175,6 +175,8 @@ pub(crate) fn has_code(error: &Error, names: &[&str]) -> bool {
 fn hint(error: &Error) -> Option<String> {
     match error.mismatch() {
         Some(mismatch) => Some(mismatch.remedy().to_owned()),
+        // The broker has named the setting.
+        None if error.context.contains("max.decompressed") => None,
         None => hint_for(&error.code()?.to_string()),
     }
 }

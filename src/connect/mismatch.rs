@@ -85,7 +85,7 @@ impl Mismatch {
             }
             Self::UnknownAuthority => {
                 "Name the certificate of the cluster's authority in ssl.truststore.location or ssl.ca.location. \
-                 Each corelog node has it as authority.pem in its security directory."
+                 Unless a corelog node shows a certificate of your own, that is authority.pem in its security directory."
             }
             Self::HostName => {
                 "Connect by a name that the broker's certificate has, or give the broker a certificate for this name."

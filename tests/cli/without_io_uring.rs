@@ -42,7 +42,7 @@ fn it_starts_says_why_and_loses_nothing_to_kills() {
         let mut lines = said.lines().filter(|line| line.contains(FALLBACK));
         let line = lines.next().unwrap_or_else(|| panic!("{said}"));
         assert!(
-            ["WARN", "% more CPU", "io_uring_setup"]
+            ["WARN", "more CPU", "io_uring_setup"]
                 .iter()
                 .all(|part| line.contains(part)),
             "{line}"

@@ -31,7 +31,11 @@ impl Permissions<'_> {
     }
 
     pub(super) fn describe_cluster(&self, route: &'static str) -> Result<(), Refusal> {
-        self.check(DESCRIBE_CLUSTER, route, "Describe on the cluster")
+        self.check(
+            DESCRIBE_CLUSTER,
+            route,
+            "Describe on the cluster: corelog acl allow USER --operation describe --cluster",
+        )
     }
 
     /// Rates and sizes need it, as DescribeLogDirs does.

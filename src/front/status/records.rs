@@ -32,7 +32,8 @@ impl Filter {
         let has_text = |text: &str| {
             let fields = [record.key, record.value].into_iter().flatten();
             let mut runs = fields.flat_map(<[u8]>::utf8_chunks);
-            runs.any(|run| run.valid().to_uppercase().contains(text))
+            let has = |run: &str| run.to_uppercase().contains(text);
+            runs.any(|run| has(run.valid()) || unescaped(run.valid()).is_some_and(|run| has(&run)))
         };
         self.offset.is_none_or(|offset| offset == record.offset)
             && (self.key.is_none() || self.key.as_deref() == record.key)
@@ -45,6 +46,13 @@ impl Filter {
             None => FIELD_BYTES_MAX,
         }
     }
+}
+
+/// Some writers of JSON escape every letter beyond ASCII. None for any other text.
+fn unescaped(text: &str) -> Option<String> {
+    let is_escaped = text.len() <= SINGLE_FIELD_BYTES_MAX && text.contains("\\u");
+    let value: Value = serde_json::from_str(is_escaped.then_some(text)?).ok()?;
+    Some(value.to_string())
 }
 
 /// A walk through one partition.
@@ -240,6 +248,12 @@ mod tests {
             let scan = search(text, &batch(6, &value));
             assert_eq!((scan.found.len(), scan.scanned_records), (count, 6));
         }
+    }
+
+    #[test]
+    fn a_text_is_found_behind_the_escapes_of_json() {
+        let escaped = batch(1, br#"{"city": "Z\u00fcrich"}"#);
+        assert_eq!(search("ZÜRICH", &escaped).found.len(), 1);
     }
 
     #[test]

@@ -85,7 +85,7 @@ mod tests {
     fn the_unit_is_named_only_for_what_it_causes() {
         let told = |path: &str, error: Errno| hint(&format!("make the folder {path}: {error}"));
         for (path, error, option) in [
-            ("/home/ann/data", Errno::ACCESS, "ProtectHome"),
+            ("/run/user/1000/data", Errno::ACCESS, "ProtectHome"),
             ("/usr/local/data", Errno::ROFS, "ProtectSystem"),
             ("/tmp/key.pem", Errno::NOENT, "PrivateTmp"),
         ] {

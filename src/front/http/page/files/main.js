@@ -38,7 +38,7 @@ function showHeader(status) {
   const part = (number, state) => number > 0 && [", ", el("span.bad", `${count(number)} ${state}`)];
   byId("summary").replaceChildren(el("span",
     counted(status.nodes.length, "node"), part(down, "down"), " · ",
-    counted(status.topic_count, "topic"), " · ",
+    counted(status.topic_count, "visible topic"), " · ",
     counted(status.partitions, "partition"), part(status.offline, "offline"), part(status.under_replicated, "under-replicated")));
   byId("source").textContent = ` · cluster ${status.cluster_id ?? "without an id"}, as node ${status.answered_by} sees it`;
   document.title = `corelog: ${verdict}${status.hints.length ? `, ${counted(status.hints.length, "hint")}` : ""}`;
