@@ -19,6 +19,8 @@ pub enum EntryKind {
     LogStart = 3,
     /// Records of the cluster's metadata, encoded by `cluster`. Takes one offset.
     Metadata = 4,
+    /// A change of the partition's state with a tagged body, encoded by `partition`. Takes no offset. Needs feature level 6.
+    Control = 5,
 }
 
 impl EntryKind {
@@ -29,6 +31,7 @@ impl EntryKind {
             2 => Self::Members,
             3 => Self::LogStart,
             4 => Self::Metadata,
+            5 => Self::Control,
             _ => return None,
         })
     }

@@ -8,6 +8,7 @@ mod gathered;
 mod id;
 mod id_map;
 mod incarnation;
+mod mirror;
 mod pauses;
 mod principal;
 mod random;
@@ -28,6 +29,7 @@ pub use id::{
 pub use id_map::lookups;
 pub use id_map::{IdHasher, IdMap};
 pub use incarnation::{succeeds, successor};
+pub use mirror::{CopyState, MirrorReport, MirrorStanding, MirrorTarget, Role};
 pub use pauses::Pauses;
 pub use principal::Principal;
 pub use random::{Random, entropy, fill_with_entropy};

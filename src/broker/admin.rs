@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 use corelog_cluster::{
     Admission, Caller, ClusterId, ConfigChange, ConfigResource, FileReport, MetadataReplica,
-    NewPartitions, Node, NodeState, PolicyRequest, Reassignment, Survivor, TopicSpec,
+    MirrorRequest, NewPartitions, Node, NodeState, PolicyRequest, Reassignment, Survivor,
+    TopicSpec,
 };
 
 use crate::Result;
@@ -72,6 +73,8 @@ pub enum AdminRequest {
     },
     /// Users, ACLs or quotas change.
     Policy(PolicyRequest),
+    /// Mirrored topics are created, or change their roles.
+    Mirror(Vec<MirrorRequest>),
     /// A client asks for one of the others, and the controller authorizes each part of it (as in KIP-590).
     Envelope(Box<Caller>, Box<AdminRequest>),
 }
@@ -94,6 +97,15 @@ impl AdminRequest {
         }
     }
 
+    /// The topics that it creates.
+    pub(crate) fn new_topics(&self) -> Vec<&TopicSpec> {
+        match self {
+            Self::CreateTopics { topics, .. } => topics.iter().collect(),
+            Self::Mirror(parts) => parts.iter().filter_map(MirrorRequest::new_topic).collect(),
+            _ => Vec::new(),
+        }
+    }
+
     /// A node that doesn't know this level can't read the request.
     pub(crate) fn level(&self) -> u16 {
         match self {
@@ -110,7 +122,7 @@ impl AdminRequest {
             | Self::Admit(_) => 3,
             Self::Force(_) | Self::Finalize { .. } => 4,
             Self::ReportFile(_) | Self::Policy(_) => 5,
-            Self::Envelope(..) => 6,
+            Self::Mirror(_) | Self::Envelope(..) => 6,
         }
     }
 }

@@ -2,12 +2,13 @@
 //! that owns the partition.
 
 use std::ops::Range;
+use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{
-    LeaderEpoch, LogIndex, Member, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Term,
-    TimestampMs, TopicId,
+    LeaderEpoch, LogIndex, Member, MirrorReport, NodeId, Offset, PartitionIndex, ProducerEpoch,
+    ProducerId, Term, TimestampMs, TopicId,
 };
 use corelog_consensus::Configuration;
 use corelog_record::BatchHeader;
@@ -56,6 +57,46 @@ pub struct Produced {
     pub log_start: Offset,
     /// The time that the broker stamped, where the topic has LogAppendTime; else none (-1).
     pub append_time: TimestampMs,
+}
+
+/// A mirror process.
+#[derive(Clone, Debug)]
+pub struct MirrorHolder {
+    /// 0 claims no partition.
+    pub id: u64,
+    /// Once this is gone, another process may take over at once.
+    pub connection: Weak<()>,
+}
+
+/// What a mirror process sends for one partition.
+#[derive(Debug)]
+pub struct MirrorPart {
+    pub key: PartitionKey,
+    pub generation: u32,
+    /// The topic's id in the other cluster.
+    pub source: TopicId,
+    /// The listener has verified them and their markers.
+    pub batches: Vec<(BatchHeader, BytesMut)>,
+    /// Trims the log up to here, at most to its end.
+    pub log_start: Option<Offset>,
+    pub report: Option<MirrorReport>,
+    /// None leaves it unchanged.
+    pub detail: Option<Bytes>,
+}
+
+impl MirrorPart {
+    /// One per batch. A part without batches has one too, whose base is the committed end.
+    pub(crate) fn outcome_count(&self) -> usize {
+        self.batches.len().max(1)
+    }
+}
+
+/// A partition's committed offsets after a [`MirrorPart`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MirrorEnds {
+    pub log_start: Offset,
+    /// Exclusive.
+    pub end: Offset,
 }
 
 /// What a reader wants to see of transactions.

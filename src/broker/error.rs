@@ -49,7 +49,7 @@ pub enum Error {
     InvalidBatch(String),
     /// The partition's log failed or is corrupt; the text names what and where.
     Storage(String),
-    /// The partition's only replica is corrupt: it will never take an append again.
+    /// The partition takes no local writes: its only replica is corrupt, or its role in mirroring forbids them.
     ReadOnly(String),
     /// The batch is larger than one journal entry can be.
     TooLarge,
@@ -63,6 +63,21 @@ pub enum Error {
     Stopping,
     /// The change of metadata is not valid.
     Cluster(corelog_cluster::Error),
+    /// Only for MirrorAppend, so no node says it to another.
+    Mirror(MirrorRefusal),
+}
+
+/// Why a leader takes nothing from a mirror process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MirrorRefusal {
+    /// Another process holds the partition.
+    Holder,
+    /// The partition has another role or generation, or is still changing to this one.
+    Role,
+    /// The topic mirrors another one.
+    Source,
+    /// The batch does not start at the log's end.
+    Offset { end: Offset },
 }
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -117,7 +132,7 @@ impl fmt::Display for Error {
                  upgrade of the cluster is not finalized",
             ),
             Error::Storage(why) => write!(f, "storage: {why}"),
-            Error::ReadOnly(why) => write!(f, "the partition is read only for good: {why}"),
+            Error::ReadOnly(why) => write!(f, "the partition is read only: {why}"),
             Error::DiskFull => f.write_str(
                 "the disk is full up to its reserve: free space, delete records or shorten \
                  retention; appends go on by themselves then",
@@ -132,6 +147,18 @@ impl fmt::Display for Error {
             },
             Error::Stopping => f.write_str("this broker is stopping"),
             Error::Cluster(error) => error.fmt(f),
+Error::Mirror(refusal) => refusal.fmt(f),
+        }
+    }
+}
+
+impl fmt::Display for MirrorRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Holder => f.write_str("another mirror process holds this partition"),
+            Self::Role => f.write_str("the partition is not a mirror of this generation"),
+            Self::Source => f.write_str("the topic mirrors a topic with another id"),
+            Self::Offset { end } => write!(f, "the next batch must start at offset {end}"),
         }
     }
 }

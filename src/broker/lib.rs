@@ -54,14 +54,15 @@ mod visits;
 pub use admin::{AdminReply, AdminRequest, CreatedTopic};
 pub use api::{
     Aborted, Acks, Counters, EndMarker, EpochFound, EpochPart, FetchPart, FetchRequest, Fetched,
-    Isolation, Leadership, MarkerEpoch, MarkerPart, OffsetFound, OffsetPart, OffsetQuery, Outcomes,
-    PartitionKey, PartitionSize, ProducePart, ProduceRequest, Produced, ProducerInfo, Quorum,
-    RemainingReplica, ReplicaTraffic, Route, Source, Standing, StandingPart, TrimPart, Verified,
+    Isolation, Leadership, MarkerEpoch, MarkerPart, MirrorEnds, MirrorHolder, MirrorPart,
+    OffsetFound, OffsetPart, OffsetQuery, Outcomes, PartitionKey, PartitionSize, ProducePart,
+    ProduceRequest, Produced, ProducerInfo, Quorum, RemainingReplica, ReplicaTraffic, Route,
+    Source, Standing, StandingPart, TrimPart, Verified,
 };
 pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
-pub use error::{Error, Result};
+pub use error::{Error, MirrorRefusal, Result};
 pub use findings::{Finding, FindingKind, Reported, Scope, Severity, Subject, Summary};
-pub use handle::{Broker, LEADER_WAIT_MAX, Stats, SubmittedProduce};
+pub use handle::{Broker, LEADER_WAIT_MAX, Stats, SubmittedMirror, SubmittedProduce};
 pub use health::{HealthVerdict, StopObstacle, StopVerdict};
 pub use repair::leaderless::Leaderless;
 pub use repair::recovery::{Left, Remains};

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{CoreId, GroupId, LogIndex, Monotonic, NodeId, Offset, TopicId};
+use corelog_base::{CoreId, GroupId, LogIndex, MirrorStanding, Monotonic, NodeId, Offset, TopicId};
 use corelog_cluster::{Change, Image, Node};
 use corelog_consensus::PeerMessage;
 
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{
-    Acks, EpochFound, Fetched, Inspected, Inspection, Isolation, Leadership, OffsetFound,
-    OffsetQuery, PartitionSize, Produced, ProducerInfo, Quorum, RemainingReplica, Source, Standing,
-    Verified,
+    Acks, EpochFound, Fetched, Inspected, Inspection, Isolation, Leadership, MirrorHolder,
+    MirrorPart, OffsetFound, OffsetQuery, PartitionSize, Produced, ProducerInfo, Quorum,
+    RemainingReplica, Source, Standing, Verified,
 };
 use crate::items::{
     EpochItem, FetchItem, Few, MarkerItem, OffsetItem, ProduceItem, StandingItem, Timed, TrimItem,
@@ -133,6 +133,9 @@ pub(crate) enum Request {
     /// Ends of transactions; answered as a produce is.
     Markers(Vec<MarkerItem>),
     Standings(Vec<StandingItem>),
+    /// Answered as a produce is.
+    Mirror(MirrorVisit),
+    Roles(Vec<GroupId>),
     Sizes,
     Report,
     /// For the metadata's core.
@@ -227,6 +230,7 @@ pub(crate) enum Reply {
     Trim(Outcomes<Offset>),
     Producers(Outcomes<Vec<ProducerInfo>>),
     Standings(Outcomes<Standing>),
+    Roles(Outcomes<MirrorStanding>),
     Sizes(Vec<PartitionSize>),
     /// Of a core, or of another node.
     Report(Box<Report>),
@@ -264,6 +268,12 @@ pub(crate) struct ProduceVisit {
     /// From when until when the producer waits for the answer.
     pub(crate) wait: std::ops::Range<Monotonic>,
     pub(crate) items: Few<ProduceItem>,
+}
+
+pub(crate) struct MirrorVisit {
+    pub(crate) holder: MirrorHolder,
+    pub(crate) wait: std::ops::Range<Monotonic>,
+    pub(crate) items: Vec<(GroupId, MirrorPart)>,
 }
 
 pub(crate) struct FetchVisit {

@@ -315,7 +315,7 @@ impl List {
                 && (names.is_empty()
                     || names
                         .iter()
-                        .any(|(resource, name)| covers(acl, *resource, name)))
+                        .any(|(resource, name)| acl.covers(*resource, name)))
         });
         if self.common.is_json() {
             return print_json(&acls.iter().map(as_json).collect());
@@ -345,14 +345,6 @@ impl List {
 
 fn applies_to(acl: &Acl, principal: &str) -> bool {
     acl.principal == principal || acl.principal == "User:*"
-}
-
-fn covers(acl: &Acl, resource: AclResource, name: &str) -> bool {
-    acl.resource == resource
-        && match acl.pattern {
-            AclPattern::Prefixed => name.starts_with(&acl.name),
-            _ => acl.name == name || acl.name == "*",
-        }
 }
 
 fn shown_name(acl: &Acl) -> String {

@@ -38,6 +38,7 @@ enum Command<L: Local> {
     #[command(alias = "transactions")]
     Txn(txn::Txn),
     Cluster(cluster::Cluster),
+    Mirror(super::mirror::Mirror),
     Top(super::top::Top),
     #[command(alias = "users")]
     User(user::User),
@@ -66,6 +67,7 @@ pub fn run<L: Local>() -> ExitCode {
         Command::Group(group) => group.run(),
         Command::Txn(txn) => txn.run(),
         Command::Cluster(cluster) => cluster.run(),
+        Command::Mirror(mirror) => mirror.run(),
         Command::Top(top) => top.run(),
         Command::User(user) => user.run(),
         Command::Acl(acl) => acl.run(),

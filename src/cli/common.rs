@@ -70,16 +70,12 @@ impl Common {
         Ok(client)
     }
 
-    pub(crate) async fn client_with(&self, mut options: Options) -> Result<Client, Failure> {
+    pub(crate) async fn client_with(&self, options: Options) -> Result<Client, Failure> {
         let route = self.credentials.route(&Brokers {
             given: &self.bootstrap,
             port: KAFKA_PORT,
         })?;
-        if let Some(id) = &route.client_id {
-            options.client_id.clone_from(id);
-        }
-        let open = |security| Client::connect_secure(&route.addresses, options.clone(), security);
-        route.connect(open).await
+        route.client(options).await
     }
 
     pub(crate) fn is_json(&self) -> bool {
@@ -175,8 +171,13 @@ pub(crate) fn has_code(error: &Error, names: &[&str]) -> bool {
 fn hint(error: &Error) -> Option<String> {
     match error.mismatch() {
         Some(mismatch) => Some(mismatch.remedy().to_owned()),
-        // The broker has named the setting.
-        None if error.context.contains("max.decompressed") => None,
+        // The broker has named the setting or the command.
+        None if ["max.decompressed", "corelog mirror"]
+            .iter()
+            .any(|name| error.context.contains(name)) =>
+        {
+            None
+        }
         None => hint_for(&error.code()?.to_string()),
     }
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use corelog_auth::{ExposeSecret, SecretString, read_saved_text};
-use corelog_client::{Error, Mismatch, Properties, Security, SecurityError};
+use corelog_client::{Client, Error, Mismatch, Options, Properties, Security, SecurityError};
 use corelog_tls::Protocol;
 use corelog_tls::authority::Directory;
 
@@ -20,7 +20,7 @@ use super::owner::Owner;
 
 const HOW: &str = "Give settings with -F client.properties, or one by one with -X KEY=VALUE.";
 
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Default, Debug)]
 pub(crate) struct Credentials {
     /// A client.properties with TLS and SASL settings, in Java's or librdkafka's spelling. Without it:
     /// ~/.config/corelog/client.properties, or on a node its security directory.
@@ -79,9 +79,7 @@ impl Credentials {
     pub(crate) fn route(&self, brokers: &Brokers<'_>) -> Result<Route, Failure> {
         let file = self.command_config.as_deref();
         if let Some(path) = file.filter(|path| !path.as_os_str().is_empty()) {
-            let origin = format!("The settings are from {}.", path.display());
-            let owner = Owner::of_file(path);
-            let properties = owner.act(|| Ok(Properties::read(path)?))?;
+            let (properties, owner, origin) = read_named(path)?;
             return self.named(properties, &owner, brokers, origin);
         }
         match Found::look()? {
@@ -204,6 +202,14 @@ impl Credentials {
     }
 }
 
+/// The settings of a file that the command line names, with their owner and their origin.
+fn read_named(path: &Path) -> Result<(Properties, Owner, String), Failure> {
+    let origin = format!("The settings are from {}.", path.display());
+    let owner = Owner::of_file(path);
+    let properties = owner.act(|| Ok(Properties::read(path)?))?;
+    Ok((properties, owner, origin))
+}
+
 /// Reads the files that the settings name, as the owner of the settings.
 fn security_of(properties: &Properties, owner: &Owner, origin: &str) -> Result<Security, Failure> {
     let told = |failure| Failure {
@@ -302,6 +308,30 @@ impl Found {
 }
 
 impl Route {
+    /// To a second cluster. Only this file counts, and no address is assumed.
+    pub(crate) fn of_file(path: &Path) -> Result<Self, Failure> {
+        let (properties, owner, origin) = read_named(path)?;
+        if properties.bootstrap().is_none() {
+            let path = path.display();
+            return Err(Failure::usage(format!(
+                "{path} names no broker: add bootstrap.servers=HOST:PORT"
+            )));
+        }
+        let brokers = Brokers {
+            given: &[],
+            port: KAFKA_PORT,
+        };
+        Credentials::default().named(properties, &owner, &brokers, origin)
+    }
+
+    pub(crate) async fn client(&self, mut options: Options) -> Result<Client, Failure> {
+        if let Some(id) = &self.client_id {
+            options.client_id.clone_from(id);
+        }
+        let open = |security| Client::connect_secure(&self.addresses, options.clone(), security);
+        self.connect(open).await
+    }
+
     /// Tries the first way. A plain listener is then spoken to without credentials. If the administrator's password is
     /// refused, because it has been changed, the node's key is tried.
     pub(crate) async fn connect<T, F>(&self, open: impl Fn(Security) -> F) -> Result<T, Failure>

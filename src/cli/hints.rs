@@ -27,7 +27,9 @@ impl Hints {
 
     pub(super) fn lines(&self) -> String {
         let line = |hint: &Hint| format!("hint: {}\n", visible(&hint.message));
-        self.0.iter().map(line).collect()
+        // A warning says the same of a mirror.
+        let news = self.0.iter().filter(|hint| !hint.is_about_mirror());
+        news.map(line).collect()
     }
 
     pub(super) fn document(&self) -> Value {

@@ -7,8 +7,10 @@ use corelog_wire::kafka::{
     DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse,
 };
 
+use crate::client::ANY_VERSION;
+use crate::each::whole;
 use crate::error::check;
-use crate::{Client, Error, Kind};
+use crate::{Client, Error, Kind, Reply};
 
 /// Kafka's number for "any" in each field of a filter.
 const ANY: i8 = 1;
@@ -98,42 +100,40 @@ pub struct Acl {
     pub host: String,
 }
 
+impl Acl {
+    /// Whether its pattern matches this resource.
+    pub fn covers(&self, resource: AclResource, name: &str) -> bool {
+        self.resource == resource
+            && match self.pattern {
+                AclPattern::Prefixed => name.starts_with(&self.name),
+                AclPattern::Literal => self.name == name || self.name == "*",
+            }
+    }
+}
+
 impl Client {
     /// All ACLs, in order.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses; `Broker(SECURITY_DISABLED)` if it has no authorizer.
     pub async fn acls(&self) -> Result<Vec<Acl>, Error> {
-        let request = DescribeAclsRequest {
-            resource_type_filter: ANY,
-            resource_name_filter: None,
-            pattern_type_filter: ANY,
-            principal_filter: None,
-            host_filter: None,
-            operation: ANY,
-            permission_type: ANY,
-        };
-        let reply = self.answered(|| self.call_any(&request)).await?;
-        let response: DescribeAclsResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || {
-            "list the ACLs".to_owned()
-        })?;
-        let mut all = Vec::new();
-        for resource in response.resources.iter() {
-            for acl in resource.acls.iter() {
-                all.push(Acl {
-                    principal: acl.principal.to_owned(),
-                    permission: AclPermission::of(acl.permission_type)?,
-                    resource: AclResource::of(resource.resource_type)?,
-                    name: resource.resource_name.to_owned(),
-                    pattern: AclPattern::of(resource.pattern_type)?,
-                    operation: AclOperation::of(acl.operation)?,
-                    host: acl.host.to_owned(),
-                });
-            }
-        }
-        all.sort();
-        Ok(all)
+        let request = describe_all();
+        described(&self.answered(|| self.call_any(&request)).await?)
+    }
+
+    /// All ACLs in order, once per broker. A change reaches the brokers one by one.
+    ///
+    /// # Errors
+    /// As [`Client::acls`], of any broker.
+    pub async fn acls_of_each_broker(&self) -> Result<Vec<Vec<Acl>>, Error> {
+        let answers = self.ask_each(|node| async move {
+            let request = describe_all();
+            let reply = self
+                .call_node(node, ANY_VERSION, &request, Duration::ZERO)
+                .await?;
+            Ok(vec![described(&reply)?])
+        });
+        whole(answers.await?)
     }
 
     /// Each ACL has its own outcome, in the order given. One that exists is no error.
@@ -197,6 +197,41 @@ impl Client {
         })
         .await
     }
+}
+
+fn describe_all() -> DescribeAclsRequest<'static> {
+    DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    }
+}
+
+fn described(reply: &Reply) -> Result<Vec<Acl>, Error> {
+    let response: DescribeAclsResponse<'_> = reply.read()?;
+    check(response.error_code, response.error_message, || {
+        "list the ACLs".to_owned()
+    })?;
+    let mut all = Vec::new();
+    for resource in response.resources.iter() {
+        for acl in resource.acls.iter() {
+            all.push(Acl {
+                principal: acl.principal.to_owned(),
+                permission: AclPermission::of(acl.permission_type)?,
+                resource: AclResource::of(resource.resource_type)?,
+                name: resource.resource_name.to_owned(),
+                pattern: AclPattern::of(resource.pattern_type)?,
+                operation: AclOperation::of(acl.operation)?,
+                host: acl.host.to_owned(),
+            });
+        }
+    }
+    all.sort();
+    Ok(all)
 }
 
 /// Both changes can be repeated. So an error that may pass is the whole request's, which is then tried again.

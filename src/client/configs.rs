@@ -20,6 +20,9 @@ const TOPIC: i8 = 2;
 /// So many topics are asked for at a time.
 const TOPICS_MAX: usize = 1_000;
 
+/// By key.
+type Values = BTreeMap<String, String>;
+
 /// Whose configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConfigResource {
@@ -122,22 +125,47 @@ impl Client {
         topics: &[&str],
         key: &str,
     ) -> Result<BTreeMap<String, String>, Error> {
+        let found = self.topics_settings(topics, &[key]).await?.into_iter();
+        Ok(found
+            .filter_map(|(topic, values)| Some((topic, values.ok()?.remove(key)?)))
+            .collect())
+    }
+
+    /// The effective values of some settings, by topic and key. Each topic has its own outcome.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked.
+    pub async fn topics_settings(
+        &self,
+        topics: &[&str],
+        keys: &[&str],
+    ) -> Result<BTreeMap<String, Result<Values, Error>>, Error> {
         let mut found = BTreeMap::new();
         for topics in topics.chunks(TOPICS_MAX) {
-            let asked = topics.iter().map(|name| DescribeConfigsResource {
-                resource_type: TOPIC,
-                resource_name: name,
-                configuration_keys: Some(vec![key].into()),
-            });
+            let mut asked = Vec::new();
+            for name in topics {
+                asked.push(DescribeConfigsResource {
+                    resource_type: TOPIC,
+                    resource_name: name,
+                    configuration_keys: Some(keys.to_vec().into()),
+                });
+            }
             let request = DescribeConfigsRequest {
-                resources: asked.collect(),
+                resources: asked.into(),
                 ..Default::default()
             };
             let reply = self.answered(|| self.call_any(&request)).await?;
             let response: DescribeConfigsResponse<'_> = reply.read()?;
             for topic in response.results.iter() {
-                let value = topic.configs.first().and_then(|config| config.value);
-                found.extend(value.map(|value| (topic.resource_name.to_owned(), value.to_owned())));
+                let name = topic.resource_name;
+                let checked = check(topic.error_code, topic.error_message, || {
+                    format!("read the configuration of '{name}'")
+                });
+                let values = topic
+                    .configs
+                    .iter()
+                    .filter_map(|config| Some((config.name.to_owned(), config.value?.to_owned())));
+                found.insert(name.to_owned(), checked.map(|()| values.collect()));
             }
         }
         Ok(found)

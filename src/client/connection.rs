@@ -169,6 +169,10 @@ impl Connection {
         &self.versions
     }
 
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.shared.request_timeout
+    }
+
     pub fn is_ended(&self) -> bool {
         self.shared.waiting.ended().is_some()
     }

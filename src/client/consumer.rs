@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use corelog_base::{NodeId, Offset, PartitionIndex, ProducerId};
+use corelog_base::{NodeId, Offset, PartitionIndex};
 use corelog_record::Aborted;
 use corelog_wire::kafka::{ErrorCode, FetchResponse, PartitionData};
 use tokio::task::JoinSet;
@@ -14,6 +14,7 @@ use crate::error::check;
 use crate::fetch::fetch;
 use crate::fetched::{ConsumedRecord, Fetched};
 use crate::pool::Pool;
+use crate::raw_fetch::aborted_of;
 use crate::{
     Assignment, Client, ConsumerOptions, Error, FoundOffset, Kind, OffsetAt, OutOfRange, Reply,
     Start, TopicFilter, TopicPartition,
@@ -358,13 +359,7 @@ impl Consumer {
         let Some(range) = data.records.range().filter(|range| !range.is_empty()) else {
             return Ok(());
         };
-        let aborted = data
-            .aborted_transactions
-            .iter()
-            .flat_map(|list| list.iter());
-        let aborted = aborted
-            .map(|entry| (Offset(entry.first_offset), ProducerId(entry.producer_id)))
-            .collect();
+        let aborted = aborted_of(data);
         let bytes = reply.body.slice(range);
         let isolation = self.options.isolation;
         let partition = Arc::clone(partition);

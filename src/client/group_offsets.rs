@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use corelog_base::Offset;
 use corelog_wire::kafka::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsResponse,
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsResponse, ErrorCode, OffsetCommitRequest,
     OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
@@ -20,8 +22,11 @@ use crate::{Client, Error, GroupMember, Reply, TopicPartition};
 /// Outcomes by partition.
 pub type PartitionOutcomes = Vec<(TopicPartition, Result<(), Error>)>;
 
+/// A committed offset, and the string that its consumer has stored with it.
+pub type Commit = (Offset, String);
+
 /// Topics with their partitions, in order.
-fn by_topic<T: Copy>(
+fn by_topic<T>(
     partitions: impl IntoIterator<Item = (TopicPartition, T)>,
 ) -> BTreeMap<String, Vec<(i32, T)>> {
     let mut topics: BTreeMap<String, Vec<(i32, T)>> = BTreeMap::new();
@@ -38,6 +43,15 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be asked, or does not tell one of the offsets.
     pub async fn committed(&self, group: &str) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+        let commits = self.commits(group).await?.into_iter();
+        Ok(commits.map(|(at, (offset, _))| (at, offset)).collect())
+    }
+
+    /// As [`Client::committed`], with the metadata strings.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn commits(&self, group: &str) -> Result<BTreeMap<TopicPartition, Commit>, Error> {
         let asked = OffsetFetchRequestGroup {
             group_id: group,
             topics: None,
@@ -103,6 +117,53 @@ impl Client {
         Ok(starts)
     }
 
+    /// Sets the start offsets of a share group. The group forgets what it has acknowledged in these partitions.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or the group has members.
+    pub async fn set_share_starts(
+        &self,
+        group: &str,
+        starts: Vec<(TopicPartition, Offset)>,
+    ) -> Result<PartitionOutcomes, Error> {
+        let topics = by_topic(starts);
+        let mut rows = Vec::new();
+        for (topic_name, starts) in &topics {
+            let partitions =
+                starts
+                    .iter()
+                    .map(|(index, start)| AlterShareGroupOffsetsRequestPartition {
+                        partition_index: *index,
+                        start_offset: start.0,
+                    });
+            rows.push(AlterShareGroupOffsetsRequestTopic {
+                topic_name,
+                partitions: partitions.collect(),
+            });
+        }
+        let request = AlterShareGroupOffsetsRequest {
+            group_id: group,
+            topics: rows.into(),
+        };
+        let code = |reply: &Reply| {
+            Ok(reply
+                .read::<AlterShareGroupOffsetsResponse<'_>>()?
+                .error_code)
+        };
+        let (_, reply) = self.ask_group(group, &request, code).await?;
+        let altered: AlterShareGroupOffsetsResponse<'_> = reply.read()?;
+        let mut outcomes = Vec::new();
+        for topic in altered.responses.iter() {
+            for partition in topic.partitions.iter() {
+                let at = place(topic.topic_name, partition.partition_index);
+                let what = || format!("set the start of group '{group}' in {at}");
+                let done = check(partition.error_code, partition.error_message, what);
+                outcomes.push((at, done));
+            }
+        }
+        Ok(outcomes)
+    }
+
     /// Commits offsets, for a member or from outside of the group.
     ///
     /// # Errors
@@ -113,17 +174,34 @@ impl Client {
         member: Option<&GroupMember>,
         offsets: Vec<(TopicPartition, Offset)>,
     ) -> Result<PartitionOutcomes, Error> {
-        let topics = by_topic(offsets);
+        let commits = offsets
+            .into_iter()
+            .map(|(at, offset)| (at, (offset, String::new())))
+            .collect();
+        self.commit(group, member, commits).await
+    }
+
+    /// As [`Client::commit_offsets`], with metadata strings. The leader epoch is always -1, which is right in any cluster.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn commit(
+        &self,
+        group: &str,
+        member: Option<&GroupMember>,
+        commits: Vec<(TopicPartition, Commit)>,
+    ) -> Result<PartitionOutcomes, Error> {
+        let topics = by_topic(commits);
         let topics = topics
             .iter()
             .map(|(name, partitions)| OffsetCommitRequestTopic {
                 name,
                 partitions: partitions
                     .iter()
-                    .map(|(index, offset)| OffsetCommitRequestPartition {
+                    .map(|(index, (offset, metadata))| OffsetCommitRequestPartition {
                         partition_index: *index,
                         committed_offset: offset.0,
-                        committed_metadata: Some(""),
+                        committed_metadata: Some(metadata.as_str()),
                         ..Default::default()
                     })
                     .collect(),
@@ -193,17 +271,21 @@ impl Client {
     }
 }
 
-fn offsets(group: &str, reply: &Reply) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+fn offsets(group: &str, reply: &Reply) -> Result<BTreeMap<TopicPartition, Commit>, Error> {
     let found: OffsetFetchResponse<'_> = reply.read()?;
     let mut all = BTreeMap::new();
-    let mut take = |topic: &str, index: i32, code: ErrorCode, offset: i64| {
-        let at = place(topic, index);
-        check(code, None, || format!("offset of group '{group}' in {at}"))?;
-        if offset >= 0 {
-            all.insert(at, Offset(offset));
-        }
-        Ok::<(), Error>(())
-    };
+    let mut take =
+        |topic: &str, index: i32, code: ErrorCode, offset: i64, metadata: Option<&str>| {
+            let at = place(topic, index);
+            check(code, None, || format!("offset of group '{group}' in {at}"))?;
+            if offset >= 0 {
+                all.insert(
+                    at,
+                    (Offset(offset), metadata.unwrap_or_default().to_owned()),
+                );
+            }
+            Ok::<(), Error>(())
+        };
     check(found.error_code, None, || {
         format!("offsets of group '{group}'")
     })?;
@@ -214,6 +296,7 @@ fn offsets(group: &str, reply: &Reply) -> Result<BTreeMap<TopicPartition, Offset
                 p.partition_index,
                 p.error_code,
                 p.committed_offset,
+                p.metadata,
             )?;
         }
     }
@@ -228,6 +311,7 @@ fn offsets(group: &str, reply: &Reply) -> Result<BTreeMap<TopicPartition, Offset
                     p.partition_index,
                     p.error_code,
                     p.committed_offset,
+                    p.metadata,
                 )?;
             }
         }

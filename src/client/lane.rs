@@ -308,7 +308,7 @@ impl Lane {
 }
 
 /// What the broker says beside the code: of the batch, and of the first record at fault.
-fn message(result: &PartitionProduceResponse<'_>) -> Option<String> {
+pub(crate) fn message(result: &PartitionProduceResponse<'_>) -> Option<String> {
     let record = result.record_errors.first();
     let detail = record.and_then(|record| {
         let text = record.batch_index_error_message?;

@@ -13,6 +13,11 @@ use crate::error::check;
 use crate::routed::{LeaderCall, Outcome, ask_leaders, by_topic};
 use crate::{Client, Connection, Error, TopicPartition};
 
+/// The replica id of a consumer.
+const CONSUMER: i32 = -1;
+/// The replica id to which Kafka shows a log beyond its high watermark.
+const DEBUGGER: i32 = -2;
+
 /// Which offset to find.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OffsetAt {
@@ -71,7 +76,10 @@ pub struct DeletedRecords {
     pub start: Offset,
 }
 
-struct ListOffsets(Isolation);
+struct ListOffsets {
+    isolation: Isolation,
+    replica_id: i32,
+}
 
 impl LeaderCall for ListOffsets {
     type Item = OffsetAt;
@@ -86,10 +94,10 @@ impl LeaderCall for ListOffsets {
         let range = if largest { 7..=i16::MAX } else { ANY_VERSION };
         let topics = by_topic(items);
         let request = ListOffsetsRequest {
-            isolation_level: self.0.number(),
+            replica_id: self.replica_id,
+            isolation_level: self.isolation.number(),
             timeout_ms: 5_000,
             topics: topics.iter().map(list_topic).collect(),
-            ..Default::default()
         };
         let reply = connection.call(range, &request, Duration::ZERO).await?;
         let response: ListOffsetsResponse<'_> = reply.read()?;
@@ -183,7 +191,24 @@ impl Client {
         items: Vec<(TopicPartition, OffsetAt)>,
         isolation: Isolation,
     ) -> Vec<(TopicPartition, Result<FoundOffset, Error>)> {
-        ask_leaders(self, &ListOffsets(isolation), items).await
+        let call = ListOffsets {
+            isolation,
+            replica_id: CONSUMER,
+        };
+        ask_leaders(self, &call, items).await
+    }
+
+    /// The end of each leader's log. Kafka counts the records above the high watermark, which `acks=1` has acknowledged.
+    pub async fn log_ends(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Vec<(TopicPartition, Result<FoundOffset, Error>)> {
+        let call = ListOffsets {
+            isolation: Isolation::Uncommitted,
+            replica_id: DEBUGGER,
+        };
+        let items = partitions.iter().map(|at| (at.clone(), OffsetAt::Latest));
+        ask_leaders(self, &call, items.collect()).await
     }
 
     /// Deletes the records before an offset, or before the high watermark where none is given.
@@ -193,5 +218,31 @@ impl Client {
     ) -> Vec<(TopicPartition, Result<DeletedRecords, Error>)> {
         let call = DeleteRecords(self.options().request_timeout);
         ask_leaders(self, &call, items).await
+    }
+}
+
+impl Connection {
+    /// One try with the leader: the offsets from the high watermark to the log's end.
+    ///
+    /// # Errors
+    /// Those of [`Connection::call`], or the partition's.
+    pub async fn uncommitted_offsets(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<std::ops::Range<Offset>, Error> {
+        Ok(self.latest(partition, CONSUMER).await?..self.latest(partition, DEBUGGER).await?)
+    }
+
+    async fn latest(&self, partition: &TopicPartition, replica_id: i32) -> Result<Offset, Error> {
+        let call = ListOffsets {
+            isolation: Isolation::Uncommitted,
+            replica_id,
+        };
+        let items = [(partition.clone(), OffsetAt::Latest)];
+        let found = call.ask(self, &items).await?.pop();
+        let found = found.map(|(_, found)| found).transpose()?;
+        found
+            .and_then(|found| found.offset)
+            .ok_or_else(|| crate::raw_write::unanswered(partition))
     }
 }

@@ -8,13 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, entropy};
-use corelog_record::{Codec, Header, Sticky, key_partition, record_bytes_max};
-use corelog_wire::kafka::{InitProducerIdRequest, InitProducerIdResponse};
+use corelog_record::{Codec, Header, ProducerState, Sticky, key_partition, record_bytes_max};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::backoff::Backoff;
-use crate::error::check;
 use crate::lane::Lane;
 use crate::pool::Pool;
 use crate::{Client, Error, Kind, TopicFilter, TopicPartition};
@@ -364,30 +361,9 @@ impl Parts {
 
     /// Another identity, from any broker.
     pub(crate) async fn new_identity(&self) -> Result<Identity, Error> {
-        let request = InitProducerIdRequest {
-            transactional_id: None,
-            transaction_timeout_ms: i32::MAX,
-            ..Default::default()
-        };
-        let mut backoff = Backoff::new(&self.client);
-        loop {
-            let asked = self.client.call_any(&request).await;
-            match asked.and_then(|reply| identity_of(&reply.read()?)) {
-                Ok(identity) => return Ok(identity),
-                Err(error) => self.client.recover(&mut backoff, error).await?,
-            }
-        }
+        let ProducerState { id, epoch, .. } = self.client.init_producer().await?;
+        Ok(Identity { id, epoch })
     }
-}
-
-fn identity_of(response: &InitProducerIdResponse) -> Result<Identity, Error> {
-    check(response.error_code, None, || {
-        "get a producer id".to_string()
-    })?;
-    Ok(Identity {
-        id: ProducerId(response.producer_id),
-        epoch: ProducerEpoch(response.producer_epoch),
-    })
 }
 
 /// The wall clock.

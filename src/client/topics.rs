@@ -252,7 +252,7 @@ fn by_name(name: &str) -> DeleteTopicState<'_> {
     }
 }
 
-fn creatable(topic: &NewTopic) -> CreatableTopic<'_> {
+pub(crate) fn creatable(topic: &NewTopic) -> CreatableTopic<'_> {
     let configs = topic.configs.iter();
     CreatableTopic {
         name: &topic.name,

@@ -236,7 +236,7 @@ impl LeaderCall for DescribeProducers {
     }
 }
 
-struct AbortMarker;
+pub(crate) struct AbortMarker;
 
 impl LeaderCall for AbortMarker {
     type Item = PartitionProducer;

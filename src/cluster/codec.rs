@@ -12,7 +12,7 @@
 //! ...  zeros up to a multiple of 8
 //! ```
 //!
-//! The (kind, version) pair selects a type of `v1` to `v5`, which are frozen. A snapshot is written in
+//! The (kind, version) pair selects a type of `v1` to `v6`, which are frozen. A snapshot is written in
 //! the version that belongs to the cluster's level, so that every node can read it; each other kind in its
 //! newest version. Integrity is the log's matter: every entry has a CRC.
 
@@ -23,8 +23,8 @@ use rkyv::util::AlignedVec;
 use corelog_base::{NodeId, TopicId};
 
 use crate::record::{
-    ConfigScope, ConfigsChanged, LEVEL, LEVEL_FEATURE, LEVEL_OF_MOVES, LEVEL_OF_SAFETY_RULES, Node,
-    Record, Snapshot, TopicCreated,
+    ConfigScope, ConfigsChanged, LEVEL, LEVEL_FEATURE, LEVEL_OF_MIRRORS, LEVEL_OF_MOVES,
+    LEVEL_OF_SAFETY_RULES, Node, Record, Snapshot, TopicCreated,
 };
 use crate::v1::{
     ClusterV1, ConfigsChangedV1, FeatureV1, NodeV1, PartitionsAddedV1, ProducerIdsV1, SnapshotV1,
@@ -34,6 +34,7 @@ use crate::v2::{GroupConfiguredV1, NodeV2, SnapshotV2, VotersV1};
 use crate::v3::{AdmittedV1, MovedV1, MovingV1, NodeRemovedV1, SnapshotV3};
 use crate::v4::{NodeFileV1, SettingsV1, SnapshotV4, TopicPinnedV1};
 use crate::v5::{PolicyChangeV1, PolicyRequestV1, SnapshotV5};
+use crate::v6::{MirrorV1, SnapshotV6};
 use crate::{ClusterId, Error, Kind, PolicyRequest};
 
 const FORMAT: u16 = 1;
@@ -60,6 +61,7 @@ mod kind {
     pub(super) const CLUSTER_SETTINGS: u16 = 18;
     pub(super) const TOPIC_PINNED: u16 = 19;
     pub(super) const POLICY: u16 = 20;
+    pub(super) const MIRROR: u16 = 21;
 }
 
 /// The data of one entry.
@@ -148,6 +150,7 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
             (kind::FEATURE, 1, bytes!(&FeatureV1 { name, level }))
         }
         Record::Snapshot(image) => archive_snapshot(image),
+        Record::Mirror(topic, target) => (kind::MIRROR, 1, bytes!(&MirrorV1::new(*topic, target))),
         Record::Policy(change) => (kind::POLICY, 1, bytes!(&PolicyChangeV1::from(change))),
     }
 }
@@ -167,6 +170,7 @@ fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
 
 fn archive_snapshot(image: &Snapshot) -> (u16, u16, AlignedVec) {
     match image.features.get(LEVEL_FEATURE).copied().unwrap_or(1) {
+        LEVEL_OF_MIRRORS.. => (kind::SNAPSHOT, 6, bytes!(&SnapshotV6::from(image))),
         LEVEL_OF_SAFETY_RULES.. => (kind::SNAPSHOT, 5, bytes!(&SnapshotV5::from(image))),
         LEVEL_OF_MOVES.. => (kind::SNAPSHOT, 3, bytes!(&SnapshotV3::from(image))),
         _ => (kind::SNAPSHOT, 2, bytes!(&SnapshotV2::from(image))),
@@ -272,6 +276,8 @@ fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
         (kind::SNAPSHOT, 3) => snapshot(Snapshot::try_from(value!(SnapshotV3))?)?,
         (kind::SNAPSHOT, 4) => snapshot(Snapshot::try_from(value!(SnapshotV4))?)?,
         (kind::SNAPSHOT, 5) => snapshot(Snapshot::try_from(value!(SnapshotV5))?)?,
+        (kind::SNAPSHOT, 6) => snapshot(Snapshot::try_from(value!(SnapshotV6))?)?,
+        (kind::MIRROR, 1) => value!(MirrorV1).into_record()?,
         (kind::POLICY, 1) => Record::Policy(value!(PolicyChangeV1).try_into()?),
         _ => return Err(unknown(kind, version)),
     })

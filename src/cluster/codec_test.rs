@@ -95,6 +95,7 @@ fn samples() -> Vec<Record> {
         members_most: 3,
         topics: vec![topic.clone()],
         pinned: Vec::new(),
+        mirrors: Vec::new(),
         brokers: [("c".into(), "3".into())].into(),
         broker: [(NodeId(1), [("d".into(), "4".into())].into())].into(),
         groups: [("billing".into(), [("e".into(), "5".into())].into())].into(),
@@ -155,10 +156,29 @@ fn samples_of_level_5(mut snapshot: Snapshot) -> Vec<Record> {
         Record::TopicPinned { topic, is_pinned },
         Record::NodeFile(file),
         Record::ClusterSettings(settings),
-        Record::Snapshot(Box::new(snapshot)),
+        Record::Snapshot(Box::new(snapshot.clone())),
     ];
+    all.extend(samples_of_level_6(snapshot));
     all.extend(policy_changes().into_iter().map(Record::Policy));
     all
+}
+
+fn samples_of_level_6(mut snapshot: Snapshot) -> [Record; 2] {
+    let target = corelog_base::MirrorTarget {
+        revision: 3,
+        role: corelog_base::Role::Fenced,
+        generation: 2,
+        source: TopicId([4; 16]),
+        reverse: true,
+        note: "note".into(),
+    };
+    let topic = snapshot.topics[0].id;
+    snapshot.features = [(LEVEL_FEATURE.into(), 6)].into();
+    snapshot.mirrors = vec![(topic, target.clone())];
+    [
+        Record::Mirror(topic, target),
+        Record::Snapshot(Box::new(snapshot)),
+    ]
 }
 
 fn policy_changes() -> Vec<PolicyChange> {

@@ -16,7 +16,7 @@ mod snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{GroupId, Member, MirrorTarget, NodeId, PartitionIndex, TopicId};
 
 pub use self::change::Change;
 use self::configs::keep_durable;
@@ -40,6 +40,7 @@ pub struct Topic {
     configs: Configs,
     settings: TopicSettings,
     is_pinned: bool,
+    mirror: Option<MirrorTarget>,
 }
 
 impl Topic {
@@ -69,6 +70,11 @@ impl Topic {
 
     pub fn settings(&self) -> &TopicSettings {
         &self.settings
+    }
+
+    /// None for an ordinary topic, which never had a role.
+    pub fn mirror(&self) -> Option<&MirrorTarget> {
+        self.mirror.as_ref()
     }
 
     /// Whether somebody has named nodes for its partitions.
@@ -378,6 +384,7 @@ impl Image {
             } => self.end_move(*topic, *partition, replicas),
             Record::ConfigsChanged(changed) => self.configure(changed),
             Record::TopicPinned { topic, is_pinned } => self.pin(*topic, *is_pinned),
+            Record::Mirror(topic, target) => self.set_mirror(*topic, target),
             Record::NodeFile(file) => self.note_file(file),
             Record::ClusterSettings(values) => self.record_settings(values),
             Record::ProducerIds { next } => {
@@ -414,6 +421,7 @@ impl Image {
             settings: TopicSettings::resolve(&configs, &self.layers()),
             configs,
             is_pinned: false,
+            mirror: None,
         };
         let taken = self.names.insert(created.name.as_str().into(), created.id);
         assert!(taken.is_none(), "a name belongs to one topic");

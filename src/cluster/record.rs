@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{GroupId, Member, MirrorTarget, NodeId, PartitionIndex, TopicId};
 
 use crate::ClusterId;
 use crate::policy::{Policy, PolicyChange};
@@ -67,6 +67,8 @@ pub enum Record {
     Snapshot(Box<Snapshot>),
     /// A user, an ACL or a quota changes. From level 5 on.
     Policy(PolicyChange),
+    /// The role that a topic's partitions shall take. From level 6 on.
+    Mirror(TopicId, MirrorTarget),
 }
 
 /// The feature whose level says which records and peer messages the cluster may use.
@@ -102,6 +104,9 @@ pub(crate) const LEVEL_OF_POLICY: u16 = 5;
 
 /// From this level on, the controller authorizes the changes that other nodes pass on, and records that ACLs are enforced.
 pub const LEVEL_OF_ENFORCEMENT: u16 = 6;
+
+/// From this level on, topics may mirror those of another cluster.
+pub(crate) const LEVEL_OF_MIRRORS: u16 = 6;
 
 /// The levels in which this program can take part in a cluster of several nodes. A cluster is formed at the lowest
 /// one.
@@ -352,6 +357,7 @@ pub struct Snapshot {
     pub topics: Vec<TopicCreated>,
     /// The topics that are pinned.
     pub pinned: Vec<TopicId>,
+    pub mirrors: Vec<(TopicId, MirrorTarget)>,
     pub brokers: BTreeMap<String, String>,
     pub broker: BTreeMap<NodeId, BTreeMap<String, String>>,
     /// By the ids of groups.

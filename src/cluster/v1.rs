@@ -284,6 +284,7 @@ impl From<SnapshotV1> for Snapshot {
             broker: image.broker.into_iter().map(Into::into).collect(),
             groups: BTreeMap::new(),
             pinned: Vec::new(),
+            mirrors: Vec::new(),
             policy: Policy::default(),
             files: Vec::new(),
             cluster_settings: None,

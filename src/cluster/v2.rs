@@ -247,6 +247,7 @@ impl TryFrom<SnapshotV2> for Snapshot {
             broker: image.broker.into_iter().map(Into::into).collect(),
             groups: image.groups.into_iter().map(group).collect(),
             pinned: Vec::new(),
+            mirrors: Vec::new(),
             policy: Policy::default(),
             files: Vec::new(),
             cluster_settings: None,

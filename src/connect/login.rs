@@ -123,6 +123,17 @@ impl Login {
             .find_map(|(what, text)| Some(format!("the {what} {}", stray_characters(text)?)))
     }
 
+    /// The user's name as it is written. None for a token, which only the broker reads.
+    pub fn user(&self) -> Option<&str> {
+        let (Source::Password(written) | Source::Ambiguous { written, .. }) = &self.0 else {
+            return None;
+        };
+        match written {
+            Credentials::Plain { user, .. } | Credentials::Scram { user, .. } => Some(user),
+            Credentials::Bearer { .. } => None,
+        }
+    }
+
     /// The mechanism's name, as a broker is told it.
     pub fn mechanism(&self) -> &'static str {
         match &self.0 {
@@ -130,16 +141,6 @@ impl Login {
                 written.mechanism().name()
             }
             Source::Tokens(_) => Mechanism::OAuthBearer.name(),
-        }
-    }
-
-    /// None for a token.
-    pub fn user(&self) -> Option<&str> {
-        match &self.0 {
-            Source::Password(Credentials::Plain { user, .. } | Credentials::Scram { user, .. }) => {
-                Some(user)
-            }
-            _ => None,
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A count is that of the interval, not a total since the start. All else is the state at the interval's end.
 
-use crate::{Disk, Group, Hint, Latencies, SlowProduce};
+use crate::{Disk, Group, Hint, Latencies, Mirror, SlowProduce};
 
 /// So many topics, groups and clients are named. The rest of each is summed up in one row.
 pub const NAMED_MAX: usize = 1_000;
@@ -43,6 +43,8 @@ pub struct Figures {
     pub other_groups: Vec<Group>,
     /// The costliest of the last minutes first, and [`REST`] last.
     pub clients: Vec<ClientFigures>,
+    /// Of the partitions that this node leads, by topic, the worst first.
+    pub mirrors: Vec<Mirror>,
     /// Filled in by [`crate::Monitor`].
     pub hints: Vec<Hint>,
 }

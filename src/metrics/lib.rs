@@ -8,6 +8,7 @@ mod arrivals;
 mod figures;
 mod lag;
 mod latencies;
+mod mirror;
 mod monitor;
 pub mod prometheus;
 mod ranking;
@@ -26,6 +27,7 @@ pub use figures::{
 };
 pub use lag::{has_left_topic, lag_records};
 pub use latencies::{Latencies, Recorder};
+pub use mirror::{Mirror, MirrorState};
 pub use monitor::Monitor;
 pub use ranking::{Ranked, Ranking};
 pub use recent::{

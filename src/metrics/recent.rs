@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::mirror::Mirror;
+
 /// The fields that say "derived" are filled in by [`crate::Monitor`].
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
@@ -25,6 +27,7 @@ pub struct RecentFigures {
     /// Those that this node coordinates.
     pub groups: Vec<Group>,
     pub clients: Vec<Client>,
+    pub mirrors: Vec<Mirror>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]

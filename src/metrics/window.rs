@@ -59,6 +59,7 @@ impl Window {
             topics: self.topics(latest),
             groups,
             clients: self.clients(),
+            mirrors: latest.mirrors.clone(),
         }
     }
 

@@ -71,15 +71,21 @@ pub fn trend(records_per_minute: i64) -> String {
     }
 }
 
-/// A name that a client chose, for one line of text: cut short, and with control characters spelt out.
-pub fn name(name: &str) -> String {
+/// A client's words for one line of text, with control characters spelt out.
+pub fn printable(words: &str) -> String {
     let mut text = String::new();
-    for c in name.chars().take(NAME_CHARS_MAX) {
+    for c in words.chars() {
         match c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
             true => text.extend(c.escape_default()),
             false => text.push(c),
         }
     }
+    text
+}
+
+/// A name that a client chose: printable, and cut short.
+pub fn name(name: &str) -> String {
+    let text = printable(&String::from_iter(name.chars().take(NAME_CHARS_MAX)));
     match name.chars().nth(NAME_CHARS_MAX) {
         Some(_) => text + "…",
         None if text.is_empty() => "\"\"".to_owned(),

@@ -1,7 +1,9 @@
 //! The committed state of producers as bytes, kept beside the segments. *The checkpoint* in the formats
 //! has the table.
 //!
-//! Version 3 is written. Version 2 does not say which producers were forgotten, what a crash has taken,
+//! Version 3 is written, or version 4 if tagged sections follow it. A control entry is one such section.
+//!
+//! Version 2 does not say which producers were forgotten, what a crash has taken,
 //! how many records were written before the batches that it names, and when a producer wrote last: whatever it leaves
 //! open may have been forgotten, and producers age from the restart on. Version 1, of brokers without
 //! transactions, has neither the three fields of transactions nor what follows the producers.
@@ -9,14 +11,18 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use corelog_base::{Offset, ProducerEpoch, ProducerId, Role, TimestampMs};
 
 use crate::forgotten::{Forgotten, RANGES_MAX};
 use crate::producer::{AHEAD_MAX, Appended, BATCHES_MAX, Producer};
 use crate::producers::Known;
-use crate::{Aborted, AbortedIndex, Aside, Producers};
+use crate::{Aborted, AbortedIndex, Aside, Producers, RoleState};
 
 const VERSION: u8 = 3;
+/// Only for partitions that have had a control entry, so older brokers can read all others.
+const VERSION_WITH_SECTIONS: u8 = 4;
+const TAG_ROLE: u8 = 1;
+const ROLE_BYTES: u32 = 29;
 /// From this version on, transactions are told.
 const TRANSACTIONS_VERSION_MIN: u8 = 2;
 
@@ -27,7 +33,11 @@ pub struct RestoreError;
 impl Producers {
     pub fn checkpoint(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(VERSION);
+        let has_role = self.role.generation > 0;
+        out.put_u8(match has_role {
+            true => VERSION_WITH_SECTIONS,
+            false => VERSION,
+        });
         out.put_u8(self.forgotten.ranges().len() as u8);
         for ids in self.forgotten.ranges() {
             out.put_i64_le(ids.start);
@@ -50,6 +60,9 @@ impl Producers {
             out.put_i64_le(file.first.0);
             out.put_i64_le(file.last.0);
         }
+        if has_role {
+            out.put_slice(&self.role.entry());
+        }
         out.freeze()
     }
 
@@ -60,8 +73,9 @@ impl Producers {
     /// If the bytes are something else.
     pub fn restore(bytes: &[u8], now: TimestampMs) -> Result<Self, RestoreError> {
         let mut input = Input(bytes);
-        let version = input.u8()?;
-        if !(1..=VERSION).contains(&version) {
+        let written = input.u8()?;
+        let version = written.min(VERSION);
+        if !(1..=VERSION_WITH_SECTIONS).contains(&written) {
             return Err(RestoreError);
         }
         let (forgotten, torn) = match version {
@@ -99,12 +113,52 @@ impl Producers {
                 });
             }
         }
-        if !input.0.is_empty() {
+        let role = match written {
+            VERSION_WITH_SECTIONS => RoleState::parse(input.0)?,
+            _ if input.0.is_empty() => RoleState::default(),
+            _ => return Err(RestoreError),
+        };
+        let mut producers = Self::of(committed, aborted, forgotten);
+        (producers.torn, producers.role) = (torn, role);
+        Ok(producers)
+    }
+}
+
+impl RoleState {
+    /// The data of its control entry.
+    pub fn entry(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u8(TAG_ROLE);
+        out.put_u32_le(ROLE_BYTES);
+        out.put_u8(self.role as u8);
+        out.put_u32_le(self.generation);
+        for offset in [
+            Some(self.offset),
+            self.promotion_offset,
+            self.producers_from,
+        ] {
+            out.put_i64_le(offset.map_or(-1, |offset| offset.0));
+        }
+        out.freeze()
+    }
+
+    /// The reverse of [`RoleState::entry`].
+    ///
+    /// # Errors
+    /// If the bytes are something else.
+    pub fn parse(bytes: &[u8]) -> Result<Self, RestoreError> {
+        let mut input = Input(bytes);
+        if (input.u8()?, input.u32()?) != (TAG_ROLE, ROLE_BYTES) {
             return Err(RestoreError);
         }
-        let mut producers = Self::of(committed, aborted, forgotten);
-        producers.torn = torn;
-        Ok(producers)
+        let state = Self {
+            role: Role::of_number(input.u8()?).ok_or(RestoreError)?,
+            generation: input.u32()?,
+            offset: Offset(input.i64()?),
+            promotion_offset: input.offset()?,
+            producers_from: input.offset()?,
+        };
+        input.0.is_empty().then_some(state).ok_or(RestoreError)
     }
 }
 

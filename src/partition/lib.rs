@@ -15,6 +15,7 @@ mod producer;
 mod producers;
 #[cfg(test)]
 mod producers_test;
+mod role;
 #[cfg(test)]
 mod transactions_test;
 mod waiters;
@@ -25,4 +26,5 @@ pub use epochs::{EpochEnd, Epochs};
 pub use partition::{Accepted, Admission, Origin, Partition, Refusal};
 pub use producer::{End, MarkerEpoch, Sequenced, Standing, Verdict, Verified};
 pub use producers::{ProducerInfo, Producers};
+pub use role::RoleState;
 pub use waiters::{CommitWaiters, FetchWaiters};

@@ -1,9 +1,13 @@
 //! One partition at one replica.
 
-use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use corelog_base::{
+    LeaderEpoch, MirrorTarget, Offset, ProducerEpoch, ProducerId, Role, TimestampMs,
+};
 use corelog_record::{BatchHeader, EndMarker};
 
-use crate::{Aborted, End, Epochs, MarkerEpoch, Producers, Sequenced, Standing, Verdict, Verified};
+use crate::{
+    Aborted, End, Epochs, MarkerEpoch, Producers, RoleState, Sequenced, Standing, Verdict, Verified,
+};
 
 /// Who gives a batch to the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -14,6 +18,10 @@ pub enum Origin {
     Coordinator,
     /// The coordinator of transactions: the batch is a marker.
     Marker(EndMarker, MarkerEpoch),
+    /// The partition itself, for a transaction that no coordinator will end.
+    Abort(EndMarker),
+    /// The mirror process. The batch has its offsets already.
+    Mirror { generation: u32 },
 }
 
 /// A batch may go on.
@@ -31,7 +39,7 @@ pub enum Admission {
 pub enum Refusal {
     /// This replica does not lead.
     NotLeader,
-    /// It leads, but no entry of its own term has committed yet. Ask again.
+    /// It leads, but no entry of its own term has committed yet, or a role entry is under way. Ask again.
     NotReady,
     /// A newer incarnation of the producer has written.
     Fenced,
@@ -47,6 +55,10 @@ pub enum Refusal {
     TransactionsFull,
     /// A newer leader of the coordinator has written.
     CoordinatorFenced,
+    /// The partition's role takes nothing of this origin.
+    Role,
+    /// A mirrored batch does not start at the log's end.
+    Misplaced,
 }
 
 /// An accepted batch.
@@ -77,6 +89,8 @@ pub struct Partition {
 struct Leading {
     epoch: LeaderEpoch,
     ready: bool,
+    /// It has proposed a role entry that is not committed yet.
+    changes_role: bool,
 }
 
 impl Partition {
@@ -170,6 +184,7 @@ impl Partition {
         self.leading = Some(Leading {
             epoch,
             ready: false,
+            changes_role: false,
         });
     }
 
@@ -187,18 +202,70 @@ impl Partition {
         self.next_offset = self.high_watermark;
     }
 
+    /// As far as committed.
+    pub fn role(&self) -> &RoleState {
+        &self.producers.role
+    }
+
+    /// The role entry that this leader must propose now, if any. No batch is admitted until it commits.
+    pub fn propose_role(&mut self, target: &MirrorTarget) -> Option<RoleState> {
+        if self.role().role == Role::Promoting && self.producers.first_unstable().is_some() {
+            return None;
+        }
+        let next = self.role().towards(target, self.next_offset)?;
+        let leading = self
+            .leading
+            .as_mut()
+            .filter(|l| l.ready && !l.changes_role)?;
+        leading.changes_role = true;
+        Some(next)
+    }
+
+    /// A role entry is committed. Called in log order with the batches, at every replica.
+    pub fn commit_role(&mut self, role: RoleState) {
+        self.producers.commit_role(role);
+        if let Some(leading) = &mut self.leading {
+            leading.changes_role = false;
+        }
+    }
+
     /// Whether a batch may be appended, and where.
     pub fn admit(&self, header: &BatchHeader, origin: Origin) -> Result<Admission, Refusal> {
         match self.leading {
             None => return Err(Refusal::NotLeader),
-            Some(Leading { ready: false, .. }) => return Err(Refusal::NotReady),
+            Some(l) if !l.ready || l.changes_role => return Err(Refusal::NotReady),
             Some(_) => {}
         }
+        let judged = self.judge(header, origin);
+        let is_taken = match (self.role().role, origin) {
+            (role, Origin::Mirror { generation }) => {
+                role == Role::Mirror && generation == self.role().generation
+            }
+            (Role::Writable, _) | (Role::Fenced | Role::Promoting, Origin::Abort(_)) => true,
+            // Without an open transaction the end is final: the other cluster goes on from there.
+            (Role::Fenced, Origin::Marker(..)) => {
+                let known = self.producers.get(header.producer_id);
+                known.is_some_and(|known| known.transaction.is_some())
+            }
+            // A producer that repeats a batch from before the fence must hear that it is stored.
+            (Role::Fenced, _) => matches!(judged, Ok(Admission::Duplicate { .. })),
+            (Role::Mirror | Role::Promoting, _) => false,
+        };
+        if is_taken { judged } else { Err(Refusal::Role) }
+    }
+
+    fn judge(&self, header: &BatchHeader, origin: Origin) -> Result<Admission, Refusal> {
         let verdict = match (origin, sequenced(header)) {
+            (Origin::Mirror { .. }, _) if header.base_offset != self.next_offset => {
+                return Err(Refusal::Misplaced);
+            }
+            (Origin::Abort(marker), _) => self
+                .producers
+                .judge_end(&end(header, marker), MarkerEpoch::AtLeast),
             (Origin::Marker(marker, rule), _) => {
                 self.producers.judge_end(&end(header, marker), rule)
             }
-            (_, None) => Verdict::Append,
+            (Origin::Mirror { .. }, _) | (_, None) => Verdict::Append,
             (Origin::Coordinator, Some(batch)) => self.producers.judge_coordinated(&batch),
             (Origin::Client(verified), Some(batch)) => self.producers.judge(&batch, verified),
         };
@@ -224,9 +291,11 @@ impl Partition {
     pub fn accept(&mut self, header: &BatchHeader, origin: Origin) -> Accepted {
         let leading = self.leading.expect("admitted only while leading");
         let base = self.next_offset;
-        if let Origin::Marker(marker, _) = origin {
+        if let Origin::Marker(marker, _) | Origin::Abort(marker) = origin {
             self.producers.propose_end(&end(header, marker), base);
-        } else if let Some(sequenced) = sequenced(header) {
+        } else if let Some(sequenced) = sequenced(header)
+            && !matches!(origin, Origin::Mirror { .. })
+        {
             self.producers.propose(&sequenced, base);
         }
         self.next_offset = base.plus(i64::from(header.last_offset_delta) + 1);

@@ -12,7 +12,7 @@ use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::forgotten::Forgotten;
 use crate::producer::{Lost, Producer, Sequenced};
-use crate::{Aborted, AbortedIndex, End, MarkerEpoch, Standing, Verdict, Verified};
+use crate::{Aborted, AbortedIndex, End, MarkerEpoch, RoleState, Standing, Verdict, Verified};
 
 /// How many producers a partition remembers. Above it the one that wrote longest ago is
 /// forgotten, as if it had expired.
@@ -62,6 +62,8 @@ pub struct Producers {
     /// A crash may have taken what was written right before this offset; 0 if none has. Who has written
     /// nothing since may have written more than is known.
     pub(crate) torn: Offset,
+    /// Says which cluster's producers these are. It goes wherever their checkpoint goes.
+    pub(crate) role: RoleState,
 }
 
 impl Known {
@@ -192,6 +194,25 @@ impl Producers {
         }
     }
 
+    /// A role entry is committed. The end of a promotion forgets all producers, because both clusters count ids from 0: a
+    /// local producer's first batch would pass for a duplicate.
+    pub(crate) fn commit_role(&mut self, role: RoleState) {
+        if role.producers_from == Some(role.offset) {
+            let before = std::mem::take(self);
+            self.aborted = before.aborted;
+            // A restart may know already of a loss behind this entry.
+            if before.torn >= role.offset {
+                (self.forgotten, self.torn) = (before.forgotten, before.torn);
+            }
+        }
+        self.role = role;
+    }
+
+    /// The producers with an open transaction, among what is committed.
+    pub fn in_transaction(&self) -> impl Iterator<Item = ProducerInfo> + '_ {
+        self.open.values().filter_map(|id| self.get(*id))
+    }
+
     /// Changes a committed state, which is new if the producer is not known.
     fn change<O>(
         &mut self,
@@ -320,8 +341,9 @@ impl Producers {
             known.state.transaction = Some(lost.first);
         }
         let (forgotten, torn) = (std::mem::take(&mut self.forgotten), self.torn);
+        let role = self.role.cut(end);
         *self = Self::of(committed, aborted, forgotten);
-        self.torn = torn;
+        (self.torn, self.role) = (torn, role);
         open
     }
 

@@ -157,7 +157,7 @@ impl BatchBuilder {
     /// If the batch is empty: Kafka has no batch without records.
     pub fn finish(mut self) -> BytesMut {
         assert!(self.count > 0, "a batch has records");
-        let header = self.header();
+        let header = self.header(self.count - 1);
         if self.codec != Codec::None {
             let packed = compress(self.codec, &self.bytes[BatchHeader::BYTES..]);
             self.bytes.truncate(BatchHeader::BYTES);
@@ -169,7 +169,7 @@ impl BatchBuilder {
     }
 
     /// The header but for length and CRC.
-    fn header(&self) -> [u8; BatchHeader::BYTES] {
+    fn header(&self, last_offset_delta: i32) -> [u8; BatchHeader::BYTES] {
         let mut header = [0; BatchHeader::BYTES];
         let mut out = &mut header[..];
         out.put_i64(self.base_offset.0);
@@ -178,7 +178,7 @@ impl BatchBuilder {
         out.put_i8(2);
         out.put_u32(0);
         out.put_i16(self.attributes | self.codec as i16);
-        out.put_i32(self.count - 1);
+        out.put_i32(last_offset_delta);
         out.put_i64(self.base_timestamp.0);
         out.put_i64(self.max_timestamp.0);
         out.put_i64(self.producer.id.0);
@@ -188,6 +188,20 @@ impl BatchBuilder {
         debug_assert!(out.is_empty());
         header
     }
+}
+
+/// A batch without records, producer and time that takes `count` offsets from `base` on. A mirror closes the gaps of its
+/// source with these, because a log has none.
+///
+/// # Panics
+/// Unless `count` is 1 to 2^31.
+pub fn filler(base: Offset, count: u32) -> BytesMut {
+    let delta = i32::try_from(count.wrapping_sub(1)).expect("a filler takes 1 to 2^31 offsets");
+    let mut empty = BatchBuilder::new(Codec::None);
+    let header = empty.stamp(base, LeaderEpoch::UNKNOWN).header(delta);
+    empty.bytes.copy_from_slice(&header);
+    seal(&mut empty.bytes);
+    empty.bytes
 }
 
 /// Writes length and CRC of a batch that is otherwise complete.

@@ -147,6 +147,11 @@ impl BatchHeader {
         is_set.then_some(self.base_timestamp)
     }
 
+    /// Whether it only takes offsets, as a [`filler`](crate::filler) does. Kafka's cleaner leaves such batches, too.
+    pub fn is_filler(&self) -> bool {
+        self.record_count == 0 && self.producer_id == ProducerId::NONE
+    }
+
     /// The time of a record with this timestamp delta.
     pub(crate) fn time_of(&self, delta: i64) -> Result<TimestampMs, Error> {
         if self.attributes.is_append_time() {

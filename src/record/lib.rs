@@ -47,7 +47,7 @@ mod walk;
 mod zstandard;
 
 pub use aborted::Aborted;
-pub use builder::{BatchBuilder, ProducerState, record_bytes_max};
+pub use builder::{BatchBuilder, ProducerState, filler, record_bytes_max};
 pub use codec::{Codec, compress, decompress_capped};
 pub use error::{Error, Kind};
 pub use header::{Attributes, BatchHeader};

@@ -45,7 +45,8 @@ impl EndMarker {
     /// # Errors
     /// `Truncated` and the like, if it claims to be one and cannot be read.
     pub fn parse(header: &BatchHeader, batch: &[u8]) -> Result<Option<Self>, Error> {
-        if !header.attributes.is_control() {
+        // Kafka's cleaner keeps the header of an expired marker for its producer's epoch.
+        if !header.attributes.is_control() || header.record_count == 0 {
             return Ok(None);
         }
         let short = Error::new(Kind::Truncated, "a control record is too short");
@@ -88,6 +89,11 @@ mod tests {
                 (ProducerId(9), -1)
             );
             assert_eq!(EndMarker::parse(&header, &batch), Ok(Some(marker)));
+
+            let cleaned = crate::without_records(&batch).unwrap();
+            let header = BatchHeader::parse(&cleaned).unwrap();
+            assert_eq!(EndMarker::parse(&header, &cleaned), Ok(None));
+            assert!(!header.is_filler());
         }
     }
 

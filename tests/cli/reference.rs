@@ -267,7 +267,8 @@ fn kafka_apis() {
         "# Kafka APIs
 
 The APIs and versions that a broker lists in its answer to ApiVersions. It serves no other API. Produce is listed from
-version 0, because older librdkafka chooses its codecs by that; versions 0 to 2 are refused.
+version 0, because older librdkafka chooses its codecs by that; versions 0 to 2 are refused. The keys from 20000 on are
+corelog's own, for `corelog mirror`.
 
 {}
 ## Features
@@ -294,6 +295,10 @@ fn acl_note(key: ApiKey) -> &'static str {
             "The cluster only for brokers and log levels."
         }
         ApiKey::DescribeCluster => "Only for corelog's health, status and `may-stop`.",
+        ApiKey::MirrorAppend => "To trim the log, also AlterConfigs or Delete on the topic.",
+        ApiKey::AlterMirror => {
+            "To create a topic, also ClusterAction, and as CreateTopics. To change a role, Alter on the cluster."
+        }
         ApiKey::DescribeTransactions => "Topics without Describe are left out.",
         ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupDescribe

@@ -165,7 +165,7 @@ fn kafkas_own_data_is_left_alone() {
     let shown = dir.path().to_str().unwrap();
     let (code, _, error) = corelog(&["serve", "--data", shown], &[]);
     assert!(
-        code == 1 && error.contains("MirrorMaker 2"),
+        code == 1 && error.contains("corelog mirror run"),
         "{code} {error}"
     );
     assert_eq!(

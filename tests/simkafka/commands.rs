@@ -22,7 +22,7 @@ const BUFFER_BYTES: usize = 16 << 10;
 const ROUNDS_PER_TURN: usize = 32;
 
 /// An address, and where the client waits for its stream.
-type Dial = (SocketAddr, oneshot::Sender<io::Result<DuplexStream>>);
+type Dial = (String, oneshot::Sender<io::Result<DuplexStream>>);
 
 #[derive(Debug)]
 struct Simulated(mpsc::UnboundedSender<Dial>);
@@ -30,7 +30,7 @@ struct Simulated(mpsc::UnboundedSender<Dial>);
 impl Network for Simulated {
     fn connect<'a>(&'a self, address: &'a str) -> Connecting<'a> {
         Box::pin(async move {
-            let address = address.parse().map_err(io::Error::other)?;
+            let address = address.to_owned();
             let (sender, opened) = oneshot::channel();
             self.0.send((address, sender)).map_err(io::Error::other)?;
             let (read, write) = tokio::io::split(opened.await.map_err(io::Error::other)??);
@@ -86,7 +86,7 @@ pub async fn command<T, F: Future<Output = Result<T, String>> + 'static>(
 /// Opens a simulated socket, and carries its bytes until both directions have ended.
 async fn connect(rt: Runtime, (address, opened): Dial, news: Notify) {
     let (theirs, ours) = tokio::io::duplex(BUFFER_BYTES);
-    let (stream, outcome) = match rt.connect(address).await {
+    let (stream, outcome) = match open(&rt, &address).await {
         Ok(stream) => (Some(stream), Ok(theirs)),
         Err(error) => (None, Err(error)),
     };
@@ -96,6 +96,22 @@ async fn connect(rt: Runtime, (address, opened): Dial, news: Notify) {
     if let Some(stream) = stream {
         carry(&stream, ours, &news).await;
     }
+}
+
+async fn open(rt: &Runtime, address: &str) -> io::Result<TcpStream> {
+    if let Ok(address) = address.parse() {
+        return rt.connect(address).await;
+    }
+    let (host, port) = address
+        .rsplit_once(':')
+        .ok_or(io::ErrorKind::InvalidInput)?;
+    let port = port.parse().map_err(io::Error::other)?;
+    let found = rt
+        .resolve(host)
+        .await?
+        .pop()
+        .ok_or(io::ErrorKind::NotFound)?;
+    rt.connect(SocketAddr::new(found, port)).await
 }
 
 async fn carry(stream: &TcpStream, client: DuplexStream, news: &Notify) {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use corelog_base::{NodeId, Offset, PartitionIndex, TopicId};
+use corelog_base::{MirrorTarget, NodeId, Offset, PartitionIndex, Role, TopicId};
 use corelog_client::{
     Client, ClusterHealth, ConfigChange, ConfigResource, Election, Error, LostMajority, NewTopic,
     NodeWish, Prospect, TopicFilter, TopicPartition,
@@ -31,6 +31,8 @@ pub enum Command {
     SetNode(NodeId, NodeWish),
     /// `cluster upgrade finalize`, to this level.
     Finalize(u16),
+    /// The last step of `mirror promote`, `failover` and `failback`, for all mirrored topics.
+    SetRole(Role),
 }
 
 /// Commands with one bootstrap server. An error is why the command has failed, or that the operator has interrupted it.
@@ -57,6 +59,22 @@ impl Terminal {
     /// `topic create`.
     pub fn create(&self, topic: NewTopic) -> Outcome<TopicId> {
         self.enter(async |client| Ok(client.create_topics(&[topic], false).await?.remove(0).1?.id))
+    }
+
+    /// What `mirror run` does for a new topic. It must be the only mirrored one.
+    pub fn create_mirror(&self, topic: NewTopic, source: TopicId) -> Outcome<TopicId> {
+        let target = MirrorTarget {
+            revision: 0,
+            role: Role::Mirror,
+            generation: 0,
+            source,
+            reverse: false,
+            note: bytes::Bytes::new(),
+        };
+        self.enter(async move |client| {
+            client.create_mirrors(&[(topic, target)]).await?.remove(0)?;
+            Ok(client.mirrored_topics().await?.remove(0).id)
+        })
     }
 
     /// `topic list`: those with more replicas than this.
@@ -170,6 +188,7 @@ async fn change(client: &Client, command: Command) -> Result<Option<String>, Err
             return Ok((!code.is_none()).then(|| format!("{code:?}")));
         }
         Command::SetNode(node, wish) => client.set_node(node, wish).await?,
+        Command::SetRole(role) => set_role(client, role).await?,
         Command::Finalize(level) => {
             let wanted = ("corelog.version", level as i16);
             client
@@ -178,4 +197,12 @@ async fn change(client: &Client, command: Command) -> Result<Option<String>, Err
         }
     }
     Ok(None)
+}
+
+async fn set_role(client: &Client, role: Role) -> Result<(), Error> {
+    for mut topic in client.mirrored_topics().await? {
+        topic.target.role = role;
+        client.alter_mirror(topic.id, &topic.target).await?;
+    }
+    Ok(())
 }

@@ -95,6 +95,7 @@ const FLOORS: &[(&str, &[&str])] = &[
             "connect", "tls", "auth", "base", "record", "wire", "client", "native",
         ],
     ),
+    ("mirror", &["base", "record", "wire", "client"]),
     ("sim", &["base", "rt"]),
     ("history", &["base"]),
     (
@@ -113,6 +114,8 @@ const FLOORS: &[(&str, &[&str])] = &[
             "metrics",
             "sim",
             "simkafka",
+            "mirror",
+            "client",
             "history",
             "base",
             "record",
@@ -140,7 +143,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "tls", "auth", "metrics", "base", "record", "logging", "client", "bench",
+            "tls", "auth", "metrics", "base", "record", "logging", "client", "bench", "mirror",
         ],
     ),
     // The binary.

@@ -196,6 +196,7 @@ fn error_codes_stay_at_the_doors() {
             "src/client/",
             "src/native/",
             "src/cli/",
+            "src/mirror/",
             "bench/",
             "tests/simkafka/",
             "tests/workload/cluster/client/",

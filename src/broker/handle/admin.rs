@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{ProducerEpoch, ProducerId};
-use corelog_cluster::{PolicyRequest, check_policy_level};
+use corelog_cluster::{PolicyRequest, check_mirror_level, check_policy_level};
 
 use super::file;
 use crate::admin::{AdminReply, AdminRequest};
@@ -26,9 +26,7 @@ impl Broker {
             }
             _ => None,
         };
-        if matches!(request.content(), AdminRequest::Policy(_)) {
-            self.check_policy_level().await?;
-        }
+        self.check_level(request.content()).await?;
         let reply = controller::admin(&self.0, request, limit).await?;
         if let Some(incarnation) = own {
             file::report(&self.0, incarnation).await;
@@ -47,12 +45,17 @@ impl Broker {
     }
 
     /// The controller may run a version that can't read the request, so this node refuses it.
-    async fn check_policy_level(&self) -> Result<()> {
-        if self.image(check_policy_level).is_err() {
+    async fn check_level(&self, request: &AdminRequest) -> Result<()> {
+        let check = match request {
+            AdminRequest::Policy(_) => check_policy_level,
+            AdminRequest::Mirror(_) => check_mirror_level,
+            _ => return Ok(()),
+        };
+        if self.image(check).is_err() {
             // The upgrade may just have been finalized through another node.
             self.catch_up_metadata().await;
         }
-        self.image(check_policy_level).map_err(Error::Cluster)
+        self.image(check).map_err(Error::Cluster)
     }
 
     /// The metadata's replicas, as their leader sees them.

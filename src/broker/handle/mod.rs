@@ -8,6 +8,7 @@ mod fetch;
 mod file;
 mod health;
 mod leaderless;
+mod mirror;
 mod produce;
 mod repair;
 mod routing;
@@ -18,4 +19,5 @@ mod transactions;
 
 pub use broker::{Broker, Stats};
 pub use elections::LEADER_WAIT_MAX;
+pub use mirror::SubmittedMirror;
 pub use produce::SubmittedProduce;

@@ -23,12 +23,12 @@ pub struct SubmittedProduce {
     deadline: Monotonic,
     part_count: usize,
     /// The parts that went to no core, by their places in the request.
-    refused: Vec<(usize, Error)>,
+    pub(super) refused: Vec<(usize, Error)>,
     /// Which parts each core was asked for, and where its answer comes.
-    visits: SmallVec<[(Places, Receiver<Reply>); 1]>,
+    pub(super) visits: SmallVec<[(Places, Receiver<Reply>); 1]>,
 }
 
-type Places = SmallVec<[usize; 2]>;
+pub(super) type Places = SmallVec<[usize; 2]>;
 
 impl Broker {
     /// This core refuses batches, commits and transactions while there is a reason. They and the cluster's health are told why.
@@ -51,13 +51,8 @@ impl Broker {
         timed: Option<Box<Timed>>,
     ) -> SubmittedProduce {
         let now = self.0.rt.now();
-        let mut submitted = SubmittedProduce {
-            here: Rc::clone(&self.0),
-            deadline: now + request.timeout,
-            part_count: request.parts.len(),
-            refused: Vec::new(),
-            visits: SmallVec::new(),
-        };
+        let mut submitted =
+            SubmittedProduce::new(&self.0, now + request.timeout, request.parts.len());
         let mut waiting = Vec::new();
         submitted.plan(
             request,
@@ -100,6 +95,16 @@ pub(super) fn write_refusal(core: &Core) -> Option<String> {
 }
 
 impl SubmittedProduce {
+    pub(super) fn new(here: &Rc<Core>, deadline: Monotonic, part_count: usize) -> Self {
+        Self {
+            here: Rc::clone(here),
+            deadline,
+            part_count,
+            refused: Vec::new(),
+            visits: SmallVec::new(),
+        }
+    }
+
     /// Makes one visit for each core that owns some of the parts.
     fn plan(
         &mut self,

@@ -1,9 +1,9 @@
 //! What each change of the metadata needs of the ACLs. The listeners ask for the same before they pass a change on.
 
-use corelog_cluster::AclOperation::{Alter, AlterConfigs, Create, Delete, Write};
+use corelog_cluster::AclOperation::{Alter, AlterConfigs, ClusterAction, Create, Delete, Write};
 use corelog_cluster::{
-    AclOperation, Action, CLUSTER_RESOURCE, ConfigChange, ConfigResource, Image, PolicyRequest,
-    ResourceType,
+    AclOperation, Action, CLUSTER_RESOURCE, ConfigChange, ConfigResource, Image, MirrorRequest,
+    PolicyRequest, ResourceType,
 };
 
 use crate::admin::AdminRequest;
@@ -36,6 +36,7 @@ impl AdminRequest {
                 on_cluster(AlterConfigs, changes.len())
             }
             Self::Policy(request) => on_cluster(Alter, request.part_count()),
+            Self::Mirror(parts) => parts.iter().map(of_mirror).collect(),
             Self::Reassign { partitions, .. } => on_cluster(Alter, partitions.len()),
             Self::SetCopies(topics) => on_cluster(Alter, topics.len()),
             Self::SetNodeState { .. } | Self::Force(_) | Self::Finalize { .. } => {
@@ -74,6 +75,13 @@ fn of_configs(image: &Image, resource: &ConfigResource, changes: &[ConfigChange]
         }
     }
     actions
+}
+
+fn of_mirror(request: &MirrorRequest) -> Vec<Action> {
+    match request {
+        MirrorRequest::Create(new, _) => vec![topic(Create, &new.name), cluster(ClusterAction)],
+        MirrorRequest::Set(..) => vec![cluster(Alter)],
+    }
 }
 
 fn topic(operation: AclOperation, name: &str) -> Action {

@@ -2,10 +2,10 @@
 
 use corelog_base::{Member, PartitionIndex, TopicId};
 use corelog_cluster::{
-    Admission, Error as PlanError, Image, Kind, Observed, PolicyRequest, Record, TopicSpec,
-    plan_add_partitions, plan_admit, plan_bootstrap, plan_configs, plan_create_topic,
-    plan_delete_topic, plan_file, plan_finalize, plan_force_reconfigure, plan_level, plan_moved,
-    plan_node_state, plan_policy, plan_producer_ids, plan_reassign, plan_register_node,
+    Admission, Error as PlanError, Image, Kind, MirrorRequest, Observed, PolicyRequest, Record,
+    TopicSpec, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs, plan_create_topic,
+    plan_delete_topic, plan_file, plan_finalize, plan_force_reconfigure, plan_level, plan_mirror,
+    plan_moved, plan_node_state, plan_policy, plan_producer_ids, plan_reassign, plan_register_node,
     plan_replication_factor,
 };
 
@@ -123,6 +123,7 @@ impl<'a> Planner<'a> {
             AdminRequest::Force(asked) => self.each(&[asked], |i, asked| {
                 plan_force_reconfigure(i, observed, asked)
             }),
+            AdminRequest::Mirror(parts) => self.mirror(observed, &parts),
             AdminRequest::Admit(asked) => self.admit(&asked),
             AdminRequest::Finalize { level, .. } => {
                 self.each(&[level], |i, level| plan_finalize(i, observed, *level))
@@ -208,6 +209,15 @@ impl<'a> Planner<'a> {
             Err(refusal) => AdminReply::Done(vec![Err(refusal)]),
         };
         self.finish(answer)
+    }
+
+    fn mirror(mut self, observed: &Observed, parts: &[MirrorRequest]) -> Planned {
+        let done = parts.iter().map(|part| {
+            let id = self.fresh_topic_id();
+            self.take(|image| plan_mirror(image, observed, part, id))
+        });
+        let done = done.collect();
+        self.finish(AdminReply::Done(done))
     }
 
     fn create_all(mut self, observed: &Observed, topics: &[TopicSpec]) -> Planned {

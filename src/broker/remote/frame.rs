@@ -16,7 +16,7 @@
 //!
 //! Once it has level 6, kind 22 is a change with the client that asks for it: the kind of the change's own frame (1 byte), the
 //! length of the client's archive (4), that archive, and the body of the change's own frame. Kind 62 is a lookup for the status
-//! page, which kind 61 answers.
+//! page, which kind 61 answers. Kind 23 asks the controller to create mirrored topics or to change their roles.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{CoreId, Gathered, GroupId, LogIndex, NodeId, Offset, TimestampMs};
@@ -32,6 +32,7 @@ use super::bulletin::Bulletin;
 use super::file::FileReportV1;
 use super::forwarded::{Forwarded, ForwardedV1, RecordsV1};
 use super::inspect::{InspectV1, InspectedV1};
+use super::mirror::MirrorRequestV1;
 use super::report::{DiskV1, ReportV1};
 use super::v1::{AnswerV1, IsrV1, LeaderV1, QuestionV1};
 use super::v2::{AdmittedV2, QuestionV2};
@@ -69,6 +70,7 @@ const DISK: u8 = 12;
 const FILE_REPORT: u8 = 20;
 const POLICY: u8 = 21;
 const ENVELOPE: u8 = 22;
+const MIRROR: u8 = 23;
 const WITNESS: u8 = 40;
 const TESTIMONY: u8 = 41;
 const INSPECT: u8 = 30;
@@ -183,6 +185,9 @@ impl Question {
             (FILE_REPORT, archive(&report))
         } else if let Self::Admin(AdminRequest::Policy(request)) = self {
             (POLICY, encode_policy_request(request))
+        } else if let Self::Admin(AdminRequest::Mirror(parts)) = self {
+            let parts: Vec<_> = parts.iter().map(MirrorRequestV1::new).collect();
+            (MIRROR, archive(&parts))
         } else if let Self::Admin(AdminRequest::Envelope(caller, request)) = self {
             let (kind, body) = Self::Admin(AdminRequest::clone(request)).encode();
             let caller = encode_caller(caller);
@@ -286,15 +291,15 @@ impl Frame {
             })
         };
         match kind {
-            RAFT => {
-                let message = PeerMessage::decode(bytes).map_err(|_| FrameError)?;
-                Ok(Frame::Raft(message))
-            }
+            RAFT => PeerMessage::decode(bytes)
+                .map(Frame::Raft)
+                .map_err(|_| FrameError),
             QUESTION => asks(Question::try_from(read::<QuestionV1>(&bytes)?)?),
             QUESTION_2 => asks(read::<QuestionV2>(&bytes)?.try_into()?),
             QUESTION_3 => asks(read::<QuestionV3>(&bytes)?.into()),
             FILE_REPORT => asks(read::<FileReportV1>(&bytes)?.into()),
             POLICY => asks(policy_question(&bytes)?),
+            MIRROR => asks(mirror_question(&bytes).ok_or(FrameError)?),
             ENVELOPE => asks(envelope(&bytes).ok_or(FrameError)?),
             ANSWER_3 => Ok(Frame::Answer {
                 slot,
@@ -353,6 +358,12 @@ fn told_time(steady: TimestampMs, body: &[u8]) -> Told {
 fn policy_question(bytes: &[u8]) -> std::result::Result<Question, FrameError> {
     let request = decode_policy_request(bytes).map_err(|_| FrameError)?;
     Ok(Question::Admin(AdminRequest::Policy(request)))
+}
+
+fn mirror_question(bytes: &[u8]) -> Option<Question> {
+    let parts = read::<Vec<MirrorRequestV1>>(bytes).ok()?.into_iter();
+    let parts: Option<_> = parts.map(MirrorRequestV1::into_request).collect();
+    Some(Question::Admin(AdminRequest::Mirror(parts?)))
 }
 
 fn envelope(bytes: &[u8]) -> Option<Question> {

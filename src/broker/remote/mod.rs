@@ -10,6 +10,7 @@ mod file;
 mod forwarded;
 mod frame;
 mod inspect;
+mod mirror;
 mod report;
 mod segments;
 mod v1;

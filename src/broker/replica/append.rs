@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_base::{EntryKind, LogIndex, Offset, ProducerId, TimestampMs};
+use corelog_base::{EntryKind, LogIndex, Offset, ProducerId, Role, TimestampMs};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_log::{Fill, Kind};
 use corelog_partition::{Admission, CommitWaiters, Origin, Refusal};
@@ -13,12 +13,13 @@ use corelog_record::{BatchHeader, stamp, stamp_append_time};
 use super::commit::{SPREADING_MAX, answer};
 use super::cx::{Cx, News};
 use super::replica::{Replica, check_leads};
+use super::role::read_only;
 use super::uncommitted::{self, Uncommitted};
 use crate::api::Produced;
 use crate::items::MarkerItem;
 use crate::job::{IdsJob, Job};
 use crate::visits::ItemId;
-use crate::{Error, Result};
+use crate::{Error, MirrorRefusal, Result};
 
 /// Between nodes, a batch travels in one frame. Nodes of version 0.1 take 64 MiB at most: a longer batch would never get
 /// to them, and keep all that follow it waiting. Later ones take any batch, so only the journal bounds it.
@@ -96,6 +97,16 @@ pub(crate) enum Room {
     AfterCommit,
 }
 
+impl Append {
+    fn is_marker(&self) -> bool {
+        matches!(self.origin, Origin::Marker(..) | Origin::Abort(_))
+    }
+
+    fn is_mirrored(&self) -> bool {
+        matches!(self.origin, Origin::Mirror { .. })
+    }
+}
+
 impl Batches {
     /// Takes all: nobody knows what becomes of them.
     pub(super) fn drain(&mut self) -> Vec<Appender> {
@@ -121,9 +132,15 @@ impl Batches {
 
     /// Whether a marker of this producer is among those that are held.
     pub(super) fn hold_marker_of(&self, producer: ProducerId) -> bool {
-        let is_marker = |held: &&Append| matches!(held.origin, Origin::Marker(..));
+        let is_marker = |held: &&Append| held.is_marker();
         let mut markers = self.held.iter().filter(is_marker);
         markers.any(|marker| marker.header.producer_id == producer)
+    }
+
+    /// The offset after the last mirrored batch that is held.
+    pub(super) fn mirrored_end(&self) -> Option<Offset> {
+        let last = self.held.iter().rfind(|held| held.is_mirrored());
+        last.map(|last| last.header.next_offset())
     }
 
     /// Takes those that were held, so that the caller can append something before them.
@@ -167,9 +184,9 @@ impl Replica {
             return self.batches.held.push(append);
         }
         let (in_sync, bytes) = (append.in_sync, append.batch.len() as u64);
-        let room = match append.origin {
-            Origin::Marker(..) => self.room_for_marker(in_sync, bytes, cx),
-            _ => self.room(in_sync, bytes, cx),
+        let room = match append.is_marker() {
+            true => self.room_for_marker(in_sync, bytes, cx),
+            false => self.room(in_sync, bytes, cx),
         };
         match room {
             Ok(Room::Some) => admit(self, append, Sure::Nothing, cx),
@@ -304,6 +321,12 @@ fn admit(replica: &mut Replica, append: Append, sure: Sure, cx: &mut Cx<'_>) {
         // Producer states of earlier leaders count only once they are known to be committed.
         Err(Refusal::NotReady) => return replica.batches.held.push(append),
         Err(Refusal::NotLeader) => replica.leadership.not_leader(cx.node),
+        Err(Refusal::Misplaced) => Error::Mirror(MirrorRefusal::Offset {
+            end: replica.partition.next_offset(),
+        }),
+        Err(Refusal::Role) if append.is_mirrored() => Error::Mirror(MirrorRefusal::Role),
+        // Producers try again. A coordinator gives its marker up, so that refusal must be the truth.
+        Err(Refusal::Role) if !matches!(append.origin, Origin::Marker(..)) => read_only(replica),
         // What else it says of producers may be outdated too.
         Err(_) if sure == Sure::Nothing && !replica.assigned.is_lone() => {
             return doubt(replica, append, cx);
@@ -311,6 +334,12 @@ fn admit(replica: &mut Replica, append: Append, sure: Sure, cx: &mut Cx<'_>) {
         Err(Refusal::Gap) if is_unheard && sure != Sure::KnowsIds => {
             return ask_for_ids(replica, append, cx);
         }
+        // The marker has nothing to end here.
+        Err(Refusal::Role) if replica.partition.role().role == Role::Fenced => {
+            let end = replica.partition.high_watermark();
+            return cx.appended(appender, Ok(produced(replica, end, TimestampMs::NONE)));
+        }
+        Err(Refusal::Role) => read_only(replica),
         Err(Refusal::Fenced) => Error::ProducerFenced,
         Err(Refusal::Gap) => Error::SequenceGap,
         Err(Refusal::Forgotten) => Error::SequenceForgotten,
@@ -391,9 +420,10 @@ pub(crate) fn heard_of_ids(replica: &mut Replica, job: &IdsJob, are_known: bool,
 
 fn propose(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
     let accepted = replica.partition.accept(&append.header, append.origin);
+    let stamps_time = replica.assigned.settings.append_time && !append.is_mirrored();
     let mut batch = append.batch;
     let mut append_time = TimestampMs::NONE;
-    if replica.assigned.settings.append_time {
+    if stamps_time {
         append_time = cx.outside.wall();
         stamp_append_time(&mut batch, append_time);
     }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use corelog_base::{Entry, EntryKind, LeaderEpoch, LogIndex, Offset, TimestampMs};
+use corelog_base::{Entry, EntryKind, LeaderEpoch, LogIndex, Offset, Role, TimestampMs};
 use corelog_consensus::In;
 use corelog_coordinator::{Marker, Producer};
+use corelog_partition::RoleState;
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::append::{CommitWait, has_in_sync, settle_doubt};
@@ -12,7 +13,7 @@ use super::cx::{Cx, News};
 use super::deletion::compaction_bound;
 use super::replica::{Replica, TrimWait, check_leads};
 use super::restore::{END_LOST, says_end_lost};
-use super::uncommitted;
+use super::{role, uncommitted};
 use crate::api::Isolation;
 use crate::visits::ItemId;
 use crate::{Error, Result};
@@ -33,9 +34,10 @@ impl Replica {
         };
         let before = ends(self);
         let now = cx.outside.wall();
-        let mut bytes = 0;
+        let (mut bytes, mut has_role) = (0, false);
         for entry in entries {
             bytes += entry.data.len() as u64;
+            has_role |= entry.kind == EntryKind::Control;
             if let Err(why) = commit(self, entry, now, cx) {
                 return self.fail(why, cx);
             }
@@ -45,6 +47,9 @@ impl Replica {
         }
         acknowledge(self, cx);
         uncommitted::committed(self, bytes, cx);
+        if has_role || self.partition.role().role == Role::Promoting {
+            role::committed(self, cx);
+        }
         tell_readers(self, Isolation::Uncommitted, bytes, cx);
         let after = ends(self);
         if before.1 != after.1 {
@@ -132,7 +137,7 @@ fn commit(
             }
             replica.traffic.written_batches += 1;
             replica.traffic.written_bytes += entry.data.len() as u64;
-            if marker.is_none() {
+            if marker.is_none() && header.record_count > 0 {
                 replica.records_end = Some(entry.next_offset);
             }
             match entry.index <= replica.checkpointed {
@@ -150,6 +155,7 @@ fn commit(
             }
         }
         EntryKind::Members => {}
+        EntryKind::Control => commit_control(replica, entry)?,
         EntryKind::LogStart => {
             let bytes: [u8; 8] = entry
                 .data
@@ -169,6 +175,15 @@ fn commit(
         EntryKind::Metadata => {
             return Err(format!("metadata at index {} of a partition", entry.index));
         }
+    }
+    Ok(())
+}
+
+fn commit_control(replica: &mut Replica, entry: &Entry) -> std::result::Result<(), String> {
+    let malformed = |_| format!("the control entry at index {} is malformed", entry.index);
+    let role = RoleState::parse(&entry.data).map_err(malformed)?;
+    if entry.index > replica.checkpointed {
+        replica.partition.commit_role(role);
     }
     Ok(())
 }

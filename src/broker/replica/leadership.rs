@@ -6,6 +6,7 @@ use corelog_consensus::Role;
 use super::commit::{say_end_lost, tell_readers};
 use super::cx::{Cx, News};
 use super::replica::{Health, Replica};
+use super::role::follow_target;
 use super::transfer::{awaits_leader, end_transfer, is_quiet, let_go};
 use super::upkeep::end_again;
 use crate::Error;
@@ -52,6 +53,7 @@ impl Replica {
     /// This leader's opening entry has committed: it knows what is committed.
     pub(crate) fn opened(&mut self, cx: &mut Cx<'_>) {
         self.partition.opened();
+        self.feed = None;
         if std::mem::take(&mut self.upkeep.end_lost) {
             say_end_lost(self, cx);
         }
@@ -59,6 +61,7 @@ impl Replica {
         // may be among those that were held, would join the one that was aborted.
         let held = self.batches.take_held();
         end_again(self, cx);
+        follow_target(self, cx);
         for append in held {
             self.append(append, cx);
         }

@@ -11,6 +11,7 @@ pub(crate) mod condition;
 mod cx;
 mod deletion;
 mod leadership;
+mod mirror;
 mod offsets;
 mod patience;
 mod read;
@@ -21,6 +22,7 @@ mod replica;
 mod restore;
 #[cfg(test)]
 mod restore_test;
+mod role;
 mod rounds;
 #[cfg(test)]
 mod rules_test;
@@ -43,6 +45,7 @@ pub(crate) use replica::{Assignment, Replica, Replicas, elected, followed, overh
 pub(crate) use restore::{
     Kept, Restored, bound_producers, checkpoint_without, lead_read_only, lose_end,
 };
+pub(crate) use role::follow_target;
 pub(crate) use rounds::Rounds;
 pub(crate) use transfer::{begin_transfer, end_transfer, is_quiet};
 pub(crate) use uncommitted::COMMIT_WAIT_MAX;

@@ -1,11 +1,12 @@
 //! Reading: what a replica tells without a change of its state.
 
-use corelog_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use corelog_base::{LeaderEpoch, MirrorStanding, NodeId, Offset, Role, TimestampMs};
 use corelog_log::{Checkpoint, Read, ReadPlan};
 use corelog_partition::Aborted;
 
 use super::cx::{Outside, ReadRange};
 use super::replica::{Replica, check_leads, follows};
+use super::role::read_only;
 use super::transfer::awaits_leader;
 use crate::api::{
     EpochFound, Fetched, Isolation, OffsetFound, OffsetQuery, ProducerInfo, Source, Standing,
@@ -63,7 +64,9 @@ impl Reader<'_> {
             // It may not have heard of that yet. The leader knows whether it is there.
             return Err(Error::OffsetNotAvailable);
         }
-        if item.offset < start || item.offset > partition.next_offset() {
+        // A consumer that comes from the source may be ahead of its mirror, and waits.
+        let is_beyond = item.offset > partition.next_offset() && !partition.role().is_foreign();
+        if item.offset < start || is_beyond {
             return Err(Error::OffsetOutOfRange { start, end });
         }
         let upto = match share.isolation {
@@ -244,14 +247,24 @@ impl Reader<'_> {
         let current = partition.leading().unwrap_or(LeaderEpoch::UNKNOWN);
         let end = partition.high_watermark();
         let found = partition.epochs().end_of(item.asked, current, end);
+        // The epoch may be the source's. Its consumer must not conclude that mirrored records were truncated.
+        let least = match partition.role().role {
+            Role::Mirror => Some(Offset(i64::MAX)),
+            _ => partition.role().promotion_offset,
+        };
         let none = EpochFound {
-            epoch: LeaderEpoch::UNKNOWN,
-            end: Offset(-1),
+            epoch: least.map_or(LeaderEpoch::UNKNOWN, |_| item.asked.min(current)),
+            end: least.unwrap_or(Offset(-1)),
         };
         Ok(found.map_or(none, |found| EpochFound {
             epoch: found.epoch,
-            end: found.end,
+            end: found.end.max(none.end),
         }))
+    }
+
+    pub(crate) fn mirror_standing(&self) -> Result<MirrorStanding> {
+        self.check_knows(None)?;
+        Ok(self.replica.mirror_standing(self.outside.now()))
     }
 
     /// The idempotent producers that the partition remembers. As in Kafka, a follower tells what it has applied.
@@ -279,6 +292,11 @@ impl Reader<'_> {
             });
         }
         let partition = &self.replica.partition;
-        Ok(partition.standing(item.producer, item.epoch))
+        let standing = partition.standing(item.producer, item.epoch);
+        match (partition.role().role, standing) {
+            (Role::Writable, _) | (Role::Fenced, Standing::Open | Standing::Fenced) => Ok(standing),
+            // No transaction starts behind a fence. In a mirror, a producer of the source may have the same id.
+            _ => Err(read_only(self.replica)),
+        }
     }
 }

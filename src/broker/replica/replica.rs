@@ -5,6 +5,7 @@ use corelog_cluster::TopicSettings;
 use corelog_partition::{FetchWaiters, Partition};
 
 use super::append::Batches;
+use super::mirror::Feed;
 use super::restore::Restored;
 use super::upkeep::Upkeep;
 use crate::api::{Leadership, PartitionKey, ReplicaTraffic};
@@ -70,6 +71,8 @@ pub(crate) struct Replica {
     pub(super) is_transferring: bool,
     /// The instance of the coordinator that lives here.
     pub(super) coordinator: Option<u64>,
+    /// What a mirror process has told this leader.
+    pub(super) feed: Option<Box<Feed>>,
     pub(crate) upkeep: Upkeep,
     pub(crate) traffic: ReplicaTraffic,
     /// After the last committed batch that is no transaction marker. None if there was none since the start.
@@ -109,6 +112,7 @@ impl Replica {
             readers: FetchWaiters::default(),
             is_transferring: false,
             coordinator: None,
+            feed: None,
             upkeep,
             traffic: ReplicaTraffic::default(),
             records_end: None,

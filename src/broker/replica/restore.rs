@@ -6,7 +6,7 @@ use corelog_base::{
     TimestampMs,
 };
 use corelog_log::{Checkpoint, Position, RestoredGroup};
-use corelog_partition::{Aborted, Epochs, Partition, Producers};
+use corelog_partition::{Aborted, Epochs, Partition, Producers, RoleState};
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::replica::Replica;
@@ -153,9 +153,7 @@ impl Restored {
         if let Some(entry) = news.find(|entry| says_end_lost(entry)) {
             restored.partition.lose_end(entry.base_offset);
         }
-        for (header, marker) in batches(found, is_new) {
-            restored.partition.remember(&header, marker, now);
-        }
+        remember(&mut restored.partition, found, is_new, now);
         restored.checkpointed = known.max(committed);
         if let Some(corruption) = found.corruption.first() {
             let (from, upto) = (corruption.base_offset, corruption.next_offset);
@@ -201,9 +199,8 @@ pub(crate) fn checkpoint_without(
         if end.index <= after {
             continue;
         }
-        for (header, marker) in batches(found, |index| after < index && index < end.index) {
-            known.partition.remember(&header, marker, now);
-        }
+        let is_before = |index| after < index && index < end.index;
+        remember(&mut known.partition, found, is_before, now);
         if *bytes == marker_bytes && known.partition.producers().first_unstable().is_some() {
             return None;
         }
@@ -230,9 +227,7 @@ pub(super) fn read_only(
     let producers = std::mem::take(known.producers_mut());
     let mut partition = Partition::restore(start, end, epochs, producers);
     let is_new = |index| index >= found.start.index && index > checkpointed;
-    for (header, marker) in batches(found, is_new) {
-        partition.remember(&header, marker, now);
-    }
+    remember(&mut partition, found, is_new, now);
     partition
 }
 
@@ -255,18 +250,25 @@ fn last_known(found: &RestoredGroup) -> Position {
     known.next().unwrap_or(found.settled)
 }
 
-/// Batches that the journal still has.
-fn batches(
+/// Tells the partition of batches and roles that the journal still has, in their order.
+fn remember(
+    partition: &mut Partition,
     found: &RestoredGroup,
     which: impl Fn(LogIndex) -> bool,
-) -> impl Iterator<Item = (BatchHeader, Option<EndMarker>)> {
-    let entries = found.entries.iter();
-    let entries = entries.filter(move |e| e.kind == EntryKind::Batch && which(e.index));
-    entries.filter_map(|entry| {
-        let header = BatchHeader::parse(&entry.data).ok()?;
-        let marker = EndMarker::parse(&header, &entry.data).ok()?;
-        Some((header, marker))
-    })
+    now: TimestampMs,
+) {
+    for entry in found.entries.iter().filter(|entry| which(entry.index)) {
+        if entry.kind == EntryKind::Batch
+            && let Ok(header) = BatchHeader::parse(&entry.data)
+            && let Ok(marker) = EndMarker::parse(&header, &entry.data)
+        {
+            partition.remember(&header, marker, now);
+        } else if entry.kind == EntryKind::Control
+            && let Ok(role) = RoleState::parse(&entry.data)
+        {
+            partition.commit_role(role);
+        }
+    }
 }
 
 /// Where a corrupt log ends for readers. Where nobody knows how much is lost, the first offset of

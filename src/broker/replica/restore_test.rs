@@ -5,7 +5,7 @@ use corelog_base::{
     ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
 };
 use corelog_log::{Checkpoint, CorruptRange, JournalId, Position, RestoredGroup};
-use corelog_partition::{Admission, Origin, Partition, Refusal, Verified};
+use corelog_partition::{Admission, Origin, Partition, Refusal, RoleState, Verified};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, EndMarker, ProducerState};
 
 use super::restore::{Kept, Restored, checkpoint_without, read_only};
@@ -400,4 +400,30 @@ fn producers_go_on_behind_a_batch_that_is_given_up_unless_it_may_be_a_marker() {
         partition.admit(&header, Origin::Client(Verified::No)) == Ok(Admission::Append { base })
     };
     assert_eq!([0, 4, 5, 6].map(is_new), [false, true, false, true]);
+}
+
+#[test]
+fn a_start_does_not_revive_the_producers_before_a_promotion() {
+    let end = Offset(1);
+    let role = RoleState {
+        generation: 2,
+        offset: end,
+        producers_from: Some(end),
+        ..RoleState::default()
+    };
+    let mut all = entries(&[Plain(1, 0)]);
+    all.push(Entry {
+        index: LogIndex(2),
+        kind: EntryKind::Control,
+        base_offset: end,
+        data: role.entry(),
+        ..all[0].clone()
+    });
+    for checkpointed in [0, 1] {
+        let mut found = found(&all, 0, 2, checkpointed);
+        found.hard_state.commit = LogIndex(2);
+        let partition = Restored::of(&found, Kept::Here, NOW).partition;
+        assert_eq!(*partition.role(), role);
+        assert!(partition.producers().is_empty());
+    }
 }

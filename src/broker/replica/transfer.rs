@@ -4,6 +4,7 @@
 use super::cx::{Cx, News};
 use super::leadership::tell_all_readers;
 use super::replica::Replica;
+use super::role::follow_target;
 
 /// New batches wait from now on, until [`end_transfer`].
 pub(crate) fn begin_transfer(replica: &mut Replica) {
@@ -18,6 +19,7 @@ pub(crate) fn is_quiet(replica: &Replica) -> bool {
 /// Another replica leads, or none has taken over: those who wait are told, or go on here.
 pub(crate) fn end_transfer(replica: &mut Replica, cx: &mut Cx<'_>) {
     if std::mem::take(&mut replica.is_transferring) {
+        follow_target(replica, cx);
         replica.release(cx);
         tell_all_readers(replica, cx);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use corelog_base::{Monotonic, Offset, ProducerId, TimestampMs};
-use corelog_partition::{Aborted, Aside, MarkerEpoch, Origin, ProducerInfo, Standing};
+use corelog_partition::{Aborted, Aside, Origin, ProducerInfo, Standing};
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::append::{Append, Appender};
@@ -14,6 +14,7 @@ use super::cx::Cx;
 use super::deletion::{self, Deletion};
 use super::patience::{CompactionWait, Patience};
 use super::replica::Replica;
+use super::role::follow_target;
 use super::write_times::{Look, Written};
 use crate::Error;
 use crate::job::{AsideJob, Job};
@@ -105,6 +106,7 @@ impl Replica {
         }
         if self.takes_appends() {
             end_again(self, cx);
+            follow_target(self, cx);
         }
         deletion::note(self, round.look, cx)
     }
@@ -160,12 +162,17 @@ pub(super) fn end_again(replica: &mut Replica, cx: &mut Cx<'_>) {
     let is_open = |lost: &Aborted| info(lost).is_some_and(|p| p.transaction == Some(lost.first));
     let unended = &mut replica.upkeep.unended;
     unended.retain(is_open);
-    if unended.is_empty() || replica.batches.are_held() {
+    let open = unended.iter().filter_map(info).collect();
+    abort(replica, open, cx);
+}
+
+/// Aborts the transactions of these producers. The caller repeats that until they have ended.
+pub(super) fn abort(replica: &mut Replica, mut open: Vec<ProducerInfo>, cx: &mut Cx<'_>) {
+    if replica.batches.are_held() {
         return;
     }
     // Not those whose marker is on its way.
-    let is_left = |p: &ProducerInfo| partition.standing(p.producer, p.epoch) == Standing::Open;
-    let open: Vec<ProducerInfo> = unended.iter().filter_map(info).filter(is_left).collect();
+    open.retain(|p| replica.partition.standing(p.producer, p.epoch) == Standing::Open);
     for known in open {
         let marker = EndMarker {
             committed: false,
@@ -174,7 +181,7 @@ pub(super) fn end_again(replica: &mut Replica, cx: &mut Cx<'_>) {
         let batch = marker.batch(known.producer, known.epoch, cx.outside.wall());
         let append = Append {
             appender: Appender::Nobody,
-            origin: Origin::Marker(marker, MarkerEpoch::AtLeast),
+            origin: Origin::Abort(marker),
             header: BatchHeader::parse(&batch).expect("it was just built"),
             batch,
             in_sync: false,

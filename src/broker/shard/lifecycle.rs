@@ -26,7 +26,7 @@ use crate::metadata::{
 };
 use crate::repair::{batches, force};
 use crate::replica::condition::{Condition, Event};
-use crate::replica::lead_read_only;
+use crate::replica::{follow_target, lead_read_only};
 
 /// How long a change waits for leaders of the partitions that it makes. Nodes that would elect them
 /// may be down; the client that made the partitions learns of the leaders as all others do.
@@ -223,6 +223,7 @@ fn take_change(
             stop_moved(shard, here, fx);
             for topic in topics {
                 start_topic(shard, topic, starting, fx);
+                change_roles(shard, topic, fx);
             }
             let moves = shard.image.moves();
             let moves: Vec<_> = moves.map(|(t, p, _)| (t.id, p.index)).collect();
@@ -254,7 +255,10 @@ fn take_change(
             }
             forget_groups(shard, groups, fx);
         }
-        Change::TopicConfigured { topic } => configure(shard, *topic),
+        Change::TopicConfigured { topic } => {
+            configure(shard, *topic);
+            change_roles(shard, *topic, fx);
+        }
         Change::BrokersConfigured => configure_all(shard),
         Change::Nothing => {}
     }
@@ -439,6 +443,16 @@ fn configure_all(shard: &mut Shard) {
         if settings != replica.assigned.settings {
             replica.assigned.settings = settings;
             shard.site.log.configure(*id, config(&replica.assigned));
+        }
+    }
+}
+
+/// The leaders of a topic follow its target in mirroring, if it has one.
+fn change_roles(shard: &mut Shard, topic: TopicId, fx: &mut Effects) {
+    let image = Arc::clone(&shard.image);
+    if let Some(topic) = image.topic(topic).filter(|topic| topic.mirror().is_some()) {
+        for partition in topic.partitions() {
+            shard.with(partition.group, fx, follow_target);
         }
     }
 }

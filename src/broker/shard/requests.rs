@@ -1,20 +1,20 @@
 //! Requests at the core that owns the partitions: each item goes to its replica, and one reply goes
 //! back once all have answered.
 
-use corelog_base::{GroupId, LeaderEpoch, Offset};
+use corelog_base::{GroupId, LeaderEpoch, Offset, TimestampMs};
 use corelog_cluster::Durability;
 use corelog_coordinator::{Producer, Request as Asked, groups};
 use corelog_partition::Origin;
 
 use super::repairs::repair;
-use crate::api::{Acks, PartitionSize};
+use crate::api::{Acks, PartitionSize, Produced};
 
 use super::shard::Shard;
 use crate::effects::Effects;
 use crate::items::{FetchItem, MarkerItem, OffsetItem, TrimItem};
 use crate::job::{FetchJob, Job, OffsetsJob, Part, ServeSegmentJob, Sought};
 use crate::message::{
-    CoordinateVisit, FetchReply, FetchVisit, ProduceVisit, Reply, ReplyTo, Request,
+    CoordinateVisit, FetchReply, FetchVisit, MirrorVisit, ProduceVisit, Reply, ReplyTo, Request,
 };
 use crate::repair::{force, scrub};
 use crate::replica::{Append, Appender, News, Reader, Share, judge_offsets};
@@ -26,6 +26,7 @@ use crate::{Error, Outcomes, Result};
 pub(crate) fn handle(shard: &mut Shard, to: ReplyTo, request: Request, fx: &mut Effects) {
     let reply = match request {
         Request::Produce(visit) => return produce(shard, to, visit, fx),
+        Request::Mirror(visit) => return mirror(shard, to, visit, fx),
         Request::Fetch(visit) => return fetch(shard, to, visit, fx),
         Request::Offsets(items) => return offsets(shard, to, &items, fx),
         Request::Trim(items) => return trim(shard, to, items, fx),
@@ -60,6 +61,12 @@ pub(crate) fn handle(shard: &mut Shard, to: ReplyTo, request: Request, fx: &mut 
             &groups,
             |id| *id,
             |reader, _| reader.producers(),
+        )),
+        Request::Roles(groups) => Reply::Roles(each(
+            shard,
+            &groups,
+            |id| *id,
+            |reader, _| reader.mirror_standing(),
         )),
         Request::Witness(lost) => Reply::Testimony(testify(&shard.view(), &lost)),
         Request::Sizes => Reply::Sizes(sizes(shard)),
@@ -105,6 +112,43 @@ fn produce(shard: &mut Shard, to: ReplyTo, visit: ProduceVisit, fx: &mut Effects
             in_sync: visit.acks == Acks::InSync,
         };
         shard.append(item.group, append, fx);
+    }
+}
+
+fn mirror(shard: &mut Shard, to: ReplyTo, visit: MirrorVisit, fx: &mut Effects) {
+    let all: usize = visit.items.iter().map(|(_, p)| p.outcome_count()).sum();
+    let all = u32::try_from(all).expect("a visit's batches fit its frame");
+    let id = shard.waiting.produces.open(to, all);
+    shard.waiting.produces.limit(id, visit.wait);
+    let mut items = (0..all).map(|index| ItemId::new(id, index));
+    for (group, mut part) in visit.items {
+        let own = items.by_ref().take(part.outcome_count());
+        let ends = shard.with(group, fx, |replica, cx| {
+            replica.admit_mirrored(&visit.holder, &mut part, cx)
+        });
+        let ends = ends.unwrap_or_else(|| Err(shard.no_replica(group)));
+        if ends.is_err() || part.batches.is_empty() {
+            let outcome = ends.map(|ends| Produced {
+                base: ends.end,
+                log_start: ends.log_start,
+                append_time: TimestampMs::NONE,
+            });
+            for item in own {
+                shard.waiting.produced(item, outcome.clone(), fx);
+            }
+            continue;
+        }
+        let generation = part.generation;
+        for (item, (header, batch)) in own.zip(part.batches) {
+            let append = Append {
+                appender: Appender::Item(item),
+                origin: Origin::Mirror { generation },
+                header,
+                batch,
+                in_sync: true,
+            };
+            shard.append(group, append, fx);
+        }
     }
 }
 

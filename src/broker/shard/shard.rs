@@ -386,8 +386,8 @@ impl Shard {
 
     /// Whether the request creates a topic under a name that some node may still have for a deleted one: see [`Lease`].
     fn takes_leased_name(&self, request: &AdminRequest) -> bool {
-        let planned = self.controller.as_ref().and_then(Controller::planned);
-        let (AdminRequest::CreateTopics { topics, .. }, Some(planned)) = (request, planned) else {
+        let topics = request.new_topics();
+        let Some(planned) = self.controller.as_ref().and_then(Controller::planned) else {
             return false;
         };
         let is_leased = |name: &str| {

@@ -24,6 +24,7 @@ pub enum Change {
         topic: TopicId,
         groups: Vec<(PartitionIndex, GroupId)>,
     },
+    /// Its configurations, or the target of its role.
     TopicConfigured {
         topic: TopicId,
     },

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use corelog_base::NodeId;
+use corelog_base::{MirrorTarget, NodeId, TopicId};
 
 use super::{Change, Configs, Image, Topic};
 use crate::config::{Layers, broker_definition};
@@ -61,6 +61,12 @@ impl Image {
         }
         self.resolve_all();
         Change::BrokersConfigured
+    }
+
+    pub(super) fn set_mirror(&mut self, id: TopicId, target: &MirrorTarget) -> Change {
+        let topic = self.topics.get_mut(&id).expect("the topic is there");
+        Arc::make_mut(topic).mirror = Some(target.clone());
+        Change::TopicConfigured { topic: id }
     }
 
     /// After a change of the layers below the topics' own.

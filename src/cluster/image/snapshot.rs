@@ -20,6 +20,7 @@ impl Image {
             configs: topic.configs.clone(),
         };
         let pinned = self.topics().filter(|topic| topic.is_pinned);
+        let mirror = |topic: &Topic| Some((topic.id, topic.mirror.clone()?));
         Snapshot {
             cluster: self.cluster,
             nodes: self.nodes.values().cloned().collect(),
@@ -29,6 +30,7 @@ impl Image {
             members_most: self.members_most,
             topics: self.topics().map(topic).collect(),
             pinned: pinned.map(|topic| topic.id).collect(),
+            mirrors: self.topics().filter_map(mirror).collect(),
             brokers: self.brokers.clone(),
             broker: self.broker.clone(),
             groups: self.groups.clone(),
@@ -73,6 +75,9 @@ impl Image {
         image.features = snapshot.features.clone();
         for topic in &snapshot.topics {
             image.insert(topic);
+        }
+        for (topic, target) in &snapshot.mirrors {
+            let _ = image.set_mirror(*topic, target);
         }
         for topic in &snapshot.pinned {
             let _ = image.pin(*topic, true);

@@ -203,6 +203,23 @@ pub fn plan_producer_ids(image: &Image) -> (Range<i64>, Vec<Record>) {
     (first..next, vec![Record::ProducerIds { next }])
 }
 
+/// Refuses `what`, a plural, below this level.
+pub(super) fn require_level(image: &Image, level: u16, what: &str) -> Result<(), Error> {
+    if image.level() >= level {
+        return Ok(());
+    }
+    if image.is_forming() {
+        let why = format!("the cluster is new, and has {what} once all its nodes have started");
+        return Err(Error::new(Kind::LevelTooLow, why));
+    }
+    let why = format!(
+        "{what} need feature level {level}, and the cluster has feature level {}: start \
+         this version of corelog on all nodes, then run `corelog cluster upgrade finalize`",
+        image.level()
+    );
+    Err(Error::new(Kind::LevelTooLow, why))
+}
+
 #[cfg(test)]
 #[path = "cluster_test.rs"]
 mod tests;

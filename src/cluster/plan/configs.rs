@@ -10,7 +10,7 @@ use crate::config::{
     broker_definition, find_group_definition, find_topic_definition, group_definitions, nearest,
 };
 use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, Record};
-use crate::{Error, Image, Kind, broker_definitions, topic_definitions};
+use crate::{Durability, Error, Image, Kind, broker_definitions, topic_definitions};
 
 /// What configurations belong to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -128,6 +128,13 @@ pub fn plan_configs(
             None => wanted.remove(definition.name),
         };
     }
+    if let ConfigResource::Topic(name) = resource
+        && image
+            .topic_named(name)
+            .is_some_and(|topic| topic.mirror().is_some())
+    {
+        keep_on_disk(name, &mut wanted)?;
+    }
     let contradictions = contradictions(image, &target, &wanted);
     let unpinned = match target.scope {
         ConfigScope::Topic(id) => image.topic(id).and_then(|t| unpin(t, changes, replace)),
@@ -146,6 +153,23 @@ pub fn plan_configs(
         changes,
     });
     Ok([changed].into_iter().chain(unpinned).collect())
+}
+
+/// A partition's role stands in its log, so that log must lose nothing. The topic never inherits its durability.
+pub(super) fn keep_on_disk(
+    topic: &str,
+    configs: &mut BTreeMap<String, String>,
+) -> Result<(), Error> {
+    let disk = Durability::Disk.name();
+    let own = configs.entry("durability".to_owned());
+    let own = own.or_insert_with(|| disk.to_owned()).as_str();
+    if own == disk {
+        return Ok(());
+    }
+    let why = format!(
+        "a topic that takes part in mirroring needs durability={disk}, so topic {topic} can't have {own}"
+    );
+    Err(Error::new(Kind::InvalidConfig, why))
 }
 
 /// The rules of a value that depend on where it is set, or on the cluster.

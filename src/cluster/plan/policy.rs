@@ -1,7 +1,8 @@
 //! Changes of users, ACLs and quotas.
 
+use super::cluster::require_level;
 use crate::record::{LEVEL_OF_POLICY, Record};
-use crate::{Error, Image, Kind, PolicyRequest};
+use crate::{Error, Image, PolicyRequest};
 
 /// The records for one part of a request.
 ///
@@ -26,20 +27,7 @@ pub fn plan_policy(
 /// # Errors
 /// `LevelTooLow` while a node may run a version that knows neither users nor ACLs nor quotas.
 pub fn check_policy_level(image: &Image) -> Result<(), Error> {
-    if image.level() >= LEVEL_OF_POLICY {
-        return Ok(());
-    }
-    if image.is_forming() {
-        let why =
-            "the cluster is new, and has users, ACLs and quotas once all its nodes have started";
-        return Err(Error::new(Kind::LevelTooLow, why));
-    }
-    let why = format!(
-        "users, ACLs and quotas need feature level {LEVEL_OF_POLICY}, and the cluster has feature level {}: start \
-         this version of corelog on all nodes, then run `corelog cluster upgrade finalize`",
-        image.level()
-    );
-    Err(Error::new(Kind::LevelTooLow, why))
+    require_level(image, LEVEL_OF_POLICY, "users, ACLs and quotas")
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use super::*;
 use crate::testing::{apply, cluster, voter};
 use crate::{
-    Acl, AclOperation, ClusterId, Credential, LEVEL_FEATURE, PatternType, Permission, QuotaChange,
-    QuotaEntity, QuotaKind, QuotaName, ResourceType, ScramMechanism, UserChange, decode,
-    decode_policy_request, encode, encode_policy_request,
+    Acl, AclOperation, ClusterId, Credential, Kind, LEVEL_FEATURE, PatternType, Permission,
+    QuotaChange, QuotaEntity, QuotaKind, QuotaName, ResourceType, ScramMechanism, UserChange,
+    decode, decode_policy_request, encode, encode_policy_request,
 };
 
 /// The request travels as between nodes, and its records as through the log. Says how many records there were.

@@ -12,7 +12,7 @@ use crate::config::{BALANCE, ConfigSource, TAKES_DEAD_LETTERS, broker_definition
 use crate::names::{TRANSACTION_STATE, check_topic_name, is_internal};
 use crate::placement::{Placed, Placer};
 use crate::record::{LEVEL_OF_MOVES, MoveReason, Moving, Partition, Record, TopicCreated};
-use crate::{Error, Image, Kind};
+use crate::{Error, Image, Kind, Topic};
 
 /// Of one topic.
 pub const PARTITIONS_PER_TOPIC_MAX: u32 = 50_000;
@@ -336,11 +336,11 @@ pub fn plan_delete_topic(image: &Image, id: TopicId) -> Result<Vec<Record>, Erro
         let why = "deleting topics is switched off (delete.topic.enable)";
         return Err(Error::new(Kind::DeletionDisabled, why));
     }
-    if image.topic(id).is_none() {
-        return Err(Error::new(
-            Kind::UnknownTopicId,
-            format!("no topic has the id {id}"),
-        ));
-    }
+    topic_of(image, id)?;
     Ok(vec![Record::TopicDeleted(id)])
+}
+
+pub(super) fn topic_of(image: &Image, id: TopicId) -> Result<&Topic, Error> {
+    let unknown = || Error::new(Kind::UnknownTopicId, format!("no topic has the id {id}"));
+    image.topic(id).ok_or_else(unknown)
 }

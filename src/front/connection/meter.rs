@@ -85,11 +85,19 @@ struct Counts {
 }
 
 impl ApiId {
-    /// Kafka's keys lie below, and the numbers of the native protocol are added to it.
+    /// Kafka's keys lie below. corelog's own keys, from 20,000 on, follow from here.
+    const OWN: i16 = 176;
+    const OWN_KEY: i16 = 20_000;
+    /// The numbers of the native protocol are added to it.
     const NATIVE: u8 = 192;
     const UNKNOWN: Self = Self(u8::MAX);
 
     pub(crate) fn kafka(key: i16) -> Self {
+        let key = match key {
+            ..Self::OWN => key,
+            Self::OWN_KEY.. => key - Self::OWN_KEY + Self::OWN,
+            _ => return Self::UNKNOWN,
+        };
         let key = u8::try_from(key).ok().filter(|key| *key < Self::NATIVE);
         key.map_or(Self::UNKNOWN, Self)
     }
@@ -101,7 +109,11 @@ impl ApiId {
     }
 
     pub(crate) fn kafka_key(self) -> Option<i16> {
-        (self.0 < Self::NATIVE).then_some(self.0.into())
+        let key = match i16::from(self.0) {
+            id if id < Self::OWN => id,
+            id => id - Self::OWN + Self::OWN_KEY,
+        };
+        (self.0 < Self::NATIVE).then_some(key)
     }
 
     pub(crate) fn native_number(self) -> Option<u16> {

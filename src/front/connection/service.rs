@@ -29,7 +29,7 @@ pub(crate) struct Frame {
 /// May a request start while earlier ones of its connection run?
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Order {
-    /// Beside earlier requests that overlap too. Only Produce: its order is that of submission.
+    /// Beside earlier requests that overlap too. Only appends: their order is that of submission.
     Overlaps,
     /// Once all earlier ones have finished.
     Alone,

@@ -3,6 +3,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::{Arc, Weak};
 
 use corelog_base::Principal;
 use corelog_tls::rustls::pki_types::CertificateDer;
@@ -28,6 +29,7 @@ struct Inner {
     grants: RefCell<Grants>,
     hurry: Hurry,
     is_at_end: Cell<bool>,
+    liveness: OnceCell<Arc<()>>,
 }
 
 impl Session {
@@ -44,6 +46,7 @@ impl Session {
             grants: RefCell::default(),
             hurry: Hurry::default(),
             is_at_end: Cell::new(false),
+            liveness: OnceCell::new(),
         }))
     }
 
@@ -78,6 +81,11 @@ impl Session {
 
     pub(crate) fn account(&self) -> &Account {
         &self.0.account
+    }
+
+    /// Lets other cores see when the connection and its requests have ended.
+    pub(crate) fn liveness(&self) -> Weak<()> {
+        Arc::downgrade(self.0.liveness.get_or_init(Arc::default))
     }
 
     pub(crate) fn hurry(&self) -> &Hurry {

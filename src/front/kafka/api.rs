@@ -244,6 +244,10 @@ table! {
     StreamsGroupTopologyDescriptionUpdate 0..=0, Estimate::Frames(1),
         whole!(handlers::streams_group::update_description),
         Needs::on_group(Read);
+    MirrorAppend 0..=0, Estimate::Frames(0), handlers::mirror_append::start,
+        Needs::on_cluster(ClusterAction).and_topic(Write) => mirror_append;
+    AlterMirror 0..=0, Estimate::Handler, whole!(handlers::alter_mirror::handle),
+        Needs::on_cluster(Describe).and_topic(Describe) => alter_mirror;
 }
 
 impl Api {
@@ -301,7 +305,7 @@ impl Requests {
             ApiKey::Metadata | ApiKey::FindCoordinator => {
                 self.lookups.with(|lookups| lookups.sends_away(broker))
             }
-            ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch => {
+            ApiKey::Produce | ApiKey::MirrorAppend | ApiKey::Fetch | ApiKey::ShareFetch => {
                 self.lookups.with(Lookups::note_records);
                 false
             }
@@ -366,8 +370,9 @@ fn is_urgent(frame: &[u8]) -> bool {
 
 impl Service for Requests {
     fn order(&self, frame: &[u8]) -> Order {
+        let appends = [ApiKey::Produce.number(), ApiKey::MirrorAppend.number()];
         match frame.first_chunk() {
-            Some(key) if i16::from_be_bytes(*key) == ApiKey::Produce.number() => Order::Overlaps,
+            Some(key) if appends.contains(&i16::from_be_bytes(*key)) => Order::Overlaps,
             _ => Order::Alone,
         }
     }

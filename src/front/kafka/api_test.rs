@@ -3,7 +3,7 @@
 use super::api::{Api, advertised};
 
 /// Number, first and last version of what clients are told.
-const PROMISED: [(i16, i16, i16); 65] = [
+const PROMISED: [(i16, i16, i16); 67] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -69,6 +69,8 @@ const PROMISED: [(i16, i16, i16); 65] = [
     (91, 0, 0),
     (92, 0, 0),
     (93, 0, 0),
+    (20_000, 0, 0),
+    (20_001, 0, 0),
 ];
 
 #[test]
@@ -76,6 +78,8 @@ fn the_table_is_sorted_known_and_what_was_promised() {
     let table = Api::TABLE;
     assert!(table.is_sorted_by(|a, b| a.key < b.key));
     for api in table {
+        let counted_as = crate::api_name(crate::ApiId::kafka(api.key.number()));
+        assert_eq!(counted_as, format!("{:?}", api.key));
         let known = api.key.versions();
         assert!(known.contains(api.versions.start()) && known.contains(api.versions.end()));
     }

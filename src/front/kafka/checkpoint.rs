@@ -51,6 +51,8 @@ macro_rules! at_the_top {
 }
 
 at_the_top! {
+    mirror_append: MirrorAppendRequest => MirrorAppendResponse error_message;
+    alter_mirror: AlterMirrorRequest => AlterMirrorResponse error_message;
     describe_acls: DescribeAclsRequest => DescribeAclsResponse error_message;
     describe_log_dirs: DescribeLogDirsRequest => DescribeLogDirsResponse;
     list_reassignments: ListPartitionReassignmentsRequest

@@ -32,10 +32,11 @@ pub(super) fn charge(throttle: &Throttle, session: &Session, frame: &[u8]) {
     }
 }
 
-/// Of a Produce. None if it is malformed.
+/// Of a Produce. None if it is malformed, or another request.
 pub(super) fn acks(frame: &[u8]) -> Option<i16> {
     let (header, body) = RequestHeader::decode(frame).ok()?;
-    let is_compact = header.api()?.is_flexible(header.version);
+    let api = header.api().filter(|api| *api == ApiKey::Produce)?;
+    let is_compact = api.is_flexible(header.version);
     let mut decoder = Decoder::new(body);
     let _transactional_id = decoder.string(is_compact).ok()?;
     decoder.i16().ok()
@@ -53,7 +54,7 @@ fn identify(session: &Session, head: &[u8]) -> Option<QuotaKind> {
     let id = id.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     session.account().set_client_id(id);
     match ApiKey::of(key)? {
-        ApiKey::Produce => Some(QuotaKind::Produce),
+        ApiKey::Produce | ApiKey::MirrorAppend => Some(QuotaKind::Produce),
         api if reads_records(api) => Some(QuotaKind::Fetch),
         api => (excess(api, version) == Excess::Tolerated).then_some(QuotaKind::Mutation),
     }
@@ -74,6 +75,7 @@ pub(super) fn excess(api: ApiKey, version: i16) -> Excess {
         ApiKey::CreateTopics => 6,
         ApiKey::DeleteTopics => 5,
         ApiKey::CreatePartitions => 3,
+        ApiKey::AlterMirror => 0,
         _ => return Excess::Free,
     };
     match version >= refused_from {

@@ -5,8 +5,8 @@ use std::fmt::Write;
 
 use corelog_broker::{AdminRequest, Error, Outcomes};
 use corelog_cluster::{
-    ConfigChange, ConfigOperation, ConfigResource, ConfigType, Definition, Image, NodeState,
-    PolicyRequest, QuotaChange, Reassignment, TopicSpec, UserChange, broker_definitions,
+    ConfigChange, ConfigOperation, ConfigResource, ConfigType, Definition, Image, MirrorRequest,
+    NodeState, PolicyRequest, QuotaChange, Reassignment, TopicSpec, UserChange, broker_definitions,
 };
 
 use super::rights::Rights;
@@ -172,6 +172,7 @@ fn single_lines(image: &Image, request: &AdminRequest) -> Vec<String> {
             validate_only: false,
         } => vec![format!("finalized feature level {level}")],
         AdminRequest::Policy(request) => of_policy(request),
+        AdminRequest::Mirror(parts) => each(parts, |part| mirrored(image, part)),
         // Nodes ask for all others, never clients.
         _ => Vec::new(),
     }
@@ -216,6 +217,19 @@ fn created(topic: &TopicSpec) -> String {
         let _ = write!(sentence, ", {name}={}", shown(name, value.as_deref()));
     }
     sentence
+}
+
+fn mirrored(image: &Image, request: &MirrorRequest) -> String {
+    let (start, target) = match request {
+        MirrorRequest::Create(new, target) => (created(new), target),
+        MirrorRequest::Set(id, target) => {
+            let name = image.topic(*id).map(|topic| topic.name.clone());
+            let name = name.unwrap_or_else(|| id.to_string());
+            (format!("changed the mirroring of topic {name}"), target)
+        }
+    };
+    let (role, source, reverse) = (target.role.name(), target.source, target.reverse);
+    format!("{start}: role={role}, source={source}, reverse={reverse}")
 }
 
 fn owner(resource: &ConfigResource) -> String {

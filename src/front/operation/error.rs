@@ -1,6 +1,6 @@
 //! The one place where what the crates below say becomes Kafka's numbers, which both protocols use.
 
-use corelog_broker::Error;
+use corelog_broker::{Error, MirrorRefusal};
 use corelog_cluster::ConfigSource;
 use corelog_wire::kafka::ErrorCode;
 
@@ -32,6 +32,10 @@ pub(crate) fn code(error: &Error) -> ErrorCode {
         Error::NotController { .. } => ErrorCode::NOT_CONTROLLER,
         // Retriable, and makes the client look for the leader elsewhere.
         Error::Stopping => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        Error::Mirror(MirrorRefusal::Holder) => ErrorCode::FENCED_INSTANCE_ID,
+        Error::Mirror(MirrorRefusal::Role) => ErrorCode::INVALID_UPDATE_VERSION,
+        Error::Mirror(MirrorRefusal::Source) => ErrorCode::INCONSISTENT_TOPIC_ID,
+        Error::Mirror(MirrorRefusal::Offset { .. }) => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         Error::Cluster(error) => cluster_code(error.kind),
     }
 }

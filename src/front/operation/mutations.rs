@@ -2,7 +2,7 @@
 
 use corelog_base::TopicId;
 use corelog_broker::Broker;
-use corelog_cluster::{Image, NewPartitions, QuotaKind, TopicSpec};
+use corelog_cluster::{Image, MirrorRequest, NewPartitions, QuotaKind, TopicSpec};
 use corelog_wire::kafka::ErrorCode;
 
 use super::fault::Fault;
@@ -96,6 +96,12 @@ impl Drop for Mutations<'_> {
             self.account
                 .charge_quietly(now, QuotaKind::Mutation, count.into());
         }
+    }
+}
+
+impl Mutation for MirrorRequest {
+    fn partitions(&self, image: &Image) -> u32 {
+        self.new_topic().map_or(0, |new| new.partitions(image))
     }
 }
 

@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use corelog_broker::{Broker, PartitionKey, Standing, StandingPart, Verified};
+use corelog_base::Role;
+use corelog_broker::{Broker, Error, PartitionKey, Standing, StandingPart, Verified};
 use corelog_coordinator::Producer;
 use corelog_coordinator::transactions::Protocol;
 
@@ -21,7 +22,12 @@ struct Batch {
     key: PartitionKey,
     topic: String,
     producer: Producer,
+    /// Of its topic, before anybody was asked.
+    target: Target,
 }
+
+/// A topic's role in mirroring, and its generation.
+type Target = (Role, u32);
 
 impl Batches {
     /// Takes out the batches that their coordinator refuses. Gives for each place until now the new one, or the refusal.
@@ -71,8 +77,26 @@ impl Batch {
                 id: header.producer_id,
                 epoch: header.producer_epoch,
             },
+            target: target(broker, key),
         })
     }
+}
+
+fn target(broker: &Broker, key: PartitionKey) -> Target {
+    let found = broker.image(|image| {
+        let target = image.topic(key.topic)?.mirror()?;
+        Some((target.role, target.generation))
+    });
+    found.unwrap_or_default()
+}
+
+/// The coordinator's answer holds until the transaction's marker comes. Only a writable partition stores each marker.
+fn stayed_writable(before: Target, now: Target) -> Result<(), Fault> {
+    if before == now && now.0 == Role::Writable {
+        return Ok(());
+    }
+    let changing = Error::ReadOnly("its role in mirroring is changing".into());
+    Err(Fault::from(&changing))
 }
 
 /// What is known of each batch's transaction, or why the batch is refused.
@@ -108,8 +132,11 @@ async fn judge(
         };
         let outcomes = transaction.include(broker, named).await;
         for (place, outcome) in places.into_iter().zip(outcomes) {
+            let batch = &batches[place];
             if let Err(error) = outcome {
                 found[place] = Err(error.into());
+            } else if let Err(fault) = stayed_writable(batch.target, target(broker, batch.key)) {
+                found[place] = Err(fault);
             }
         }
     }
@@ -117,17 +144,15 @@ async fn judge(
 }
 
 /// What is known of a batch where its partition says this; more than nothing if its coordinator agrees.
-fn known(
-    protocol: Protocol,
-    standing: &Result<Standing, corelog_broker::Error>,
-) -> Result<Verified, Fault> {
-    use corelog_broker::Error;
+fn known(protocol: Protocol, standing: &Result<Standing, Error>) -> Result<Verified, Fault> {
     match standing {
         Ok(Standing::Closed { .. }) if protocol == Protocol::Epochs => Ok(Verified::ByEpoch),
         Ok(Standing::Closed { ended }) => Ok(Verified::After(*ended)),
         // The leader learns just now what is committed. It would keep the batch until it knows, and then
         // refuse it for good, because nobody has verified it.
         Err(error @ Error::NotLeader { leader: None, .. }) => Err(Fault::from(error)),
+        // So would a mirror that is promoted before the batch comes.
+        Err(error @ Error::ReadOnly(_)) => Err(Fault::from(error)),
         // What is open goes on; what is fenced or led elsewhere is refused by the partition itself.
         Ok(Standing::Open | Standing::Fenced) | Err(_) => Ok(Verified::No),
     }
@@ -141,8 +166,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_verification_does_not_outlast_a_fence() {
+        let (first, fenced, lifted) = (Target::default(), (Role::Fenced, 1), (Role::Writable, 2));
+        assert!(stayed_writable(first, first).is_ok() && stayed_writable(lifted, lifted).is_ok());
+        for (before, now) in [(first, lifted), (fenced, fenced), (fenced, lifted)] {
+            let fault = stayed_writable(before, now).unwrap_err();
+            assert_eq!(fault.code, ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+    }
+
+    #[test]
     fn what_a_new_leader_does_not_know_yet_is_asked_again() {
-        let moved = |leader| corelog_broker::Error::NotLeader {
+        let moved = |leader| Error::NotLeader {
             leader,
             epoch: LeaderEpoch(2),
         };

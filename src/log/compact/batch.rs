@@ -93,6 +93,9 @@ impl Sieve {
         batch: &Bytes,
         last: Option<LastOf>,
     ) -> Left {
+        if header.record_count == 0 {
+            return Left::Nothing;
+        }
         let Ok(Some(_)) = EndMarker::parse(header, batch) else {
             return Left::Whole;
         };
@@ -232,6 +235,18 @@ impl Worker {
 
     /// What stays of a batch. In the order of the log, each once.
     pub(super) async fn left_of(&mut self, header: &BatchHeader, batch: &Bytes) -> Left {
+        // A mirror's log may end with a batch that is empty or has expired at its source. Without that one, no consumer
+        // would reach the end. The next pass removes it.
+        let holds_end = header.next_offset() == self.plan.end
+            && self.plan.end > self.sieve.start
+            && (header.record_count == 0 || header.delete_horizon().is_some());
+        match self.left_by_content(header, batch).await {
+            Left::Nothing if holds_end => Left::Whole,
+            left => left,
+        }
+    }
+
+    async fn left_by_content(&mut self, header: &BatchHeader, batch: &Bytes) -> Left {
         let (group, producer) = (self.plan.group, header.producer_id);
         let last = match producer {
             ProducerId::NONE => None,

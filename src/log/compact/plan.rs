@@ -9,7 +9,7 @@ use crate::segment::meta::{SegmentEnd, SegmentMeta};
 use crate::settle::rollover::before;
 use crate::state::group::Group;
 
-/// Offsets of one segment are within this of each other: Kafka counts them from the first.
+/// Segments are merged only within so many offsets: Kafka counts them from the first. One with fillers may have more.
 const SPAN_MAX: i64 = i32::MAX as i64;
 
 /// A pass over a group. Owns all that it needs.

@@ -5,6 +5,7 @@ use corelog_base::{Entry, GroupId, LogIndex, Offset};
 
 use super::segment_reader::{Cursor, Segment, nothing};
 use crate::codec::{count, count_u32, index};
+use crate::segment::fillers::Fillers;
 use crate::state::core::Core;
 use crate::{Error, Kind, Log};
 
@@ -32,7 +33,7 @@ pub struct ReadPlan {
 }
 
 impl ReadPlan {
-    /// Whole batches; the first contains `from`, or is the next one if compaction has removed that.
+    /// Whole batches; the first contains `from`, or is the next one if that was compacted or is a filler.
     /// May return fewer than are there: read again from the offset after the last. None only if
     /// nothing is left below `upto`, or if the next batch is too large and need not come whole.
     ///
@@ -40,7 +41,7 @@ impl ReadPlan {
     /// `Corrupt` with the range if the bytes are not what was written; `NoSuchGroup` if the group
     /// was removed meanwhile; `OutOfRange` if the start moved past `from`.
     pub async fn run(self, log: &Log) -> Result<Vec<Bytes>, Error> {
-        let found = log.settled_read(self.group, async || self.read(log).await);
+        let found = log.settled_read(self.group, async || self.read(log, Fillers::Last).await);
         let found = found.await;
         let start = log.with(|c| c.group(self.group).map(|g| g.start.offset))?;
         if self.from < start {
@@ -50,11 +51,11 @@ impl ReadPlan {
     }
 
     /// From the segment that has the offset on, or from the first behind it in which something is left.
-    pub(crate) async fn read(&self, log: &Log) -> Result<Vec<Bytes>, Error> {
+    pub(crate) async fn read(&self, log: &Log, fillers: Fillers) -> Result<Vec<Bytes>, Error> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         let mut rest = *self;
         loop {
-            let walk = match rest.walk(log).await {
+            let walk = match rest.walk(log, fillers.after(bytes)).await {
                 Ok(walk) => walk,
                 // What is sound before the corruption is served.
                 Err(_) if !found.is_empty() => return Ok(found),
@@ -84,7 +85,7 @@ impl ReadPlan {
                 first_whole: self.first_whole && found.is_empty(),
                 ..rest
             };
-            if let Some(more) = log.with(|c| rest.read_behind(c))? {
+            if let Some(more) = log.with(|c| rest.read_behind(c, fillers.after(bytes)))? {
                 found.extend(more);
                 return Ok(found);
             }
@@ -96,10 +97,10 @@ impl ReadPlan {
     }
 
     /// From memory, if no segment goes on where one ends; None if one does.
-    fn read_behind(&self, core: &Core) -> Result<Option<Vec<Bytes>>, Error> {
+    fn read_behind(&self, core: &Core, fillers: Fillers) -> Result<Option<Vec<Bytes>>, Error> {
         let state = core.group(self.group)?;
         let bytes_max = u64::from(self.bytes_max);
-        let found = state.read_tail(self.from, self.upto, bytes_max, self.first_whole);
+        let found = state.read_tail(self.from, self.upto, bytes_max, self.first_whole, fillers);
         match found {
             // It may have been settled, and dropped from memory, since the map was looked at.
             None if state.settled.next_offset > self.from => Ok(None),
@@ -108,7 +109,7 @@ impl ReadPlan {
     }
 
     /// Reads the segment that has the offset.
-    async fn walk(&self, log: &Log) -> Result<Walk, Error> {
+    async fn walk(&self, log: &Log, fillers: Fillers) -> Result<Walk, Error> {
         let (base, ahead) = log.with(|c| {
             let state = c.group(self.group)?;
             let base = state.segments.holding(self.from).map(|s| s.base_offset);
@@ -123,10 +124,15 @@ impl ReadPlan {
             });
         };
         let segment = log.segment(self.group, base).await?;
-        self.read_segment(log, &segment, ahead).await
+        self.read_segment(&segment, fillers, ahead).await
     }
 
-    async fn read_segment(&self, log: &Log, segment: &Segment, ahead: bool) -> Result<Walk, Error> {
+    async fn read_segment(
+        &self,
+        segment: &Segment,
+        fillers: Fillers,
+        ahead: bool,
+    ) -> Result<Walk, Error> {
         let bytes_max = u64::from(self.bytes_max);
         let mut position = segment
             .map
@@ -161,6 +167,12 @@ impl ReadPlan {
             if unit.base_offset >= self.upto {
                 break;
             }
+            let Some(data) = held.slice(at, position) else {
+                return Err(segment.corrupt_at(at));
+            };
+            if fillers.after(found.bytes).skips(&data, self.upto) {
+                continue;
+            }
             let bytes = found.bytes + unit.bytes;
             if bytes > bytes_max && !(found.is_empty() && self.first_whole) {
                 #[cfg(debug_assertions)]
@@ -169,9 +181,6 @@ impl ReadPlan {
                 }
                 break;
             }
-            let Some(data) = held.slice(at, position) else {
-                return Err(segment.corrupt_at(at));
-            };
             found.add(data, unit.next_offset);
             if let Some(next) = held.missing(segment.map.framing, position)
                 && found.bytes >= self.enough()
@@ -181,15 +190,18 @@ impl ReadPlan {
             }
         }
         if !found.is_empty() {
-            log.with(|c| {
-                if let Some(state) = c.groups.get_mut(&self.group) {
-                    state.reads.read_end = found.end;
-                }
-            });
+            segment.log.with(|c| self.note_end(c, found.end));
         }
         found.release(block_bytes);
         let parts = found.parts;
         Ok(Walk { parts, past_end })
+    }
+
+    /// A read that goes on from there reads ahead.
+    fn note_end(&self, core: &mut Core, end: Offset) {
+        if let Some(state) = core.groups.get_mut(&self.group) {
+            state.reads.read_end = end;
+        }
     }
 }
 
@@ -338,7 +350,8 @@ impl EntriesPlan {
 
 impl Log {
     /// Batches from the one that contains `from` (inclusive) up to `upto` (exclusive), at most
-    /// `bytes_max` bytes; with `first_whole` the first batch is returned even if it is larger.
+    /// `bytes_max` bytes; with `first_whole` the first batch is returned even if it is larger. A filler comes only if it
+    /// reaches `upto`, and then alone.
     ///
     /// # Errors
     /// `OutOfRange` if `from` is below the start or above the end; `Corrupt`; `NoSuchGroup`.
@@ -366,7 +379,8 @@ impl Log {
             if from >= upto {
                 return Ok(Read::Ready(Vec::new()));
             }
-            if let Some(parts) = state.read_tail(from, upto, u64::from(bytes_max), first_whole) {
+            let tail = state.read_tail(from, upto, bytes_max.into(), first_whole, Fillers::Last);
+            if let Some(parts) = tail {
                 return Ok(Read::Ready(parts));
             }
             Ok(Read::Disk(ReadPlan {

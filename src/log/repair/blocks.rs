@@ -16,6 +16,7 @@ use crate::codec::{count, count_u32, index};
 use crate::disk::files::{open_or_create, seal};
 use crate::disk::layout::former;
 use crate::read::segment_reader::Segment;
+use crate::segment::fillers::Fillers;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::meta::SegmentId;
 use crate::state::group::Group;
@@ -241,7 +242,7 @@ impl Log {
             let state = c.group(group)?;
             let upto = state.last().next_offset;
             let found = match from < upto {
-                true => state.read_tail(from, upto, u64::from(READ_BYTES), true),
+                true => state.read_tail(from, upto, u64::from(READ_BYTES), true, Fillers::All),
                 false => Some(Vec::new()),
             };
             let is_gone = state.segments.holding(from).is_none();
@@ -257,7 +258,7 @@ impl Log {
             bytes_max: READ_BYTES,
             first_whole: true,
         };
-        self.settled_read(group, async || plan.read(self).await)
+        self.settled_read(group, async || plan.read(self, Fillers::All).await)
             .await
     }
 

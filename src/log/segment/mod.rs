@@ -6,6 +6,7 @@
 pub(crate) mod buffers;
 pub(crate) mod cache;
 pub(crate) mod files;
+pub(crate) mod fillers;
 pub(crate) mod flights;
 pub(crate) mod framing;
 pub(crate) mod map;

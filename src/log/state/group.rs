@@ -18,6 +18,7 @@ use crate::journal::frame::RowHint;
 use crate::journal::group_record::{GroupRecord, start_within};
 use crate::journal::reference::{Place, Stored};
 use crate::segment::files::{Folder, SegmentFiles};
+use crate::segment::fillers::Fillers;
 use crate::segment::framing::{Framing, is_bare};
 use crate::segment::map::{ChunkSum, term_at};
 use crate::{CorruptRange, GroupConfig, Position, TermStart};
@@ -381,6 +382,7 @@ impl Group {
         upto: Offset,
         bytes_max: u64,
         first_whole: bool,
+        fillers: Fillers,
     ) -> Option<Vec<Bytes>> {
         let first = self.tail.front()?;
         if first.entry.base_offset > from {
@@ -394,7 +396,7 @@ impl Group {
             if entry.base_offset >= upto || t.is_lost() {
                 break;
             }
-            if is_bare(entry) {
+            if is_bare(entry) || fillers.after(bytes).skips(&entry.data, upto) {
                 continue;
             }
             bytes += count(entry.data.len());

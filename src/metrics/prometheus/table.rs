@@ -1,7 +1,7 @@
 //! The table of metrics: names, meanings, and where each is found in the figures. The reference is made from it.
 
 use crate::tallies::{self, Tally};
-use crate::{Degraded, Figures, Hint, Latencies};
+use crate::{Degraded, Figures, Hint, Latencies, Mirror, NAMED_MAX};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -202,6 +202,15 @@ metrics! {
     Gauge "group_members" [group] "Members of a group that is no share group" Source::Current(members);
     Gauge "group_lag_info" [group, topic] "Always 1. Names the topic in which a group lags most" Source::Current(worst);
 
+    Gauge "mirror_state" [topic, role, state] "Always 1. The worst state of the mirrored partitions that this node leads: idle, running, waiting, silent, stopped or stranded"
+        Source::Current(mirror_states);
+    Gauge "mirror_lag_records" [topic] "Offsets of those partitions that have yet to be mirrored, in either direction. No series unless all are running"
+        Source::Current(|f, rows| mirrors(f, rows, |m| m.lag_records));
+    Gauge "mirror_lag_seconds" [topic] "Time since the mirror process first saw the oldest of these offsets"
+        Source::Current(|f, rows| mirrors(f, rows, |m| m.lag_seconds));
+    Gauge "mirror_skipped_offsets" [topic] "Offsets that the source has deleted before the present mirror process could read them"
+        Source::Current(|f, rows| mirrors(f, rows, |m| Some(m.skipped_offsets)));
+
     Counter "client_requests_total" [principal, client_id] "Requests of a client"
         each!(clients, |c| [c.principal, c.client_id] c.requests);
     Counter "client_received_bytes_total" [principal, client_id] "Bytes of its requests"
@@ -298,6 +307,20 @@ fn worst(figures: &Figures, rows: &mut dyn Rows) {
     for group in &figures.groups {
         if let Some(topic) = &group.topic {
             rows.put(&[&group.id, topic], 1.0);
+        }
+    }
+}
+
+fn mirror_states(figures: &Figures, rows: &mut dyn Rows) {
+    for mirror in figures.mirrors.iter().take(NAMED_MAX) {
+        rows.put(&[&mirror.topic, &mirror.role, mirror.state.name()], 1.0);
+    }
+}
+
+fn mirrors(figures: &Figures, rows: &mut dyn Rows, value: fn(&Mirror) -> Option<u64>) {
+    for mirror in figures.mirrors.iter().take(NAMED_MAX) {
+        if let Some(value) = value(mirror) {
+            rows.put(&[&mirror.topic], value.float());
         }
     }
 }

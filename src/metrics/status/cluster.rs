@@ -4,10 +4,11 @@ use crate::SlowProduce;
 use serde::{Deserialize, Serialize};
 
 use super::report::Point;
+use crate::mirror::Mirror;
 use crate::recent::{Client, Group, Phases, RecentFigures, Timing};
 use crate::troubles::Hint;
 
-/// So many topics, groups, clients and moves are listed at most.
+/// So many topics, groups, clients, moves and mirrors are listed at most.
 const LISTED_MAX: usize = 1_000;
 
 /// How much of a status is asked for. The numbers are on the wire.
@@ -64,6 +65,9 @@ pub struct Status {
     pub clients: Vec<Client>,
     pub moves: Vec<Move>,
     pub move_count: usize,
+    /// The worst first.
+    pub mirrors: Vec<Mirror>,
+    pub mirror_count: usize,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -168,6 +172,7 @@ impl Status {
         let mut shown = self.clone();
         shown.hints = hints.collect();
         shown.topics.retain(|listed| topic(&listed.name));
+        shown.mirrors.retain(|listed| topic(&listed.topic));
         shown.moves.retain(|listed| topic(&listed.topic));
         shown
             .groups
@@ -192,6 +197,8 @@ impl Status {
         shown.topic_count = shown.topics.len();
         shown.group_count = shown.groups.len();
         shown.move_count = shown.moves.len();
+        shown.mirror_count = shown.mirrors.len();
+        shown.mirrors.truncate(LISTED_MAX);
         shown.topics.truncate(LISTED_MAX);
         shown.groups.truncate(LISTED_MAX);
         shown.clients.truncate(LISTED_MAX);

@@ -7,6 +7,7 @@ use super::cluster::Status;
 use super::history::{POINT_SECONDS, POINTS_MAX};
 use super::outage::outages;
 use super::report::{Point, Report};
+use crate::mirror::Mirror;
 use crate::recent::{Client, Group, RecentFigures, slowest};
 use crate::troubles::rules::tiny_batches;
 use crate::troubles::{Hint, TROUBLES};
@@ -54,6 +55,7 @@ impl Status {
                     topics: Vec::new(),
                     groups: Vec::new(),
                     clients: Vec::new(),
+                    mirrors: Vec::new(),
                     ..one.report.figures.clone()
                 });
                 current.push(one);
@@ -89,6 +91,14 @@ impl Status {
                 topic.in_records_per_second += load.in_records_per_second;
                 topic.out_bytes_per_second += load.out_bytes_per_second;
                 topic.size_bytes += load.size_bytes;
+            }
+        }
+        self.mirrors = Mirror::by_topic(figures.iter().flat_map(|figures| &figures.mirrors));
+        for mirror in &mut self.mirrors {
+            let index = self.topics.binary_search_by(|t| t.name.cmp(&mirror.topic));
+            // The leaders of the other partitions have not told their lag.
+            if index.is_ok_and(|index| mirror.partitions < self.topics[index].partitions) {
+                (mirror.lag_records, mirror.lag_seconds) = (None, None);
             }
         }
         self.topics.sort_by_key(|topic| {

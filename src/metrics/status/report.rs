@@ -70,6 +70,7 @@ impl Report {
             self.figures.topics.truncate(items_max);
             self.figures.groups.truncate(items_max);
             self.figures.clients.truncate(items_max);
+            self.figures.mirrors.truncate(items_max);
             self.hints.truncate(items_max);
             self.figures.cores.truncate(items_max.max(512));
         }

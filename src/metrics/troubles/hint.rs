@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::mirror::MirrorState;
+
 /// A rule must hold for so long before its hint is shown. A burst is no news.
 const BEGIN_SECONDS: u64 = 10;
 /// A hint stays for so long after its rule has last held, so that it doesn't flicker.
@@ -46,6 +48,24 @@ impl Hint {
     pub const HOT_CORE: &str = "hot_core";
     pub const TINY_BATCHES: &str = "tiny_batches";
     pub const LAGGING_GROUP: &str = "lagging_group";
+    pub const MIRROR_SILENT: &str = "mirror_silent";
+    pub const MIRROR_STOPPED: &str = "mirror_stopped";
+    pub const MIRROR_STRANDED: &str = "mirror_stranded";
+
+    /// None if the state is no trouble. Health has a warning of the same kind.
+    pub fn kind_of_mirror(state: MirrorState) -> Option<&'static str> {
+        match state {
+            MirrorState::Silent => Some(Self::MIRROR_SILENT),
+            MirrorState::Stopped => Some(Self::MIRROR_STOPPED),
+            MirrorState::Stranded => Some(Self::MIRROR_STRANDED),
+            _ => None,
+        }
+    }
+
+    /// The topic of such a hint is its subject. That of other hints is a cause, which may change.
+    pub fn is_about_mirror(&self) -> bool {
+        self.kind.starts_with("mirror_")
+    }
 
     pub(crate) fn new(kind: &str, message: String) -> Self {
         Self {
@@ -59,6 +79,7 @@ impl Hint {
     pub fn is_same(&self, other: &Self) -> bool {
         (&self.kind, self.node, self.core) == (&other.kind, other.node, other.core)
             && (&self.group, &self.client) == (&other.group, &other.client)
+            && (!self.is_about_mirror() || self.topic == other.topic)
     }
 }
 

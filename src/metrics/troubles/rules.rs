@@ -91,6 +91,17 @@ pub(super) fn disk_filling(seen: Evidence<'_>) -> Option<Hint> {
     })
 }
 
+/// The hints name no node, so those of a topic's leaders become one.
+pub(super) fn mirrors(seen: Evidence<'_>, kind: &str) -> Vec<Hint> {
+    let all = seen.figures.mirrors.iter();
+    let troubled = all.filter(|mirror| Hint::kind_of_mirror(mirror.state) == Some(kind));
+    let hints = troubled.map(|mirror| Hint {
+        topic: Some(mirror.topic.clone()),
+        ..Hint::new(kind, format!("topic {}: {}", mirror.topic, mirror.message))
+    });
+    hints.collect()
+}
+
 pub(super) fn hot_cores(seen: Evidence<'_>) -> Vec<Hint> {
     let cores = (0..).zip(&seen.figures.cores);
     Vec::from_iter(cores.filter_map(|(index, core)| hot_core(seen.node, index, core)))

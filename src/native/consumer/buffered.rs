@@ -96,9 +96,11 @@ impl Buffered {
         Ok(Some(header.next_offset().max(from)))
     }
 
-    /// Passes the markers of transactions that come next, and says where to go on. A corrupt one stays.
+    /// Passes the markers and empty batches that come next, and says where to go on. A corrupt one stays.
     pub(super) fn pass_markers(&mut self, mut from: Offset, bytes_max: usize) -> Offset {
-        while BatchHeader::parse(&self.bytes).is_ok_and(|header| header.attributes.is_control())
+        let gives_nothing =
+            |next: BatchHeader| next.attributes.is_control() || next.record_count == 0;
+        while BatchHeader::parse(&self.bytes).is_ok_and(gives_nothing)
             && let Ok(Some(next)) = self.next(from, bytes_max, &mut VecDeque::new())
         {
             from = next;
@@ -131,7 +133,9 @@ mod tests {
     use super::*;
 
     use corelog_base::{CoreId, LeaderEpoch, NodeId, ProducerEpoch, ProducerId};
-    use corelog_record::{BatchBuilder, Codec, EndMarker, ProducerState, stamp};
+    use corelog_record::{
+        BatchBuilder, Codec, EndMarker, ProducerState, filler, stamp, without_records,
+    };
 
     /// Two producers in one log: the first one's transaction is aborted, the other's is not; then
     /// the first goes on outside of it.
@@ -176,14 +180,18 @@ mod tests {
         Bytes::from(all.concat())
     }
 
-    fn check(aborted: Vec<(Offset, ProducerId)>, from: i64, expected: &[i64]) {
+    fn buffered(bytes: Bytes, aborted: Vec<(Offset, ProducerId)>) -> Buffered {
         let (node, core) = (NodeId(0), CoreId(0));
-        let mut buffered = Buffered::new(
+        Buffered::new(
             TopicPartition::new("a", PartitionIndex(0)),
             Leader { node, core },
-            log(),
+            bytes,
             Aborted::new(aborted),
-        );
+        )
+    }
+
+    fn check(aborted: Vec<(Offset, ProducerId)>, from: i64, expected: &[i64]) {
+        let mut buffered = buffered(log(), aborted);
         assert_eq!(buffered.end().unwrap(), Some(Offset(10)));
         let (mut found, mut from) = (VecDeque::new(), Offset(from));
         while let Some(next) = buffered.next(from, 1 << 20, &mut found).unwrap() {
@@ -193,6 +201,18 @@ mod tests {
         let found: Vec<i64> = found.iter().map(|record| record.offset.0).collect();
         assert_eq!(found, expected);
         assert_eq!(from, Offset(10));
+    }
+
+    #[test]
+    fn no_consumer_rests_on_an_empty_marker_or_a_filler() {
+        let all = log();
+        let (_, marker) = batches(&all).nth(2).unwrap().unwrap();
+        let empty = [without_records(marker).unwrap(), filler(Offset(5), 1 << 31)];
+        let mut buffered = buffered(empty.concat().into(), Vec::new());
+        assert_eq!(
+            buffered.pass_markers(Offset(4), 1 << 20),
+            Offset(5 + (1 << 31))
+        );
     }
 
     #[test]

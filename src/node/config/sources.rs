@@ -94,7 +94,8 @@ impl Sources {
                 name,
                 "BOOTSTRAP" | "NATIVE_BOOTSTRAP" | "FORMAT" | "LOG" | "CONFIG" | "COMMAND_CONFIG"
             );
-            if is_other || is_of_a_service(name) || value.is_empty() {
+            if is_other || name.starts_with("MIRROR_") || is_of_a_service(name) || value.is_empty()
+            {
                 return None;
             }
             let name = name.to_lowercase().replace("__", ".");

@@ -32,6 +32,7 @@ fn later_sources_win() {
         ("CORELOG_BROKER__NUM_PARTITIONS", "5"),
         ("CORELOG_DATA", ""),
         ("CORELOG_BOOTSTRAP", "elsewhere"),
+        ("CORELOG_MIRROR_TOPICS", "orders"),
         ("PATH", "/bin"),
         ("CORELOG_SERVICE_HOST", "10.0.0.1"),
         ("CORELOG_PORT", "tcp://10.0.0.1:9092"),

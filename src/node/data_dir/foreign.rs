@@ -26,7 +26,7 @@ pub(crate) fn check_owner(dir: &Path) -> Result<(), String> {
     Err(format!(
         "{} holds Apache Kafka's own data ({found}), which corelog neither reads nor changes. Start with \
          a new folder (--data DIR), and copy the topics from the running Kafka: all of them with \
-         MirrorMaker 2, or one with 'corelog consume TOPIC -b KAFKA -e --read-committed --format json | \
+         'corelog mirror run', or one with 'corelog consume TOPIC -b KAFKA -e --read-committed --format json | \
          corelog produce TOPIC -f json'. docs/from-kafka.md has the steps",
         dir.display()
     ))
@@ -44,7 +44,7 @@ mod tests {
         assert_eq!(check_owner(dir.path()), Ok(()));
         fs::write(dir.path().join("meta.properties"), "version=1\n").unwrap();
         let refused = check_owner(dir.path()).unwrap_err();
-        assert!(refused.contains("MirrorMaker 2"), "{refused}");
+        assert!(refused.contains("corelog mirror run"), "{refused}");
         // An earlier release has served from there: its records stay within reach.
         fs::write(dir.path().join("node.json"), "{}").unwrap();
         assert_eq!(check_owner(dir.path()), Ok(()));

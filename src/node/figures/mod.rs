@@ -1,10 +1,11 @@
 //! From the samples of the cores to the [`Figures`](corelog_metrics::Figures) of the node.
 //!
-//! `sampling` runs on each core. All else runs on the housekeeping thread, and asks no core for anything.
+//! `sampling` and `mirrors` run on each core. All else runs on the housekeeping thread, and asks no core for anything.
 
 mod clients;
 mod cluster;
 mod groups;
+mod mirrors;
 mod observer;
 #[cfg(test)]
 mod observer_test;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::{CoreId, NodeId};
 use corelog_broker::sample::{ClusterSample, CoreSample};
 use corelog_front::Breakdown;
-use corelog_metrics::{CoreFigures, Disk, Figures, Recorder};
+use corelog_metrics::{CoreFigures, Disk, Figures, Mirror, Recorder};
 
 use super::clients::Clients;
 use super::groups::Groups;
@@ -115,6 +115,7 @@ impl Observer {
             groups,
             other_groups,
             clients: self.clients.figures(seconds, &self.cores),
+            mirrors: Mirror::by_topic(self.cores.iter().flat_map(|core| &core.mirrors)),
             ..self.disk_figures()
         };
         self.breakdown = Breakdown {
@@ -157,6 +158,7 @@ fn forget_counts(interval: &mut Interval) {
         replica.traffic = Default::default();
     }
     (interval.at, interval.log) = (used.at, used.log);
+    interval.mirrors = used.mirrors;
     interval.broker = CoreSample {
         replicas: used.broker.replicas,
         lags: used.broker.lags,

@@ -6,6 +6,9 @@ use corelog_base::{CoreId, Monotonic};
 use corelog_broker::Broker;
 use corelog_broker::sample::{CoreSample, GroupsSample};
 use corelog_front::{Meter, RequestsSample};
+use corelog_metrics::Mirror;
+
+use super::mirrors::Mirrors;
 
 /// All cores take their samples at the same multiples of this, so that their intervals are the same.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
@@ -30,6 +33,7 @@ pub(crate) struct Interval {
     pub(super) log: corelog_log::CoreStats,
     pub(super) broker: CoreSample,
     pub(super) requests: RequestsSample,
+    pub(super) mirrors: Vec<Mirror>,
 }
 
 /// A sample is dropped if the housekeeping thread doesn't take it in time. That happens only while the node starts or stops.
@@ -42,6 +46,7 @@ pub(crate) fn spawn_samplers(broker: &Broker, meter: Meter, samples: &Samples) {
 async fn sample_core(broker: Broker, meter: Meter, samples: Samples) {
     let rt = broker.runtime();
     let every = u64::try_from(SAMPLE_EVERY.as_nanos()).expect("it is short");
+    let mut mirrors = Mirrors::default();
     let mut last = (rt.now(), rt.busy());
     while !samples.is_disconnected() {
         // A timer may end a moment early, and no interval should be very short.
@@ -49,14 +54,16 @@ async fn sample_core(broker: Broker, meter: Meter, samples: Samples) {
         rt.sleep(due.since(rt.now())).await;
         let (at, busy) = (rt.now(), rt.busy());
         let before = std::mem::replace(&mut last, (at, busy));
-        let interval = Interval {
+        let mut interval = Interval {
             at,
             length: at.since(before.0),
             busy: busy.saturating_sub(before.1),
             log: broker.stats().log,
             requests: meter.sample(rt).await,
             broker: broker.sample().await,
+            mirrors: Vec::new(),
         };
+        interval.mirrors = mirrors.sample(&broker, &interval.broker.replicas).await;
         let _ = samples.try_send((broker.core(), Sample::Interval(Box::new(interval))));
     }
 }

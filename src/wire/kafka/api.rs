@@ -74,6 +74,8 @@ macro_rules! with_apis {
             AlterShareGroupOffsets = 91, 0..=0, flexible 0, AlterShareGroupOffsetsRequest<'a>, AlterShareGroupOffsetsResponse<'a>;
             DeleteShareGroupOffsets = 92, 0..=0, flexible 0, DeleteShareGroupOffsetsRequest<'a>, DeleteShareGroupOffsetsResponse<'a>;
             StreamsGroupTopologyDescriptionUpdate = 93, 0..=0, flexible 0, StreamsGroupTopologyDescriptionUpdateRequest<'a>, StreamsGroupTopologyDescriptionUpdateResponse<'a>;
+            MirrorAppend = 20_000, 0..=0, flexible 0, MirrorAppendRequest<'a>, MirrorAppendResponse<'a>;
+            AlterMirror = 20_001, 0..=0, flexible 0, AlterMirrorRequest<'a>, AlterMirrorResponse<'a>;
         }
     };
 }
@@ -86,7 +88,7 @@ pub(crate) const NEVER: i16 = i16::MAX;
 macro_rules! define {
     ($($name:ident = $number:literal, $min:literal..=$max:literal, flexible $flexible:expr,
         $request:ident $(<$rl:lifetime>)?, $response:ident $(<$sl:lifetime>)?;)*) => {
-        /// An API whose messages are known here, in Kafka's numbering.
+        /// An API whose messages are known here, in Kafka's numbering. Those from 20,000 on are corelog's own.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         #[repr(i16)]
         pub enum ApiKey {

@@ -95,11 +95,13 @@ macro_rules! compare {
     };
 }
 
-/// Leaves out what the oracle has no messages of. Bytes of Java's show those.
+/// Leaves out what the oracle has no messages of. Bytes of Java's show those, and the corpus shows corelog's own.
 macro_rules! known {
     (StreamsGroupHeartbeat, $($then:tt)*) => {};
     (StreamsGroupDescribe, $($then:tt)*) => {};
     (StreamsGroupTopologyDescriptionUpdate, $($then:tt)*) => {};
+    (MirrorAppend, $($then:tt)*) => {};
+    (AlterMirror, $($then:tt)*) => {};
     ($name:ident, $($then:tt)*) => { $($then)* };
 }
 

@@ -34,7 +34,7 @@ macro_rules! integer {
             fn arbitrary(random: &mut Random, _: Version) -> Self {
                 match random.below(6) {
                     0 => 0,
-                    1 => -1,
+                    1 => !0,
                     2 => $type::MIN,
                     3 => $type::MAX,
                     _ => random.next_u64() as $type,
@@ -48,10 +48,17 @@ integer!(i8);
 integer!(i16);
 integer!(i32);
 integer!(i64);
+integer!(u32);
 
 impl Arbitrary<'_> for u16 {
     fn arbitrary(random: &mut Random, _: Version) -> Self {
         random.next_u64() as u16
+    }
+}
+
+impl Arbitrary<'_> for u64 {
+    fn arbitrary(random: &mut Random, version: Version) -> Self {
+        i64::arbitrary(random, version).cast_unsigned()
     }
 }
 

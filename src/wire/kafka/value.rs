@@ -76,7 +76,7 @@ macro_rules! integer {
 
             #[inline]
             fn read(decoder: &mut Decoder<'a>, _: Version) -> Result<Self> {
-                decoder.$type()
+                decoder.array().map($type::from_be_bytes)
             }
 
             #[inline]
@@ -92,6 +92,8 @@ integer!(i16);
 integer!(i32);
 integer!(i64);
 integer!(u16);
+integer!(u32);
+integer!(u64);
 
 impl<'a> Value<'a> for f64 {
     const WIDTH: usize = 8;

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"log"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -12,7 +13,7 @@ import (
 )
 
 // options adds the brokers to a client's own options. If KCAT_CONFIG names a file, it also adds
-// TLS and SCRAM, with the authority and the user of that file.
+// TLS and SCRAM, with the authority and the user of that file, and its limit for fetches.
 func options(bootstrap string, own ...kgo.Opt) []kgo.Opt {
 	all := append(own, kgo.SeedBrokers(strings.Split(bootstrap, ",")...))
 	path := os.Getenv("KCAT_CONFIG")
@@ -23,6 +24,9 @@ func options(bootstrap string, own ...kgo.Opt) []kgo.Opt {
 	for _, line := range strings.Split(string(read(path)), "\n") {
 		key, value, _ := strings.Cut(line, "=")
 		settings[key] = value
+	}
+	if limit, err := strconv.ParseInt(settings["max.partition.fetch.bytes"], 10, 32); err == nil {
+		all = append(all, kgo.FetchMaxPartitionBytes(int32(limit)))
 	}
 	authorities := x509.NewCertPool()
 	authorities.AppendCertsFromPEM(read(settings["ssl.ca.location"]))

@@ -89,3 +89,38 @@ tests:
             exp_annotations:
               summary: "The disk of node 3 runs out of space: 40GiB are free. At this pace it is full in 3h 0m 0s. Topic orders is the largest. Topic audit grows fastest."
               runbook_url: docs/troubleshoot.md#a-disk-fills-up
+
+  # The leaders of one mirrored topic give one alert.
+  - interval: 15s
+    input_series:
+      - { series: 'corelog_hint{job="j",node="1",kind="mirror_stranded",topic="orders"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="2",kind="mirror_stranded",topic="orders"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="1",kind="mirror_stopped",topic="clicks"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="2",kind="mirror_stopped",topic="clicks"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="1",kind="mirror_silent",topic="audit"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="2",kind="mirror_silent",topic="audit"}', values: _x20 1x20 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: CorelogMirrorStranded }
+      - eval_time: 7m
+        alertname: CorelogMirrorStranded
+        exp_alerts:
+          - exp_labels: { job: j, topic: orders, severity: critical }
+            exp_annotations:
+              summary: "The source of topic orders has records beyond the promotion, which this cluster lacks."
+              runbook_url: docs/troubleshoot.md#records-are-stranded
+      - { eval_time: 4m, alertname: CorelogMirrorStopped }
+      - eval_time: 7m
+        alertname: CorelogMirrorStopped
+        exp_alerts:
+          - exp_labels: { job: j, topic: clicks, severity: critical }
+            exp_annotations:
+              summary: "The mirror of topic clicks has stopped. `corelog mirror status` says why."
+              runbook_url: docs/troubleshoot.md#a-mirror-has-stopped
+      - { eval_time: 4m, alertname: CorelogMirrorSilent }
+      - eval_time: 7m
+        alertname: CorelogMirrorSilent
+        exp_alerts:
+          - exp_labels: { job: j, topic: audit, severity: warning }
+            exp_annotations:
+              summary: "Topic audit is not being mirrored: no process reports, or the other cluster does not answer it."
+              runbook_url: docs/troubleshoot.md#a-mirror-is-silent

@@ -10,7 +10,7 @@ from admin import COMMANDS, tools
 from checks import PARTITIONS, RECORDS, expect_lines
 from clients import run
 from issuers import Authority
-from secure_cluster import logged_in
+from secure_cluster import logged_in, with_tls
 
 PATIENCE_SECONDS = 30
 
@@ -100,7 +100,7 @@ def wrong_credentials_are_refused(context):
         refused([cluster.binary, "topic", "list", "-b", bootstrap, "-F", java], wanted[2])
     for claims in [{"exp": int(time.time()) - 3600}, {"aud": "another"}, {"iss": "https://another.test"}]:
         token = {"sasl.oauthbearer.token": cluster.issuer.token("compat", **claims)}
-        file, _ = cluster.files("SASL_SSL", f"{cluster.security}/authority.pem", token, {})
+        file, _ = cluster.files(with_tls("SASL_SSL", f"{cluster.security}/authority.pem", token, {}))
         refused([cluster.binary, "topic", "list", "-b", cluster.bootstrap, "-F", file], "log in to .* by OAUTHBEARER")
     _, librdkafka = cluster.by_password("PLAIN", "listed", cluster.plain_password)
     refused(["kcat", "-F", librdkafka, "-b", cluster.bootstrap, "-P", "-t", topic], "Topic authorization failed")

@@ -29,6 +29,24 @@ def write(path, entries):
     return path
 
 
+def with_tls(protocol, authority, java, librdkafka):
+    """The settings of a client, for Java and for librdkafka."""
+    shared = {"security.protocol": protocol}
+    trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": authority}
+    return {**shared, **trust, **java}, {**shared, "ssl.ca.location": authority, **librdkafka}
+
+
+def by_password(mechanism, user, password, authority):
+    module = "plain.PlainLoginModule" if mechanism == "PLAIN" else "scram.ScramLoginModule"
+    jaas = f'{MODULES}.{module} required username="{user}" password="{password}";'
+    return with_tls(
+        "SASL_SSL",
+        authority,
+        {"sasl.mechanism": mechanism, "sasl.jaas.config": jaas},
+        {"sasl.mechanism": mechanism, "sasl.username": user, "sasl.password": password},
+    )
+
+
 def variables(files):
     java, librdkafka = files
     return {"COMPAT_JAVA_CONFIG": java, "KCAT_CONFIG": librdkafka, "CORELOG_COMMAND_CONFIG": java}
@@ -131,24 +149,13 @@ class SecureCluster(Cluster):
     def administer(self, *words):
         return run([self.binary, *words, "-b", self.bootstrap, "-F", self.admin]).decode()
 
-    def files(self, protocol, authority, java, librdkafka):
+    def files(self, settings):
         stem = f"{self.folder}/client-{secrets.token_hex(4)}"
-        shared = {"security.protocol": protocol}
-        trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": authority}
-        return (
-            write(f"{stem}.java", {**shared, **trust, **java}),
-            write(f"{stem}.librdkafka", {**shared, "ssl.ca.location": authority, **librdkafka}),
-        )
+        java, librdkafka = settings
+        return write(f"{stem}.java", java), write(f"{stem}.librdkafka", librdkafka)
 
     def by_password(self, mechanism, user, password, authority=None):
-        module = "plain.PlainLoginModule" if mechanism == "PLAIN" else "scram.ScramLoginModule"
-        jaas = f'{MODULES}.{module} required username="{user}" password="{password}";'
-        return self.files(
-            "SASL_SSL",
-            authority or f"{self.security}/authority.pem",
-            {"sasl.mechanism": mechanism, "sasl.jaas.config": jaas},
-            {"sasl.mechanism": mechanism, "sasl.username": user, "sasl.password": password},
-        )
+        return self.files(by_password(mechanism, user, password, authority or f"{self.security}/authority.pem"))
 
     def by_token(self, user):
         shared = {"sasl.mechanism": "OAUTHBEARER", "sasl.oauthbearer.token.endpoint.url": f"{self.issuer.url}/token"}
@@ -162,7 +169,7 @@ class SecureCluster(Cluster):
             "sasl.oauthbearer.client.id": user,
             "sasl.oauthbearer.client.secret": self.issuer.secret,
         }
-        return self.files("SASL_SSL", f"{self.security}/authority.pem", {**shared, **java}, {**shared, **librdkafka})
+        return self.files(with_tls("SASL_SSL", f"{self.security}/authority.pem", {**shared, **java}, {**shared, **librdkafka}))
 
     def by_certificate(self, stem):
         java = {
@@ -171,4 +178,4 @@ class SecureCluster(Cluster):
             "ssl.keystore.password": self.store_password,
         }
         librdkafka = {"ssl.certificate.location": f"{stem}.pem", "ssl.key.location": f"{stem}.key"}
-        return self.files("SSL", self.company.pem, java, librdkafka)
+        return self.files(with_tls("SSL", self.company.pem, java, librdkafka))

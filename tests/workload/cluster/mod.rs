@@ -42,5 +42,5 @@ pub use repair::{Repair, Repaired, repair};
 pub use run::{Changed, Report, Setting, run};
 pub use steady::Felt;
 pub use testbed::Harm;
-pub use unguarded::{Ending, Survived, unguarded, unguarded_plan};
+pub use unguarded::{Ending, Feeders, Mirrored, Survived, mirrored, unguarded, unguarded_plan};
 pub use yielding::{Copied, Copying, yielding};

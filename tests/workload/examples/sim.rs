@@ -13,7 +13,7 @@ use corelog_workload::{cluster, compact, log, seeds};
 static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
 
 /// They run under faults, and a checker judges what clients saw.
-const CHECKED: [&str; 12] = [
+const CHECKED: [&str; 13] = [
     "log",
     "moved",
     "compact",
@@ -26,6 +26,7 @@ const CHECKED: [&str; 12] = [
     "absence",
     "degraded",
     "unguarded",
+    "mirror",
 ];
 /// They give figures, of which the tests say how large they may be.
 const MEASURED: [&str; 9] = [
@@ -164,6 +165,11 @@ fn run(name: &str, seed: u64, add: &dyn Fn((u32, u32, u64))) -> String {
             let report = cluster::unguarded(seed);
             add((report.power_losses, report.kills, report.acknowledged));
             format!("{report:?}")
+        }
+        "mirror" => {
+            let (report, mirrored) = cluster::mirrored(seed, cluster::Feeders::Careful);
+            add((report.power_losses, report.kills, report.acknowledged));
+            format!("{report:?}, {mirrored:?}")
         }
         "degraded" => {
             let report = cluster::degraded(seed, corelog_fuzz::held_bytes);

@@ -84,7 +84,7 @@ async fn write(here: &Rc<Core>, key: &Key, left: &mut &[DeadLetter]) -> Result<(
         let (done, rest) = left.split_at(packed.count);
         if let Some(batch) = packed.batch {
             match append(here, to.partition, batch).await {
-                Err(why @ (Error::TooLarge | Error::InvalidBatch(_) | Error::ReadOnly(_))) => {
+                Err(why @ (Error::TooLarge | Error::InvalidBatch(_))) => {
                     tell_dropped(here, key, (done.len(), done), &why.to_string());
                 }
                 appended => appended?,

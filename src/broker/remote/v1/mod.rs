@@ -8,4 +8,4 @@ mod transactions;
 
 pub(super) use answers::{AnswerV1, IsrV1, LeaderV1};
 pub(super) use errors::ErrorV1;
-pub(super) use questions::{QuestionV1, nodes_in, nodes_out};
+pub(super) use questions::{QuestionV1, TopicSpecV1, nodes_in, nodes_out};

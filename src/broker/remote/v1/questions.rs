@@ -261,6 +261,7 @@ impl From<&AdminRequest> for QuestionV1 {
             | AdminRequest::Force(_)
             | AdminRequest::ReportFile(_)
             | AdminRequest::Policy(_)
+            | AdminRequest::Mirror(_)
             | AdminRequest::Envelope(..)
             | AdminRequest::Finalize { .. } => unreachable!("later versions have these questions"),
         }

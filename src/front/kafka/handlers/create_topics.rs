@@ -105,7 +105,7 @@ fn row(config: &DescribedConfig) -> CreatableTopicConfigs<'_> {
     }
 }
 
-fn spec(topic: &CreatableTopic<'_>) -> TopicSpec {
+pub(super) fn spec(topic: &CreatableTopic<'_>) -> TopicSpec {
     let assignment = |a: CreatableReplicaAssignment<'_>| {
         let nodes = a.broker_ids.iter().map(NodeId).collect();
         (PartitionIndex(a.partition_index), nodes)

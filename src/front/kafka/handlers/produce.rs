@@ -31,7 +31,7 @@ const IMPLICIT_VERSION_MIN: i16 = 12;
 
 /// So many partitions and records of a request are told in words why they are refused. The others have
 /// only the code: a request may have a million small batches, and no budget counts the words.
-const REASONS_MAX: usize = 1000;
+pub(super) const REASONS_MAX: usize = 1000;
 
 /// What a client is told of one partition.
 struct Answer {

@@ -6,7 +6,8 @@ use corelog_coordinator::shares::{Acquired, Batch};
 use corelog_record::{BatchHeader, batches};
 
 /// Where the batches are that were read, up to the first one that cannot be told: what is missing
-/// between two of them counts as gone. Nobody gets what belongs to an aborted transaction.
+/// between two of them counts as gone. Nobody gets what belongs to an aborted transaction, or the offsets of an
+/// empty batch, which may be billions.
 pub(super) fn spans(fetched: &Fetched) -> Vec<Batch> {
     let is_aborted = |header: &BatchHeader| {
         let mut aborted = fetched.aborted.iter();
@@ -26,6 +27,7 @@ pub(super) fn spans(fetched: &Fetched) -> Vec<Batch> {
                 first: header.base_offset,
                 last: header.last_offset(),
                 control: header.attributes.is_control()
+                    || header.record_count == 0
                     || header.attributes.is_transactional() && is_aborted(&header),
             });
         }
@@ -58,4 +60,24 @@ pub(super) fn given(chunks: &[Bytes], acquired: &[Acquired]) -> Vec<Bytes> {
     }
     given.retain(|slice| !slice.is_empty());
     given
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::Offset;
+
+    use super::*;
+
+    #[test]
+    fn nobody_gets_the_offsets_of_an_empty_batch() {
+        let mut fetched = Fetched::default();
+        let filler = corelog_record::filler(Offset(1), 1 << 31);
+        fetched.batches.push(filler.freeze());
+        let expected = Batch {
+            first: Offset(1),
+            last: Offset(1 << 31),
+            control: true,
+        };
+        assert_eq!(spans(&fetched), [expected]);
+    }
 }

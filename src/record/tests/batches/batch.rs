@@ -269,3 +269,17 @@ fn a_batch_without_records_is_sound_but_no_producer_may_send_it() {
     let refused = validate(&batch, &Policy::default()).map_err(|error| error.kind);
     assert_eq!(refused, Err(Kind::Count));
 }
+
+#[test]
+fn a_filler_takes_its_offsets_and_no_producer_may_send_it() {
+    for count in [1, 1 << 31] {
+        let base = Offset(1_000_000_000_000);
+        let batch = corelog_record::filler(base, count);
+        let header = verify(&batch).unwrap();
+        assert!(header.is_filler());
+        assert_eq!(batch.len(), BatchHeader::BYTES);
+        assert_eq!(header.base_offset, base);
+        assert_eq!(header.next_offset(), base.plus(count.into()));
+        assert!(validate(&batch, &Policy::default()).is_err());
+    }
+}

@@ -45,6 +45,9 @@ fn part(key: PartitionKey, batch: BytesMut, verified: Verified) -> ProducePart {
 
 /// Sends one batch, once. True if it is acknowledged.
 pub(super) async fn send(scene: &Scene, topic: Topic) -> bool {
+    if let Some(mirror) = scene.mirror_of(topic) {
+        return mirror.takes_records(scene).await;
+    }
     match topic {
         Topic::Offsets => groups::commit(scene, Topic::Kept).await,
         Topic::Transactions => transactions::transact(scene).await,
@@ -86,11 +89,21 @@ pub(super) async fn is_taken(scene: &Scene, topic: TopicId) -> bool {
 }
 
 async fn send_padded(scene: &Scene, topic: Topic, padding_bytes: u64) -> bool {
+    send_as(scene, topic, ProducerState::NONE, padding_bytes).await
+}
+
+pub(super) async fn send_as(
+    scene: &Scene,
+    topic: Topic,
+    producer: ProducerState,
+    padding_bytes: u64,
+) -> bool {
     let Some(leader) = scene.leader(topic) else {
         return false;
     };
     let time = TimestampMs(scene.rt.wall().0 - topic.age_ms());
     let (mut builder, mut ids) = (BatchBuilder::new(Codec::None), Vec::new());
+    builder.producer(producer);
     for _ in 0..1 + scene.below(3) {
         let is_superseded = scene.chance(400);
         let record = Record {
@@ -205,21 +218,7 @@ pub(super) async fn read(
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
     let (mut found, mut next) = (BTreeMap::new(), Offset(0));
     loop {
-        let request = FetchRequest {
-            source: Source::AnyCopy,
-            isolation,
-            wait_max: Duration::ZERO,
-            bytes_min: 0,
-            bytes_max: 1 << 20,
-            parts: vec![FetchPart {
-                key: scene.key(topic),
-                offset: next,
-                leader_epoch: None,
-                bytes_max: 1 << 20,
-            }],
-        };
-        let fetch = |broker: Handle| async move { broker.fetch(request).await.pop() };
-        let fetched = match machine.call(&scene.rt, PATIENCE, fetch).await.flatten() {
+        let fetched = match fetch(scene, machine, topic, isolation, next).await {
             None => return Err(format!("is {:?}: {:?}", machine.stage(), machine.unready())),
             Some(Err(Error::OffsetOutOfRange { start, .. })) if start > next => {
                 next = start;
@@ -242,6 +241,31 @@ pub(super) async fn read(
         }
         next = end;
     }
+}
+
+/// One fetch from the replica of one node. None without an answer.
+pub(super) async fn fetch(
+    scene: &Scene,
+    machine: &Node,
+    topic: Topic,
+    isolation: Isolation,
+    offset: Offset,
+) -> Option<Result<Fetched, Error>> {
+    let request = FetchRequest {
+        source: Source::AnyCopy,
+        isolation,
+        wait_max: Duration::ZERO,
+        bytes_min: 0,
+        bytes_max: 1 << 20,
+        parts: vec![FetchPart {
+            key: scene.key(topic),
+            offset,
+            leader_epoch: None,
+            bytes_max: 1 << 20,
+        }],
+    };
+    let fetch = |broker: Handle| async move { broker.fetch(request).await.pop() };
+    machine.call(&scene.rt, PATIENCE, fetch).await.flatten()
 }
 
 /// The records that a client shows. One without a mark was aborted.

@@ -9,7 +9,7 @@
 //!    command, and goes on after that command.
 //! 4. No process on a sound disk exits with an error, and no second cluster takes records ([`rivals`]).
 //!
-//! Committed offsets are owed like records ([`groups`]).
+//! Committed offsets are owed like records ([`groups`]). In the workload [`mirror`], one topic is a mirror.
 //!
 //! The nemesis never asks the [`ledger`] what it may do. It only tells what it has done.
 
@@ -20,6 +20,10 @@ mod damage;
 mod groups;
 mod ledger;
 mod marks;
+mod mirror;
+mod mirror_feeder;
+mod mirror_history;
+mod mirror_source;
 mod procedures;
 mod recovery;
 mod retention;
@@ -31,4 +35,5 @@ mod topics;
 mod transactions;
 mod verdict;
 
-pub use run::{Ending, Survived, unguarded, unguarded_plan};
+pub use mirror::{Feeders, Mirrored};
+pub use run::{Ending, Survived, mirrored, unguarded, unguarded_plan};

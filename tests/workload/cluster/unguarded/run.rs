@@ -7,6 +7,7 @@ use corelog_rt::Shared;
 use corelog_sim::Sim;
 
 use super::ledger::{Claim, Ledger};
+use super::mirror::{Feeders, Mirror, Mirrored};
 use super::scene::{Notes, PATIENCE, Scene};
 use super::steps::{Kind, Steps};
 use super::topics::{File, Topic};
@@ -51,6 +52,23 @@ pub fn unguarded(seed: u64) -> Survived {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let _logging = logging::if_asked(&sim);
     let (scene, founders) = set_up(&sim, seed);
+    survive(&sim, &scene, founders)
+}
+
+/// Runs one seed in which a topic is a mirror.
+///
+/// # Panics
+/// As [`unguarded`].
+pub fn mirrored(seed: u64, feeders: Feeders) -> (Survived, Mirrored) {
+    let sim = Sim::new(seed, corelog_sim::Options::default());
+    let _logging = logging::if_asked(&sim);
+    let (mut scene, founders) = set_up(&sim, seed);
+    let mirror = Mirror::draw(&scene, feeders);
+    scene.mirror = Some(mirror.clone());
+    (survive(&sim, &scene, founders), mirror.counts())
+}
+
+fn survive(sim: &Sim, scene: &Scene, founders: usize) -> Survived {
     let ending = scene.run(live(scene.clone(), founders));
     let Harm {
         kills,
@@ -104,6 +122,7 @@ fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
         bed: Testbed::new(sim, machines),
         ledger: Shared::new(Ledger::default()),
         notes: Shared::new(Notes::default()),
+        mirror: None,
     };
     for machine in scene.nodes.iter() {
         let (scene, node) = (scene.clone(), machine.id);
@@ -142,6 +161,10 @@ async fn live(scene: Scene, founders: usize) -> Ending {
     }
     let is_ending = Shared::new(false);
     for topic in Topic::ALL {
+        if let Some(mirror) = scene.mirror_of(topic) {
+            mirror.spawn(&scene, &is_ending);
+            continue;
+        }
         // Coordinators are asked through sockets, which takes the simulator longer.
         let pause_ms_max = if topic.is_internal() { 2000 } else { 400 };
         let (scene, is_ending) = (scene.clone(), is_ending.clone());

@@ -14,6 +14,7 @@ use corelog_simkafka::{DIR, Partition};
 
 use super::backup::Unnoticed;
 use super::ledger::{Assignment, Ledger, Nodes, Permit};
+use super::mirror::Mirror;
 use super::topics::{File, Topic};
 use crate::cluster::nemesis::{self, DAY_MS, Fault};
 use crate::cluster::node::{Handle, Node};
@@ -77,6 +78,7 @@ pub(super) struct Scene {
     pub bed: Testbed,
     pub ledger: Shared<Ledger>,
     pub notes: Shared<Notes>,
+    pub mirror: Option<Mirror>,
 }
 
 impl Deref for Scene {
@@ -155,11 +157,23 @@ impl Scene {
     }
 
     pub(super) async fn create(&self, topic: Topic, nodes: usize) -> Result<(), String> {
-        let id = operator::any_terminal(self)
-            .create(topic.spec(self, nodes))
-            .await?;
+        let (terminal, spec) = (operator::any_terminal(self), topic.spec(self, nodes));
+        let id = match self.mirror_of(topic) {
+            Some(_) => terminal.create_mirror(spec, Mirror::SOURCE).await?,
+            None => terminal.create(spec).await?,
+        };
         self.add(topic, id);
         Ok(())
+    }
+
+    pub(super) fn mirror_of(&self, topic: Topic) -> Option<&Mirror> {
+        self.mirror.as_ref().filter(|mirror| mirror.topic == topic)
+    }
+
+    /// Most steps go for the mirror, if there is one.
+    pub(super) fn any_topic(&self) -> Topic {
+        let mirror = self.mirror.as_ref().filter(|_| self.chance(800));
+        mirror.map_or_else(|| self.one_of(Topic::ALL), |mirror| mirror.topic)
     }
 
     pub(super) fn add(&self, topic: Topic, id: TopicId) {

@@ -106,6 +106,11 @@ impl Steps {
             let drawn = KINDS.iter().filter(|(_, share)| scene.chance(*share));
             kinds = drawn.map(|(kind, _)| *kind).collect();
         }
+        if scene.mirror.is_some() {
+            // Roles need the latest feature level. A move after a trim starts with a snapshot.
+            kinds.retain(|kind| *kind != Kind::Finalize);
+            kinds.extend([Kind::Trim, Kind::Move]);
+        }
         Self {
             scene: scene.clone(),
             kinds,
@@ -206,7 +211,7 @@ impl Steps {
 
     pub(super) async fn take(&mut self, kind: Kind) {
         let scene = &self.scene.clone();
-        let (topic, machine) = (scene.one_of(Topic::ALL), &self.victim());
+        let (topic, machine) = (scene.any_topic(), &self.victim());
         let members = scene.members();
         match kind {
             Kind::Restart => restart(scene, machine).await,

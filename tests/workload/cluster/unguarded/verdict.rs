@@ -337,7 +337,11 @@ async fn read_replica(
     let read = |isolation| client::read(scene, scene.node(node), topic, isolation);
     // First, because it fails for an aborted record, whatever else the replica lacks.
     let committed = read(Isolation::Committed).await;
-    has_all(scene, owed, &read(Isolation::Uncommitted).await?)?;
+    let all = read(Isolation::Uncommitted).await?;
+    if let Some(mirror) = scene.mirror_of(topic) {
+        mirror.check(scene, scene.node(node), &all).await;
+    }
+    has_all(scene, owed, &all)?;
     let visible = scene.ledger.with(|ledger| ledger.committed(owed));
     has_all(scene, &visible, &committed?).map_err(|why| format!("{why} for read_committed"))
 }

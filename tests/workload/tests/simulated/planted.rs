@@ -133,6 +133,13 @@ fn a_follower_that_keeps_what_was_cut_off_is_caught() {
     });
 }
 
+#[test]
+fn a_mirror_that_goes_on_after_its_source_has_truncated_is_caught() {
+    check_caught("mirror", &["spliced:"], |seed| {
+        cluster::mirrored(seed, cluster::Feeders::Careless)
+    });
+}
+
 /// Its empty replicas count as if they had all that they have acknowledged.
 #[test]
 fn a_node_that_forgets_that_its_disk_was_replaced_is_caught() {

@@ -1,6 +1,6 @@
 //! A few seeds of the workload without guards. The example `sim` runs many more.
 
-use corelog_workload::cluster::{Ending, unguarded};
+use corelog_workload::cluster::{Ending, Feeders, Mirrored, mirrored, unguarded};
 use corelog_workload::seeds;
 
 #[test]
@@ -18,4 +18,20 @@ fn nothing_that_is_owed_is_destroyed() {
 #[test]
 fn a_seed_replays() {
     assert_eq!(unguarded(1), unguarded(1));
+}
+
+#[test]
+fn a_mirror_has_one_history_of_its_source_and_then_its_own_records() {
+    let (reports, failures) = seeds("mirror", 0..6, 1, |seed| mirrored(seed, Feeders::Careful));
+    assert_eq!(failures, []);
+    let occurs = |count: fn(&Mirrored) -> u64| reports.iter().any(|(_, (_, did))| count(did) > 0);
+    assert!(
+        occurs(|did| did.fillers) && occurs(|did| did.stops),
+        "{reports:?}"
+    );
+    assert!(
+        occurs(|did| did.reused_ids) && occurs(|did| did.failbacks),
+        "{reports:?}"
+    );
+    assert!(occurs(|did| did.checked_records), "{reports:?}");
 }

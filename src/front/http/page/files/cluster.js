@@ -34,7 +34,7 @@ export function clusterView() {
     };
     redraw(upper, notes(status), cards(status), phases(status), nodes(status));
     lists.forEach((list) => list.update(status));
-    redraw(lower, clients(status, listed), moves(status, listed));
+    redraw(lower, mirrors(status, listed), clients(status, listed), moves(status, listed));
   };
   return { node, update };
 }
@@ -162,4 +162,18 @@ function moves(status, listed) {
     ["to nodes", (move) => move.to.join(", ")],
     ["reason", (move) => move.reason],
   ], status.moves, status.move_count, "No partition moves."));
+}
+
+export const MIRROR_COLUMNS = [
+  ["role", (mirror) => (mirror.reverse ? `${mirror.role}, mirrored back` : mirror.role), "words"],
+  ["state", ({ state }) => warnIf(!["idle", "running", "waiting"].includes(state), state)],
+  ["lag", (mirror) => known(mirror.lag_records, count)],
+  ["lag in time", (mirror) => known(mirror.lag_seconds, seconds)],
+  ["skipped offsets", (mirror) => warnIf(mirror.skipped_offsets > 0, count(mirror.skipped_offsets))],
+];
+
+function mirrors(status, listed) {
+  const columns = [["topic", (mirror) => topicLink(mirror.topic), "words"], ...MIRROR_COLUMNS];
+  return status.mirror_count > 0 &&
+    section("mirrors", "Mirrors", "of topics in another cluster", listed("mirrors", columns, status.mirrors, status.mirror_count));
 }

@@ -10,6 +10,9 @@ const LEADS = {
   hot_core: "Hot core.",
   tiny_batches: "Tiny batches.",
   lagging_group: "Lagging group.",
+  mirror_silent: "Silent mirror.",
+  mirror_stopped: "Stopped mirror.",
+  mirror_stranded: "Stranded records.",
 };
 
 /** Whether a hint of this kind is about this subject. */
@@ -30,7 +33,8 @@ export function hintNotes(status, isWanted) {
 /** Red notes stand above amber ones. */
 export function notes(status) {
   // The hint says the same.
-  const isTold = (finding) => finding.kind === "controller_quorum_lost" && blames(status, "quorum_lost", "node", null);
+  const isTold = (finding) => (finding.kind === "controller_quorum_lost" && blames(status, "quorum_lost", "node", null)) ||
+    (finding.partition && blames(status, finding.kind, "topic", finding.partition[0]));
   const findings = status.findings.filter((finding) => !isTold(finding)).map((finding) => {
     const more = finding.partition_count > 1 ? ` and ${count(finding.partition_count - 1)} more` : "";
     return note(finding.is_problem, finding.is_problem ? "Problem." : "Warning.",

@@ -1,5 +1,6 @@
 // The view of one topic: its figures, groups, settings, partitions and records.
 
+import { MIRROR_COLUMNS } from "./cluster.js";
 import { figure } from "./lists.js";
 import { gapNotes, pager, place, source } from "./live.js";
 import { hintNotes } from "./notes.js";
@@ -20,7 +21,9 @@ export function topicView(topic) {
   const node = el("div", el("h2.title", el("span.faint", "Topic "), name(topic)), hints, el("div", about.failure, summary),
     section("partitions", "Partitions", "click one for its newest records", partitions.failure, rows), records.node);
   const update = (status) => {
-    redraw(hints, hintNotes(status, (hint) => hint.topic === topic));
+    const mirror = status.mirrors?.find((one) => one.topic === topic);
+    redraw(hints, hintNotes(status, (hint) => hint.topic === topic),
+      mirror && section("mirror", "Mirror", null, table(MIRROR_COLUMNS, [mirror])));
     about.refresh();
     partitions.refresh();
   };

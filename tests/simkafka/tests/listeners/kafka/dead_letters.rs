@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use corelog_base::{TimestampMs, TopicId};
+use corelog_base::{Role, TimestampMs, TopicId};
 use corelog_record::{BatchBuilder, Codec, Header, batches, records};
 use corelog_wire::kafka::ErrorCode;
 
+use super::alter_mirror::change;
+use super::rights::show;
 use super::shares::{acknowledge, begin, configure, fetch, place, set};
 use crate::fixtures::kafka::{BROKER, GROUP};
 use crate::fixtures::node::{Client, Node, check};
@@ -177,6 +179,22 @@ fn a_topic_that_takes_no_dead_letters_holds_the_group_up_no_more_than_none() {
         );
         let internal = set(&mut client, (GROUP, "g"), TOPIC_NAME, "__x").await;
         assert_eq!(internal, ErrorCode::INVALID_CONFIG);
+    });
+}
+
+#[test]
+fn dead_letters_wait_for_a_fence_to_be_lifted() {
+    check(|node| async move {
+        let fenced = node.topic("dlq.t", &[TAKES]).await;
+        let (mut client, topic, epoch) = group(&node, "dlq.t").await;
+        show(&mut client, &change(fenced, 0, Role::Fenced), 0).await;
+        reject_all(&mut client, topic, epoch).await;
+        node.runtime().sleep(Duration::from_secs(2)).await;
+        assert_eq!(letters(&mut client, "dlq.t").await, [""; 0]);
+        show(&mut client, &change(fenced, 1, Role::Writable), 0).await;
+        until_start(&node, &mut client, 3).await;
+        let written = letters(&mut client, "dlq.t").await;
+        assert_eq!(written, rejected(["null:null"; 3]));
     });
 }
 

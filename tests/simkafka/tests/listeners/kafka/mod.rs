@@ -2,6 +2,7 @@
 
 mod aborted;
 mod admin;
+mod alter_mirror;
 mod audit;
 mod cluster;
 mod compressed;

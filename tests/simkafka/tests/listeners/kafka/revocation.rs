@@ -1,6 +1,7 @@
 //! A client that was revoked asks a node that has not heard of it.
 
 use corelog_auth::Hash;
+use corelog_base::Role;
 use corelog_cluster::{
     Acl, AclOperation, CLUSTER_RESOURCE, LEVEL, PatternType, Permission, PolicyRequest,
     ResourceType, ScramMechanism, UserChange,
@@ -9,6 +10,7 @@ use corelog_front::login::stored_credentials;
 use corelog_node::planted;
 use corelog_wire::kafka::{ApiKey, ResponseHeader};
 
+use super::alter_mirror;
 use super::login::login;
 use super::rights_cases::{Case, Topics, all, of, one};
 use crate::fixtures::logins::{SECOND, scram};
@@ -107,7 +109,7 @@ async fn ask_late(trio: &Trio, late: i32, cases: &[Case]) -> Vec<String> {
 }
 
 /// Each of them would change the metadata.
-fn changes(topics: Topics) -> Vec<Case> {
+fn changes(topics: Topics, level: u16) -> Vec<Case> {
     use ApiKey::{AlterClientQuotas, AlterConfigs, AlterUserScramCredentials, CreateAcls};
     let mut cases = all(topics);
     cases.retain(|case| {
@@ -125,6 +127,10 @@ fn changes(topics: Topics) -> Vec<Case> {
         Case::of(of! { AlterPartitionReassignmentsRequest timeout_ms: 30_000,
             topics: one! { ReassignableTopic name: topics.name, corelog_copies: 1 } }),
     ]);
+    if level == LEVEL {
+        cases.push(alter_mirror::creation("mirror"));
+        cases.push(alter_mirror::change(topics.id, 0, Role::Fenced));
+    }
     cases
 }
 
@@ -132,13 +138,10 @@ fn check_nothing_changes(revocation: PolicyRequest) {
     for level in [LEVEL, 5] {
         let revocation = revocation.clone();
         planted::register_level(level);
-        trio::check_with([LOGINS; 3], async |trio| {
+        trio::check_with([LOGINS; 3], async move |trio| {
             let (name, doomed) = ("orders", trio.topic("doomed", &[0, 1, 2]).await);
-            let cases = changes(Topics {
-                name,
-                id: trio.topic(name, &[0, 1, 2]).await,
-                doomed,
-            });
+            let id = trio.topic(name, &[0, 1, 2]).await;
+            let cases = changes(Topics { name, id, doomed }, level);
             let stays_connected = matches!(revocation, PolicyRequest::DeleteAcls(_));
             let controller = revoke_behind(&trio, 2, revocation).await;
             let state = || trio.broker(controller).image(|image| image.snapshot());

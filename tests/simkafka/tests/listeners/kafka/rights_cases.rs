@@ -255,4 +255,6 @@ cases! {
     0.. => [group(Delete, "resting"), topic(Read, t.name)],
         { DeleteShareGroupOffsetsRequest group_id: "resting", topics: one! { DeleteShareGroupOffsetsRequestTopic topic_name: t.name } }
     0.. => [group(Read, "streaming")], { StreamsGroupTopologyDescriptionUpdateRequest group_id: "streaming" }
+    0.. => [cluster(ClusterAction), topic(Write, t.name)], { MirrorAppendRequest holder: 1, parts: one! { MirrorAppendPart topic_id: t.id } }
+    0.. => [cluster(Describe), topic(Describe, t.name)], { AlterMirrorRequest partitions: one! { MirrorPartition topic: t.name } }
 }

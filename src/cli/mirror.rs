@@ -1,0 +1,174 @@
+//! `corelog mirror`: its subcommands, the source's settings, and `run`.
+
+use std::path::PathBuf;
+use std::pin::pin;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::builder::BoolishValueParser;
+use clap::{Args, Subcommand, value_parser};
+use corelog_client::{Client, Options};
+use corelog_logging::Format as LogFormat;
+use corelog_mirror::{Error, Kind, RunOptions, Selection, Sides};
+
+use super::common::{Common, EXIT_UNREACHABLE, Failure, run};
+use super::credentials::Route;
+use super::mirror_status::{StatusArgs, status};
+use super::mirror_switch::{FailbackArgs, FailoverArgs, PromoteArgs, failback, failover, promote};
+use super::quantity::parse_size;
+use super::stop::Stop;
+use super::terminal::visible;
+
+/// Mirror topics of Kafka or another corelog at the same offsets, and take them over.
+///
+/// In all subcommands, -b and -F name the destination, and --source names the other cluster.
+#[derive(Args)]
+pub(crate) struct Mirror {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Mirror topics and their groups' offsets until stopped. It stores nothing, and can be restarted at any time.
+    Run(RunArgs),
+    /// Show each topic's role and lag, and which groups are safe to move. It asks only the destination.
+    Status(StatusArgs),
+    /// Stop writes at the source, wait for its last records, and make the topics writable here.
+    Promote(PromoteArgs),
+    /// Make the topics writable here without the source. Records that were not mirrored yet are lost.
+    Failover(FailoverArgs),
+    /// Give promoted topics back to the source, and mirror them again.
+    Failback(FailbackArgs),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct SourceArgs {
+    /// A client.properties for the source: bootstrap.servers, and its TLS and SASL settings.
+    #[arg(long, env = "CORELOG_MIRROR_SOURCE", value_name = "FILE")]
+    source: PathBuf,
+}
+
+#[derive(Args)]
+struct RunArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Names or patterns, such as 'orders-*'. New topics that match are mirrored too.
+    #[arg(long, alias = "topic", required = true, num_args = 1.., value_delimiter = ',')]
+    #[arg(env = "CORELOG_MIRROR_TOPICS", value_name = "PATTERN")]
+    topics: Vec<String>,
+    /// Add all ACLs of the source, and remove those that disappear there.
+    #[arg(long, env = "CORELOG_MIRROR_ACLS", value_parser = BoolishValueParser::new())]
+    acls: bool,
+    /// Delete records that the source has deleted, and follow settings that keep less.
+    #[arg(long, env = "CORELOG_MIRROR_FOLLOW_DELETES", value_parser = BoolishValueParser::new())]
+    follow_deletes: bool,
+    /// At most so many bytes per second, such as 50MB.
+    #[arg(long, env = "CORELOG_MIRROR_RATE", value_name = "BYTES", value_parser = rate)]
+    rate: Option<u64>,
+    /// The replication factor of new topics. Without it: the destination's default.
+    #[arg(long, env = "CORELOG_MIRROR_REPLICAS", value_name = "N", value_parser = value_parser!(i16).range(1..))]
+    replicas: Option<i16>,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Mirror {
+    pub(crate) fn run(self) -> ExitCode {
+        match self.command {
+            Command::Run(arguments) => run(until_stopped(arguments)),
+            Command::Status(arguments) => run(status(arguments)),
+            Command::Promote(arguments) => run(promote(arguments)),
+            Command::Failover(arguments) => run(failover(arguments)),
+            Command::Failback(arguments) => run(failback(arguments)),
+        }
+    }
+}
+
+impl SourceArgs {
+    pub(crate) async fn connect(&self, destination: Client) -> Result<Sides, Failure> {
+        let explained = |mut failure: Failure| {
+            // The usual hint names -b, which is the destination here.
+            if failure.code == EXIT_UNREACHABLE {
+                let path = self.source.display();
+                failure.hint = Some(format!(
+                    "Is the source running? Check bootstrap.servers in {path}."
+                ));
+            } else if !self.source.exists() {
+                failure.hint = Some("--source names a file with the line bootstrap.servers=HOST:PORT, and any TLS and SASL settings.".into());
+            }
+            of_side("source", failure)
+        };
+        let route = Route::of_file(&self.source).map_err(explained)?;
+        let source = route.client(options()).await.map_err(explained)?;
+        Ok(Sides::of(source, destination).await?)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let message = visible(&error.to_string());
+        match &error.kind {
+            Kind::Client(cause) => Self {
+                message,
+                ..Self::of(cause)
+            },
+            Kind::Invalid => Self::usage(message),
+            Kind::Refused | Kind::TimedOut => Self::refused(message),
+        }
+    }
+}
+
+fn of_side(side: &str, failure: Failure) -> Failure {
+    Failure {
+        message: format!("the {side}: {}", failure.message),
+        ..failure
+    }
+}
+
+/// Quotas can name this client id.
+fn options() -> Options {
+    Options {
+        client_id: "corelog-mirror".to_owned(),
+        ..Options::default()
+    }
+}
+
+fn rate(text: &str) -> Result<u64, String> {
+    match parse_size(text)? {
+        0 => Err("give more than 0, or leave it out for no limit".to_owned()),
+        bytes => Ok(bytes as u64),
+    }
+}
+
+/// The mirror stores nothing, so a signal may end it at any point.
+async fn until_stopped(arguments: RunArgs) -> Result<(), Failure> {
+    let mut stop = Stop::listen()?;
+    if arguments.common.is_json() {
+        corelog_logging::configure(corelog_logging::level(), LogFormat::Json);
+    }
+    let mut running = pin!(mirror(arguments));
+    let ended = loop {
+        tokio::select! {
+            ended = &mut running => break ended,
+            _ = stop.asked() => break Ok(()),
+            () = tokio::time::sleep(Duration::from_secs(1)) => corelog_logging::log_due_repeats(),
+        }
+    };
+    corelog_logging::flush_repeats();
+    ended
+}
+
+async fn mirror(arguments: RunArgs) -> Result<(), Failure> {
+    let wanted = RunOptions {
+        topics: Selection::parse(&arguments.topics)?,
+        acls: arguments.acls,
+        follow_deletes: arguments.follow_deletes,
+        rate: arguments.rate,
+        replicas: arguments.replicas,
+    };
+    let destination = arguments.common.client_with(options()).await;
+    let destination = destination.map_err(|failure| of_side("destination", failure))?;
+    let sides = arguments.source.connect(destination).await?;
+    Ok(corelog_mirror::run(sides, wanted).await?)
+}

@@ -1,0 +1,99 @@
+//! `corelog mirror status`.
+
+use clap::Args;
+use corelog_mirror::{GroupStatus, Selection, Status, TopicStatus};
+use serde_json::json;
+
+use super::common::{Common, Failure, despite_offline, print, print_json, table};
+use super::terminal::visible;
+
+#[derive(Args)]
+pub(crate) struct StatusArgs {
+    /// Names or patterns, such as 'orders-*'. Without them: all mirrored topics.
+    #[arg(value_name = "PATTERN")]
+    topics: Vec<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn status(arguments: StatusArgs) -> Result<(), Failure> {
+    let StatusArgs { topics, common } = arguments;
+    let selection = (!topics.is_empty())
+        .then(|| Selection::parse(&topics))
+        .transpose()?;
+    let client = common.client().await?;
+    let status = corelog_mirror::status(&client, selection.as_ref()).await?;
+    if status.topics.is_empty() && selection.is_some() {
+        return Err(Failure {
+            hint: Some("'corelog mirror status' shows all mirrored topics.".to_owned()),
+            ..Failure::refused(format!("no mirrored topic matches {}", topics.join(", ")))
+        });
+    }
+    match common.is_json() {
+        true => print_json(&json!(status))?,
+        false => print(&text(&status))?,
+    }
+    despite_offline("the lag is not known", &status.offline)
+}
+
+fn text(status: &Status) -> String {
+    if status.topics.is_empty() {
+        return "No topic is mirrored. Start with 'corelog mirror run --source FILE --topics PATTERN'.\n".to_owned();
+    }
+    let head = [
+        "TOPIC",
+        "ROLE",
+        "STATE",
+        "LAG",
+        "LAG SECONDS",
+        "SKIPPED",
+        "MESSAGE",
+    ];
+    let rows: Vec<_> = status.topics.iter().map(topic_row).collect();
+    let mut parts = vec![table(&head, &rows)];
+    if !status.groups.is_empty() {
+        let rows: Vec<_> = status.groups.iter().map(group_row).collect();
+        parts.push(table(&["GROUP", "SAFE TO MOVE", "WHY"], &rows));
+    }
+    for (title, lines) in [
+        (
+            "Users that only the source has (add them with 'corelog user create')",
+            &status.missing_users,
+        ),
+        (
+            "ACLs that may be a promotion's fence (if not, add them with 'corelog acl deny')",
+            &status.missing_acls,
+        ),
+        ("ACLs that only the destination has", &status.extra_acls),
+        ("Warnings", &status.warnings),
+    ] {
+        if !lines.is_empty() {
+            let lines: Vec<_> = lines.iter().map(|line| visible(line)).collect();
+            parts.push(format!("{title}:\n  {}\n", lines.join("\n  ")));
+        }
+    }
+    parts.join("\n")
+}
+
+fn topic_row(topic: &TopicStatus) -> Vec<String> {
+    let unknown = || "-".to_owned();
+    let direction = if topic.reverse { ", reverse" } else { "" };
+    vec![
+        topic.topic.clone(),
+        format!("{}{direction}", topic.role),
+        topic.state.to_owned(),
+        topic
+            .lag_records
+            .map_or_else(unknown, |lag| lag.to_string()),
+        topic
+            .lag_seconds
+            .map_or_else(unknown, |lag| format!("{lag:.1}")),
+        topic.skipped_offsets.to_string(),
+        topic.message.clone(),
+    ]
+}
+
+fn group_row(group: &GroupStatus) -> Vec<String> {
+    let answer = if group.safe_to_move { "yes" } else { "no" };
+    vec![group.group.clone(), answer.to_owned(), group.why.clone()]
+}

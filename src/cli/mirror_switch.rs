@@ -1,0 +1,184 @@
+//! `corelog mirror promote`, `failover` and `failback`.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use clap::Args;
+use corelog_mirror::Error;
+use corelog_mirror::switch::{Failback, Failover, Line, Promotion};
+use serde_json::{Value, json};
+
+use super::common::{Common, Failure, print, print_json, say};
+use super::mirror::SourceArgs;
+use super::quantity::parse_duration;
+use super::terminal::visible;
+
+#[derive(Args)]
+pub(crate) struct PromoteArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Send new records back to the source, so that 'failback' can return to it. This also works after a failover.
+    #[arg(long)]
+    reverse: bool,
+    /// Set no fence at the source, because you have stopped the producers.
+    #[arg(long)]
+    no_fence: bool,
+    /// The mirror's principal at the source, which the fence spares. Without it: the user in the source's settings.
+    /// A login by certificate or token needs it for --reverse.
+    #[arg(long, value_name = "User:NAME", value_parser = parse_principal)]
+    source_principal: Option<String>,
+    /// Give up after this time, and lift the fence.
+    #[arg(long, default_value = "30s", value_name = "TIME", value_parser = parse_duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    choice: Choice,
+}
+
+#[derive(Args)]
+pub(crate) struct FailoverArgs {
+    #[command(flatten)]
+    choice: Choice,
+}
+
+#[derive(Args)]
+pub(crate) struct FailbackArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Append the missing records at whatever offsets the source gives them, each at least once.
+    #[arg(long)]
+    new_offsets: bool,
+    /// Give up waiting after this time, and take writes here again.
+    #[arg(long, default_value = "30s", value_name = "TIME", value_parser = parse_duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    choice: Choice,
+}
+
+#[derive(Args)]
+struct Choice {
+    /// The topics, by name or by a pattern such as 'orders-*'.
+    #[arg(value_name = "TOPIC", required = true)]
+    topics: Vec<String>,
+    /// Only show what would be done.
+    #[arg(long, visible_alias = "dry-run")]
+    dry: bool,
+    /// Go on without asking.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), Failure> {
+    let choice = arguments.choice;
+    let destination = choice.common.client().await?;
+    let command = Promotion {
+        sides: arguments.source.connect(destination).await?,
+        reverse: arguments.reverse,
+        no_fence: arguments.no_fence,
+        principal: arguments.source_principal,
+        timeout: arguments.timeout,
+    };
+    let plan = command.plan(&choice.topics).await.map_err(failure)?;
+    choice
+        .carry_out(plan.lines.clone(), command.run(plan))
+        .await
+}
+
+pub(crate) async fn failover(arguments: FailoverArgs) -> Result<(), Failure> {
+    let choice = arguments.choice;
+    let destination = choice.common.client().await?;
+    let command = Failover { destination };
+    let plan = command.plan(&choice.topics).await.map_err(failure)?;
+    choice
+        .carry_out(plan.lines.clone(), command.run(plan))
+        .await
+}
+
+pub(crate) async fn failback(arguments: FailbackArgs) -> Result<(), Failure> {
+    let choice = arguments.choice;
+    let destination = choice.common.client().await?;
+    let command = Failback {
+        sides: arguments.source.connect(destination).await?,
+        new_offsets: arguments.new_offsets,
+        timeout: arguments.timeout,
+    };
+    let plan = command.plan(&choice.topics).await.map_err(failure)?;
+    choice
+        .carry_out(plan.lines.clone(), command.run(plan))
+        .await
+}
+
+impl Choice {
+    async fn carry_out(
+        &self,
+        plan: Vec<Line>,
+        run: impl Future<Output = Result<Vec<Line>, Error>>,
+    ) -> Result<(), Failure> {
+        match self.common.is_json() {
+            true => plan.iter().for_each(|line| say(&line.to_string())),
+            // A reader that went away must not look like a command that has done its work.
+            false => print(&text(&plan)).map_err(|_| {
+                Failure::refused("the plan can't be printed, so nothing was changed")
+            })?,
+        }
+        let done = if self.dry {
+            say("Nothing was changed.");
+            Vec::new()
+        } else {
+            self.confirm()?;
+            say("If this command is interrupted, run it again.");
+            Box::pin(run).await.map_err(failure)?
+        };
+        match self.common.is_json() {
+            true => {
+                print_json(&json!({"plan": values(&plan), "done": values(&done), "dry": self.dry}))
+            }
+            false => print(&text(&done)),
+        }
+    }
+
+    fn confirm(&self) -> Result<(), Failure> {
+        if self.yes || !io::stdin().is_terminal() {
+            return Ok(());
+        }
+        say("Go on? [y/N]");
+        let mut answer = String::new();
+        let read = io::stdin().read_line(&mut answer);
+        read.map_err(|error| Failure::usage(format!("read the answer: {error}")))?;
+        match matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+            true => Ok(()),
+            false => Err(Failure::refused("nothing was changed")),
+        }
+    }
+}
+
+/// These errors have a line per topic.
+fn failure(error: Error) -> Failure {
+    let lines: Vec<String> = error.to_string().lines().map(visible).collect();
+    Failure {
+        message: lines.join("\n"),
+        ..Failure::from(error)
+    }
+}
+
+fn parse_principal(text: &str) -> Result<String, String> {
+    match text.split_once(':') {
+        Some((kind, name)) if !kind.is_empty() && !["", "*"].contains(&name) => Ok(text.to_owned()),
+        _ => Err("name one principal with its type, such as User:mirror".to_owned()),
+    }
+}
+
+fn text(lines: &[Line]) -> String {
+    lines
+        .iter()
+        .map(|line| visible(&line.to_string()) + "\n")
+        .collect()
+}
+
+fn values(lines: &[Line]) -> Value {
+    lines
+        .iter()
+        .map(|line| json!({"topic": line.topic, "message": line.text}))
+        .collect()
+}

@@ -1,0 +1,198 @@
+//! Batches as the leader stores them, markers and aborted records included.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use corelog_base::{Offset, ProducerId, TopicId};
+use corelog_record::batches;
+use corelog_wire::kafka::{ErrorCode, FetchResponse, PartitionData};
+
+use crate::backoff::Backoff;
+use crate::error::check;
+use crate::fetch::{FetchLimits, Wanted, fetch_request};
+use crate::routed::leader;
+use crate::{Client, Connection, Error, Isolation, Kind, Reply, TopicFilter, TopicPartition};
+
+/// From this version on, Fetch names topics by their ids.
+const BY_ID_FROM: i16 = 13;
+/// Every message format has its version at this position.
+const MAGIC_AT: usize = 16;
+
+/// One partition of an answer.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct RawFetched {
+    /// Complete batches, back to back, with unchecked CRCs. The first may start before the offset that was asked for.
+    /// An answer without batches doesn't prove that the log has none.
+    pub batches: Bytes,
+    pub log_start: Offset,
+    /// A new leader's may be lower than the last leader's, for a while.
+    pub high_watermark: Offset,
+    pub last_stable: Offset,
+    /// The first offsets of aborted transactions, under [`Isolation::Committed`].
+    pub aborted: Vec<(Offset, ProducerId)>,
+}
+
+impl Connection {
+    /// One try, with an outcome for each of `wanted`, which names no partition twice. The outcome is None if the answer
+    /// leaves the partition out, as that of a throttling broker does.
+    ///
+    /// # Errors
+    /// Those of [`Connection::call`], or a refusal of the request.
+    pub async fn fetch_raw(
+        &self,
+        wanted: &[Wanted],
+        limits: FetchLimits,
+    ) -> Result<Vec<Option<Result<RawFetched, Error>>>, Error> {
+        let (range, request) = fetch_request(wanted, limits);
+        outcomes(&self.call(range, &request, limits.wait).await?, wanted)
+    }
+}
+
+impl Client {
+    /// Reads from the leader, and doesn't wait for new records. The first batch comes even if it exceeds `bytes_max`.
+    ///
+    /// # Errors
+    /// If the leader cannot be asked, or refuses, as with `OFFSET_OUT_OF_RANGE`. `Record` for message formats 0 and 1.
+    pub async fn fetch_raw(
+        &self,
+        partition: &TopicPartition,
+        from: Offset,
+        isolation: Isolation,
+        bytes_max: u32,
+    ) -> Result<RawFetched, Error> {
+        let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
+        let limits = FetchLimits {
+            wait: Duration::ZERO,
+            bytes_min: 1,
+            bytes_max,
+            partition_bytes_max: bytes_max,
+            isolation,
+        };
+        let mut backoff =
+            Backoff::new(self).unknown_topic_tries(self.options().unknown_topic_tries);
+        loop {
+            match self.fetch_raw_once(partition, from, limits).await {
+                Ok(fetched) => return Ok(fetched),
+                Err(error) => backoff.again(error).await?,
+            }
+            self.look_for_leaders(&partition.topic).await;
+        }
+    }
+
+    async fn fetch_raw_once(
+        &self,
+        partition: &TopicPartition,
+        from: Offset,
+        limits: FetchLimits,
+    ) -> Result<RawFetched, Error> {
+        if leader(&self.known(), partition).is_err() {
+            self.refresh_once(TopicFilter::Named(&[&partition.topic]))
+                .await?;
+        }
+        let known = self.known();
+        let node = leader(&known, partition)?;
+        let topic = &known.topics[&partition.topic];
+        let wanted = [Wanted {
+            partition: Arc::new(partition.clone()),
+            topic_id: topic.id,
+            from,
+            epoch: topic.partitions[&partition.partition].leader_epoch,
+        }];
+        let (range, request) = fetch_request(&wanted, limits);
+        let reply = self.call_node(node, range, &request, limits.wait).await?;
+        outcomes(&reply, &wanted)?
+            .pop()
+            .flatten()
+            .unwrap_or_else(|| {
+                let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+                Err(Error::broker(code, None, &format!("read {partition}")))
+            })
+    }
+}
+
+fn outcomes(
+    reply: &Reply,
+    wanted: &[Wanted],
+) -> Result<Vec<Option<Result<RawFetched, Error>>>, Error> {
+    let response: FetchResponse<'_> = reply.read()?;
+    check(response.error_code, None, || "fetch".to_owned())?;
+    let mut places = BTreeMap::new();
+    for (place, one) in wanted.iter().enumerate() {
+        let (id, name) = match reply.version >= BY_ID_FROM {
+            true => (one.topic_id, ""),
+            false => (TopicId::ZERO, one.partition.topic.as_str()),
+        };
+        places.insert((one.partition.partition.0, id, name), place);
+    }
+    let mut outcomes = vec![None; wanted.len()];
+    for topic in response.responses.iter() {
+        for data in topic.partitions.iter() {
+            if let Some(&place) = places.get(&(data.partition_index, topic.topic_id, topic.topic)) {
+                outcomes[place] = Some(outcome(&data, reply, &wanted[place]));
+            }
+        }
+    }
+    Ok(outcomes)
+}
+
+fn outcome(data: &PartitionData<'_>, reply: &Reply, wanted: &Wanted) -> Result<RawFetched, Error> {
+    check(data.error_code, None, || {
+        format!("read {}", wanted.partition)
+    })?;
+    let bytes = data.records.range().map(|range| reply.body.slice(range));
+    Ok(RawFetched {
+        batches: complete_batches(&bytes.unwrap_or_default())?,
+        log_start: Offset(data.log_start_offset),
+        high_watermark: Offset(data.high_watermark),
+        last_stable: Offset(data.last_stable_offset),
+        aborted: aborted_of(data),
+    })
+}
+
+pub(crate) fn aborted_of(data: &PartitionData<'_>) -> Vec<(Offset, ProducerId)> {
+    let entries = data
+        .aborted_transactions
+        .iter()
+        .flat_map(|list| list.iter());
+    entries
+        .map(|entry| (Offset(entry.first_offset), ProducerId(entry.producer_id)))
+        .collect()
+}
+
+/// Cuts off a partial batch. An unreadable batch is an error once it is the first.
+fn complete_batches(bytes: &Bytes) -> Result<Bytes, Error> {
+    // An old message may be shorter than a batch's header, and would pass for a partial batch.
+    if let Some(magic @ 0..=1) = bytes.get(MAGIC_AT).copied() {
+        let context = format!("the records have message format {magic}, from before Kafka 0.11");
+        return Err(Error::new(
+            Kind::Record(corelog_record::Kind::Magic),
+            context,
+        ));
+    }
+    batches(bytes).next().transpose()?;
+    let length: usize = batches(bytes).flatten().map(|(_, batch)| batch.len()).sum();
+    Ok(bytes.slice(..length))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partial_batch_is_cut_off_and_an_old_format_is_named() {
+        let batch = corelog_record::filler(Offset(0), 1);
+        let check = |parts: &[&[u8]]| {
+            let cut = complete_batches(&parts.concat().into());
+            cut.map(|bytes| bytes.len()).map_err(|error| error.kind)
+        };
+        assert_eq!(check(&[&batch, &batch[..60]]), Ok(61));
+        assert_eq!(check(&[&batch[..60]]), Ok(0));
+        assert_eq!(check(&[&batch, &[1; 70]]), Ok(61));
+        assert_eq!(
+            check(&[&[1; 34]]),
+            Err(Kind::Record(corelog_record::Kind::Magic))
+        );
+    }
+}

@@ -1,0 +1,93 @@
+//! The plans of the ACL follower, listing by listing.
+
+use corelog_base::TopicId;
+
+use super::*;
+
+fn write(permission: AclPermission) -> Vec<Acl> {
+    vec![Acl {
+        principal: "User:app".into(),
+        permission,
+        resource: AclResource::Topic,
+        name: "t".into(),
+        pattern: AclPattern::Literal,
+        operation: AclOperation::Write,
+        host: "*".into(),
+    }]
+}
+
+fn listings(source: &[Acl], destination: &[Acl], revision: u32) -> Listings {
+    let target = MirrorTarget {
+        revision,
+        role: Role::Mirror,
+        generation: 1,
+        source: TopicId::ZERO,
+        reverse: false,
+        note: Note::default().encode(),
+    };
+    Listings {
+        source: source.iter().cloned().collect(),
+        destination: destination.iter().cloned().collect(),
+        targets: [("t".to_owned(), target)].into(),
+    }
+}
+
+#[test]
+fn only_an_acl_that_was_seen_and_stays_away_is_removed() {
+    let (mut follower, acl) = (AclFollower::default(), write(AclPermission::Allow));
+    let absent = listings(&[], &acl, 1);
+    for _ in 0..3 {
+        assert_eq!(follower.plan(&absent).extra, acl);
+    }
+    assert_eq!(follower.plan(&listings(&acl, &[], 1)).add, acl);
+    for next in [&absent, &listings(&acl, &acl, 1), &absent] {
+        assert_eq!(follower.plan(next), Plan::default());
+    }
+    // The first removal fails.
+    for _ in 0..2 {
+        assert_eq!(follower.plan(&absent).remove, acl);
+    }
+    assert_eq!(follower.plan(&listings(&[], &[], 1)), Plan::default());
+    assert_eq!(follower.plan(&absent).extra, acl);
+}
+
+#[test]
+fn a_fence_is_never_added() {
+    let deny = write(AclPermission::Deny);
+    let plan = |listings: &Listings| AclFollower::default().plan(listings);
+    assert_eq!(plan(&listings(&deny, &[], 1)).add, deny);
+    let withheld = Plan {
+        withheld: deny.clone(),
+        ..Default::default()
+    };
+    let mut fenced = listings(&deny, &[], 3);
+    assert_eq!(plan(&fenced), withheld, "lifted after the listing");
+    let note = Note {
+        fence: vec!["User:app".into()],
+        ..Default::default()
+    };
+    fenced.targets.get_mut("t").unwrap().note = note.encode();
+    assert_eq!(plan(&fenced), Plan::default());
+    fenced.targets.clear();
+    assert_eq!(plan(&fenced), withheld, "the topic was deleted");
+}
+
+#[test]
+fn a_lifted_fence_removes_nothing() {
+    let (mut follower, deny) = (AclFollower::default(), write(AclPermission::Deny));
+    follower.plan(&listings(&deny, &deny, 2));
+    for _ in 0..3 {
+        assert_eq!(follower.plan(&listings(&[], &deny, 3)).extra, deny);
+    }
+}
+
+#[test]
+fn a_promoted_topic_keeps_its_acls() {
+    let (mut follower, acl) = (AclFollower::default(), write(AclPermission::Allow));
+    follower.plan(&listings(&acl, &acl, 1));
+    let mut promoted = listings(&[], &acl, 3);
+    promoted.targets.get_mut("t").unwrap().role = Role::Writable;
+    for _ in 0..3 {
+        assert_eq!(follower.plan(&promoted).extra, acl);
+    }
+}

@@ -1,0 +1,136 @@
+//! Connections to Kafka's leaders, its topics, and its permissions.
+
+use std::collections::BTreeMap;
+
+use corelog_base::{NodeId, PartitionIndex, TimestampMs};
+use corelog_client::{
+    Client, Connection, Error as ClientError, MirroredTopic, TopicFilter, TopicPartition,
+};
+use corelog_record::{BatchBuilder, Codec};
+use corelog_wire::kafka::ErrorCode;
+
+use super::piece::Piece;
+use crate::{Error, Kind, Sides};
+
+/// Checks that Kafka would take records and markers for this topic. Nothing is written: both requests name a partition
+/// that cannot exist, and Kafka checks permissions first.
+///
+/// # Errors
+/// Names the missing permission, or why Kafka cannot be asked.
+pub async fn check(sides: &Sides, topic: &str) -> Result<(), Error> {
+    if sides.source_has_roles {
+        return Ok(());
+    }
+    let kafka = &sides.source;
+    kafka
+        .topics(TopicFilter::Named(&[topic]))
+        .await
+        .map_err(at_kafka)?;
+    let first = TopicPartition::new(topic, PartitionIndex(0));
+    let leader = Leaders::default().of(kafka, &first).await?;
+    let nowhere = TopicPartition::new(topic, PartitionIndex(i32::MAX));
+    let passed = |outcome: Result<(), ClientError>| match outcome {
+        Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(()),
+        outcome => outcome.map_err(|mut error| {
+            error.context = format!("topic '{topic}'");
+            at_kafka(error)
+        }),
+    };
+    let mut batch = BatchBuilder::new(Codec::None);
+    batch
+        .push(TimestampMs(0), None, None, &[])
+        .expect("an empty record fits a batch");
+    passed(
+        leader
+            .produce_raw(&nowhere, batch.finish().freeze())
+            .await
+            .map(drop),
+    )?;
+    let producer = kafka.init_producer().await.map_err(at_kafka)?;
+    passed(leader.write_abort_markers(&nowhere, producer, 1).await)
+}
+
+/// At most one connection per broker. They have one user at a time, so no request waits behind another.
+#[derive(Default)]
+pub(super) struct Leaders(BTreeMap<NodeId, Connection>);
+
+impl Leaders {
+    pub(super) async fn of(
+        &mut self,
+        kafka: &Client,
+        at: &TopicPartition,
+    ) -> Result<Connection, Error> {
+        let broker = kafka.known_leader(at).map_err(at_kafka)?;
+        let connection = reopened(kafka, self.0.remove(&broker.node), &broker.address())
+            .await
+            .map_err(at_kafka)?;
+        self.0.insert(broker.node, connection.clone());
+        Ok(connection)
+    }
+}
+
+pub(super) async fn reopened(
+    client: &Client,
+    open: Option<Connection>,
+    address: &str,
+) -> Result<Connection, ClientError> {
+    match open.filter(|open| !open.is_ended() && open.address() == address) {
+        Some(open) => Ok(open),
+        None => client.open(address).await,
+    }
+}
+
+/// Whether the latest metadata shows another topic of this name.
+pub(super) fn is_replaced(kafka: &Client, topic: &MirroredTopic) -> bool {
+    let known = kafka.known();
+    let found = known.topics.get(&topic.name);
+    found.is_some_and(|found| found.error.is_none() && found.id != topic.target.source)
+}
+
+/// Adds the partitions that Kafka lacks by the latest metadata.
+pub(super) async fn add_partitions(kafka: &Client, topic: &MirroredTopic) -> Result<(), Error> {
+    let count = topic.partitions.cast_signed();
+    let last = PartitionIndex(count - 1);
+    let known = kafka.known();
+    let found = known
+        .topics
+        .get(&topic.name)
+        .filter(|found| found.error.is_none());
+    if found.is_none_or(|found| found.partitions.contains_key(&last)) {
+        return Ok(());
+    }
+    match kafka.create_partitions(&topic.name, count, false).await {
+        // That code says that the topic has grown meanwhile.
+        Err(error) if error.code() != Some(ErrorCode::INVALID_PARTITIONS) => Err(Error::of(
+            error,
+            "add partitions at the source, which needs Alter on the topic",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Kafka has refused the piece before any append, and may take its records in smaller batches.
+pub(super) fn wants_smaller(error: &Error, piece: &Piece) -> bool {
+    let codes = [
+        ErrorCode::MESSAGE_TOO_LARGE,
+        ErrorCode::RECORD_LIST_TOO_LARGE,
+    ]
+    .map(Some);
+    piece.count > 1 && matches!(&error.kind, Kind::Client(error) if codes.contains(&error.code()))
+}
+
+pub(super) fn at_kafka(error: ClientError) -> Error {
+    let context = match error.code() {
+        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+            "the way back needs Write on the source's topic"
+        }
+        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+            "the way back needs Alter on the source's cluster, or ClusterAction on older versions of Kafka"
+        }
+        Some(ErrorCode::MESSAGE_TOO_LARGE) => {
+            "the way back needs a larger max.message.bytes at the source"
+        }
+        _ => "write back to the source",
+    };
+    Error::of(error, context)
+}

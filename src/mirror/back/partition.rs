@@ -1,0 +1,162 @@
+//! What the writer of a partition and the reports to its leader share.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use corelog_base::{CopyState, MirrorReport, Offset};
+use corelog_client::{MirrorAppend, MirrorEnds, MirroredTopic, TopicPartition};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::hold::Hold;
+
+/// Beyond so many, the newest takes in later ends, which overstates the lag.
+const SEEN_ENDS_MAX: usize = 32;
+
+pub(super) struct Partition {
+    pub at: TopicPartition,
+    /// Each accepted report wakes the writer.
+    pub reported: Notify,
+    state: Mutex<State>,
+}
+
+/// Lets the writer work.
+pub(super) struct Grant {
+    pub topic: Arc<MirroredTopic>,
+    /// Another value is another hold.
+    pub since: Instant,
+    pub promotion_offset: Offset,
+    pub ends: MirrorEnds,
+}
+
+struct State {
+    topic: Arc<MirroredTopic>,
+    held: Option<(Hold, MirrorEnds)>,
+    promotion_offset: Option<Offset>,
+    /// The ends of corelog that have not gone back, and when each was first seen.
+    seen: VecDeque<(Offset, Instant)>,
+    report: MirrorReport,
+}
+
+impl Partition {
+    pub(super) fn new(at: TopicPartition, topic: Arc<MirroredTopic>) -> Self {
+        let mut state = State {
+            topic,
+            held: None,
+            promotion_offset: None,
+            seen: VecDeque::new(),
+            report: MirrorReport::default(),
+        };
+        state.doubt();
+        Self {
+            at,
+            reported: Notify::new(),
+            state: Mutex::new(state),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn topic(&self) -> Arc<MirroredTopic> {
+        Arc::clone(&self.state().topic)
+    }
+
+    pub(super) fn set_topic(&self, topic: Arc<MirroredTopic>) {
+        self.state().topic = topic;
+    }
+
+    pub(super) fn lacks_promotion_offset(&self) -> bool {
+        self.state().promotion_offset.is_none()
+    }
+
+    pub(super) fn set_promotion_offset(&self, offset: Offset) {
+        self.state().promotion_offset = Some(offset);
+    }
+
+    pub(super) fn grant(&self) -> Option<Grant> {
+        let state = self.state();
+        let (hold, ends) = state.held?;
+        Some(Grant {
+            topic: Arc::clone(&state.topic),
+            since: hold.exclusive_since(Instant::now())?,
+            promotion_offset: state.promotion_offset?,
+            ends,
+        })
+    }
+
+    pub(super) fn report(&self) -> MirrorAppend {
+        let mut state = self.state();
+        let mut report = state.report.clone();
+        let written = report.source_end.or(state.promotion_offset);
+        state.seen.retain(|(end, _)| Some(*end) > written);
+        if let (Some(written), Some((_, since)), Some((end, _))) =
+            (written, state.seen.front(), state.seen.back())
+        {
+            report.lag = since.elapsed();
+            report.lag_records = end.0.abs_diff(written.0);
+        }
+        MirrorAppend {
+            topic: state.topic.id,
+            partition: self.at.partition,
+            generation: state.topic.target.generation,
+            source: state.topic.target.source,
+            batches: Vec::new(),
+            log_start: None,
+            report: Some(report),
+            detail: None,
+        }
+    }
+
+    /// Takes the outcome of a report: None if it was refused or not answered.
+    pub(super) fn hear(&self, sent: Instant, ends: Option<MirrorEnds>) {
+        let mut state = self.state();
+        let before = state.held.take().map(|(hold, _)| hold);
+        let Some(ends) = ends else {
+            state.doubt();
+            return;
+        };
+        state.held = Some((Hold::renewed(before, sent, sent.elapsed()), ends));
+        let is_full = state.seen.len() == SEEN_ENDS_MAX;
+        match state.seen.back_mut() {
+            Some((last, _)) if is_full || *last >= ends.end => *last = ends.end,
+            _ => state.seen.push_back((ends.end, sent)),
+        }
+        self.reported.notify_one();
+    }
+
+    pub(super) fn set_equal(&self, end: Offset) {
+        self.state().report = MirrorReport {
+            source_end: Some(end),
+            ..MirrorReport::default()
+        };
+    }
+
+    pub(super) fn doubt(&self) {
+        self.state().doubt();
+    }
+
+    pub(super) fn set_trouble(&self, trouble: CopyState, message: String) {
+        let mut state = self.state();
+        if state.report.message != message {
+            tracing::warn!(
+                "the way back of {} is {}: {message}",
+                self.at,
+                trouble.name()
+            );
+        }
+        (state.report.state, state.report.message) = (trouble, message);
+    }
+}
+
+impl State {
+    /// Only logs that were found equal are reported as running. An earlier error says more, so it stays.
+    fn doubt(&mut self) {
+        if self.report.state == CopyState::Running {
+            self.report.state = CopyState::Retrying;
+            self.report.message =
+                "the way back waits until no earlier write can reach the source".to_owned();
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! What a partition's task knows of both clusters. Any change starts a new session.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use corelog_base::{LeaderEpoch, Offset, TopicId};
+use corelog_client::{MirrorAppend, TopicPartition, Wanted};
+
+use super::link::Halt;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Job {
+    pub(super) at: Arc<TopicPartition>,
+    pub(super) topic: Arc<TopicJob>,
+    pub(super) from: Result<Leader, Halt>,
+    pub(super) to: Result<Leader, Halt>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct TopicJob {
+    pub(super) id: TopicId,
+    pub(super) source: TopicId,
+    pub(super) generation: u32,
+    pub(super) duty: Duty,
+    /// On the way back, the promoted topic gets the reports too. This is its generation.
+    pub(super) promoted_generation: Option<u32>,
+    /// None until the source's settings were asked for.
+    pub(super) facts: Option<Result<Facts, Halt>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Duty {
+    Mirror,
+    /// Also fills a gap at the end of the log, because a promotion waits for equal ends.
+    Finish,
+    /// The topic is promoted. Looks for stranded offsets.
+    Watch,
+}
+
+/// What follows from a topic's settings.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Facts {
+    /// None unless the source compacts the topic.
+    pub(super) delete_retention: Option<Duration>,
+    /// What the mirror doesn't follow, for people.
+    pub(super) remark: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Leader {
+    pub(super) address: String,
+    pub(super) topic_id: TopicId,
+    pub(super) epoch: LeaderEpoch,
+}
+
+impl Job {
+    /// A part that carries nothing yet.
+    pub(super) fn part(&self) -> MirrorAppend {
+        MirrorAppend {
+            topic: self.topic.id,
+            partition: self.at.partition,
+            generation: self.topic.generation,
+            source: self.topic.source,
+            batches: Vec::new(),
+            log_start: None,
+            report: None,
+            detail: None,
+        }
+    }
+
+    pub(super) fn wanted(&self, leader: &Leader, from: Offset) -> Wanted {
+        Wanted {
+            partition: Arc::clone(&self.at),
+            topic_id: leader.topic_id,
+            from,
+            epoch: leader.epoch,
+        }
+    }
+
+    pub(super) fn remark(&self) -> &str {
+        match &self.topic.facts {
+            Some(Ok(facts)) => &facts.remark,
+            _ => "",
+        }
+    }
+}

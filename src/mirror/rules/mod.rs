@@ -1,0 +1,15 @@
+//! What the mirror makes of the source's answers. There is no I/O and no clock here, so the simulator uses the same rules.
+
+mod gaps;
+mod history;
+mod settings;
+mod stop;
+#[cfg(test)]
+#[path = "rules_test.rs"]
+mod tests;
+
+pub use corelog_client::{PartitionProducer, RawFetched};
+pub use gaps::{Plan, Position, plan, plan_last_gap};
+pub use history::{compare, compared_offset, first_header, reported_divergence};
+pub(crate) use settings::{Changes, SETTINGS, Settings, changes, delete_retention, effective};
+pub use stop::Stop;

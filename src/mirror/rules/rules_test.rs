@@ -1,0 +1,240 @@
+use std::time::Duration;
+
+use bytes::BytesMut;
+use corelog_base::{LeaderEpoch, MirrorStanding, Offset, ProducerId, TimestampMs};
+use corelog_record::{BatchBuilder, BatchHeader, Codec, batches, filler, verify};
+
+use super::*;
+
+fn batch(base: i64, count: usize) -> BytesMut {
+    let mut builder = BatchBuilder::new(Codec::None);
+    builder.stamp(Offset(base), LeaderEpoch(40));
+    for _ in 0..count {
+        builder.push(TimestampMs(1), None, None, &[]).unwrap();
+    }
+    builder.finish()
+}
+
+fn answer(log: std::ops::Range<i64>, all: &[BytesMut]) -> RawFetched {
+    RawFetched {
+        batches: all.concat().into(),
+        log_start: Offset(log.start),
+        high_watermark: Offset(log.end),
+        ..RawFetched::default()
+    }
+}
+
+fn at(end: i64) -> Position {
+    Position {
+        end: Offset(end),
+        ..Position::default()
+    }
+}
+
+fn compacted(end: i64, lag_seconds: u64) -> Position {
+    Position {
+        delete_retention: Some(Duration::from_secs(10)),
+        lag: Duration::from_secs(lag_seconds),
+        ..at(end)
+    }
+}
+
+/// `expected` has a letter per batch (records, filler, marker), with its count of offsets.
+#[track_caller]
+fn check(at: &Position, fetched: &RawFetched, expected: &str) -> Plan {
+    let plan = plan(at, fetched).unwrap();
+    let (mut found, mut end) = (Vec::new(), at.end);
+    for batch in plan.batches.iter().flat_map(|bytes| batches(bytes)) {
+        let header = verify(batch.unwrap().1).unwrap();
+        assert_eq!(header.base_offset, end);
+        let letter = match (header.is_filler(), header.attributes.is_control()) {
+            (true, _) => 'f',
+            (_, true) => 'm',
+            _ => 'r',
+        };
+        found.push(format!("{letter}{}", header.next_offset().0 - end.0));
+        end = header.next_offset();
+    }
+    assert_eq!((found.join(" ").as_str(), plan.end), (expected, end));
+    plan
+}
+
+#[test]
+fn gaps_are_filled_only_up_to_a_batch() {
+    let fetched = answer(0..30, &[batch(0, 2), batch(2, 1), batch(3, 1), batch(9, 2)]);
+    let plan = check(&at(2), &fetched, "r1 r1 f5 r2");
+    assert_eq!(
+        (plan.batches.len(), plan.skipped, plan.log_start),
+        (3, None, None)
+    );
+    assert!(
+        fetched
+            .batches
+            .as_ptr_range()
+            .contains(&plan.batches[0].as_ptr())
+    );
+    check(&at(4), &fetched, "f5 r2");
+    check(&at(2), &answer(5..30, &[]), "");
+    check(
+        &at(2),
+        &answer(0..9, &[filler(Offset(0), 8), batch(8, 1)]),
+        "f6 r1",
+    );
+}
+
+#[test]
+fn a_late_start_is_trimmed_and_is_no_loss() {
+    let inside = check(&at(0), &answer(7..9, &[batch(5, 4)]), "f5 r4");
+    assert_eq!((inside.log_start, inside.skipped), (Some(Offset(7)), None));
+    let far = 10_i64.pow(12);
+    let empty = plan(&at(0), &answer(far..far, &[])).unwrap();
+    assert_eq!(
+        (empty.batches[0].len(), empty.log_start),
+        (466 * 61, Some(Offset(far)))
+    );
+    assert!(plan(&at(0), &answer(i64::MAX..i64::MAX, &[])).is_err());
+}
+
+#[test]
+fn a_later_start_deletes_only_if_that_was_asked_for() {
+    assert!(check(&at(9), &answer(5..9, &[]), "").is_empty());
+    let following = Position {
+        follow_deletes: true,
+        ..at(9)
+    };
+    assert_eq!(
+        check(&following, &answer(5..9, &[]), "").log_start,
+        Some(Offset(5))
+    );
+}
+
+#[test]
+fn overtaken_transactions_are_aborted_within_the_gap() {
+    let producer = |id, open_from| PartitionProducer {
+        producer: ProducerId(id),
+        epoch: 0,
+        coordinator_epoch: -1,
+        last_timestamp: TimestampMs(1),
+        open_from,
+    };
+    let producers = vec![
+        producer(1, Some(Offset(0))),
+        producer(2, None),
+        producer(3, Some(Offset(1))),
+    ];
+    let open = Position { producers, ..at(3) };
+    let skipping = check(&open, &answer(8..11, &[batch(10, 1)]), "m1 m1 f5 r1");
+    assert_eq!(
+        (skipping.skipped, skipping.log_start),
+        (Some(Offset(3)..Offset(8)), None)
+    );
+    check(&open, &answer(4..5, &[batch(3, 2)]), "r2");
+    assert_eq!(
+        plan(&open, &answer(4..4, &[])),
+        Err(Stop::OpenTransactions(Offset(3)))
+    );
+}
+
+#[test]
+fn a_compacted_gap_after_a_long_lag_stops() {
+    let gap = answer(0..6, &[batch(5, 1)]);
+    check(&compacted(2, 9), &gap, "f3 r1");
+    check(&compacted(0, 11), &gap, "f5 r1");
+    check(&compacted(5, 11), &gap, "r1");
+    assert_eq!(
+        plan(&compacted(2, 11), &gap),
+        Err(Stop::Tombstones(Offset(2)))
+    );
+}
+
+#[test]
+fn only_a_compacted_log_ends_in_a_gap() {
+    let end = |at| plan_last_gap(&at, &answer(0..9, &[])).unwrap().end;
+    assert_eq!((end(compacted(2, 0)), end(at(2))), (Offset(9), Offset(2)));
+}
+
+#[test]
+fn another_history_is_told_from_compaction() {
+    let ours = first_header(&batch(4, 3)).unwrap();
+    let crc = !ours.crc;
+    for (theirs, is_same) in [
+        (
+            BatchHeader {
+                leader_epoch: LeaderEpoch(1),
+                ..ours
+            },
+            true,
+        ),
+        (
+            BatchHeader {
+                crc,
+                record_count: 1,
+                ..ours
+            },
+            true,
+        ),
+        (first_header(&batch(7, 1)).unwrap(), true),
+        (BatchHeader { crc, ..ours }, false),
+        (
+            BatchHeader {
+                producer_id: ProducerId(1),
+                record_count: 1,
+                ..ours
+            },
+            false,
+        ),
+        (first_header(&batch(5, 3)).unwrap(), false),
+    ] {
+        assert_eq!(compare(&ours, &theirs).is_ok(), is_same, "{theirs:?}");
+    }
+    assert_eq!(
+        plan(&at(7), &answer(0..8, &[batch(5, 3)])),
+        Err(Stop::Diverged(Offset(5)))
+    );
+}
+
+#[test]
+fn records_of_an_earlier_role_are_not_compared() {
+    let compared = |end| {
+        compared_offset(&MirrorStanding {
+            role_offset: Offset(5),
+            end: Offset(end),
+            ..MirrorStanding::default()
+        })
+    };
+    assert_eq!((compared(5), compared(6)), (None, Some(Offset(5))));
+}
+
+#[test]
+fn a_setting_that_keeps_less_is_withheld() {
+    for (key, theirs, ours, set, is_withheld) in [
+        ("retention.ms", "-1", "5", Some("-1"), false),
+        ("retention.ms", "5", "-1", None, true),
+        ("min.compaction.lag.ms", "0", "5", None, true),
+        ("segment.bytes", "100", "2000000", Some("1048576"), false),
+        ("cleanup.policy", "compact,delete", "delete", None, true),
+        ("cleanup.policy", "compact", "delete", Some(""), true),
+        (
+            "cleanup.policy",
+            "delete,compact",
+            "compact,delete",
+            None,
+            false,
+        ),
+        ("min.insync.replicas", "2", "1", None, false),
+    ] {
+        let of = |value: &str| effective([(key.to_owned(), value.to_owned())].into());
+        let found = changes(&of(theirs), &of(ours), false);
+        assert_eq!(
+            (
+                found.set.get(key).map(String::as_str),
+                !found.withheld.is_empty()
+            ),
+            (set, is_withheld),
+            "{key}={theirs}"
+        );
+        if is_withheld {
+            assert_eq!(changes(&of(theirs), &of(ours), true).set, of(theirs));
+        }
+    }
+}

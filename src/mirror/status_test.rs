@@ -1,0 +1,105 @@
+//! What `status` makes of late, partial and missing reports.
+
+use corelog_base::{MirrorTarget, TopicId};
+
+use super::*;
+
+/// A running mirror. Its one group has offsets in so many topics.
+fn view(obstacle: Option<&str>, topics: usize) -> View {
+    let verdict = Verdict {
+        group: "g".into(),
+        obstacle: obstacle.map(str::to_owned),
+        topics,
+    };
+    let detail = Detail {
+        generation: 1,
+        groups: vec![verdict],
+        ..Default::default()
+    };
+    let standing = MirrorStanding {
+        role: Role::Mirror,
+        report: Some(Default::default()),
+        detail: Some((detail.encode(), Duration::ZERO)),
+        ..Default::default()
+    };
+    let target = MirrorTarget {
+        revision: 1,
+        role: Role::Mirror,
+        generation: 1,
+        source: TopicId::ZERO,
+        reverse: false,
+        note: Note::default().encode(),
+    };
+    View {
+        topic: MirroredTopic {
+            name: "t".into(),
+            id: TopicId::ZERO,
+            partitions: 1,
+            target,
+        },
+        partitions: vec![Some(standing)],
+        is_shown: true,
+    }
+}
+
+/// The topic's state and lag, and whether the group is safe.
+fn after(change: impl FnOnce(&mut MirrorStanding)) -> (&'static str, Option<u64>, bool) {
+    let mut view = view(None, 1);
+    change(view.partitions[0].as_mut().unwrap());
+    let status = summary(&[view]);
+    (
+        status.topics[0].state,
+        status.topics[0].lag_records,
+        status.groups[0].safe_to_move,
+    )
+}
+
+#[test]
+fn old_news_is_never_safe() {
+    let old = Duration::from_secs(31);
+    assert_eq!(after(|_| {}), ("running", Some(0), true));
+    assert_eq!(after(|one| one.report = None), ("silent", None, false));
+    assert_eq!(
+        after(|one| one.report.as_mut().unwrap().1 = old),
+        ("silent", None, false)
+    );
+    assert_eq!(
+        after(|one| one.detail.as_mut().unwrap().1 = old),
+        ("running", Some(0), false)
+    );
+    assert_eq!(
+        after(|one| one.report.as_mut().unwrap().0.state = CopyState::Stopped),
+        ("stopped", None, false)
+    );
+}
+
+#[test]
+fn a_group_is_judged_also_by_topics_that_are_not_shown() {
+    let is_safe = |other: View| {
+        let status = summary(&[
+            view(None, 2),
+            View {
+                is_shown: false,
+                ..other
+            },
+        ]);
+        assert_eq!(status.topics.len(), 1);
+        status.groups[0].safe_to_move
+    };
+    assert!(is_safe(view(None, 2)));
+    assert!(!is_safe(view(Some("it lags"), 2)));
+    assert!(!is_safe(View {
+        partitions: vec![None],
+        ..view(None, 2)
+    }));
+}
+
+#[test]
+fn verdicts_end_with_their_role() {
+    let mut view = view(None, 1);
+    let target = &mut view.topic.target;
+    (target.role, target.generation, target.reverse) = (Role::Writable, 2, true);
+    let status = summary(&[view]);
+    assert_eq!(status.topics[0].role, "promoting");
+    assert_eq!((status.groups.len(), status.warnings.len()), (0, 1));
+}

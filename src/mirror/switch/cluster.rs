@@ -1,0 +1,256 @@
+//! The calls to one cluster. An answer has all that was asked for, or it is an error that names the cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use corelog_base::{MirrorStanding, Offset};
+use corelog_client::{
+    Client, Error as ClientError, FoundOffset, Isolation, MirroredTopic, OffsetAt, TopicFilter,
+    TopicMetadata, TopicPartition,
+};
+use corelog_wire::kafka::ErrorCode;
+use tokio::time::{Instant, sleep};
+
+use super::record::{Record, is_unchanged, partitions};
+use super::rules::{refuse, unready};
+use super::wait::{LOOK_EVERY, Obstacle, Wait, all};
+use crate::{Error, Kind, Selection};
+
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(15);
+
+pub(super) type Each<T> = BTreeMap<TopicPartition, T>;
+
+#[derive(Clone, Copy)]
+pub(super) struct Cluster<'a> {
+    pub client: &'a Client,
+    pub side: &'static str,
+}
+
+impl<'a> Cluster<'a> {
+    pub(super) fn source(client: &'a Client) -> Self {
+        Self {
+            client,
+            side: "source",
+        }
+    }
+
+    pub(super) fn destination(client: &'a Client) -> Self {
+        Self {
+            client,
+            side: "destination",
+        }
+    }
+
+    pub(super) fn failed(self, what: &str, error: ClientError) -> Error {
+        Error::of(error, format!("{what} at the {}", self.side))
+    }
+
+    async fn mirrored(self) -> Result<BTreeMap<String, MirroredTopic>, Error> {
+        let topics = self.client.mirrored_topics().await;
+        let topics = topics.map_err(|error| self.failed("list the mirrors", error))?;
+        Ok(topics
+            .into_iter()
+            .map(|topic| (topic.name.clone(), topic))
+            .collect())
+    }
+
+    /// Each pattern must match: a mistyped name would leave one topic of an application in the other cluster.
+    pub(super) async fn select(self, patterns: &[String]) -> Result<Vec<Record>, Error> {
+        let selection = Selection::parse(patterns)?;
+        let mut topics = self.mirrored().await?;
+        for pattern in patterns {
+            let one = Selection::parse(std::slice::from_ref(pattern))?;
+            if !topics.keys().any(|name| one.matches(name)) {
+                let why = format!(
+                    "no mirrored topic matches '{pattern}'. 'corelog mirror status' lists them"
+                );
+                return Err(Error::new(Kind::Refused, why));
+            }
+        }
+        topics.retain(|name, _| selection.matches(name));
+        topics.into_values().map(Record::of).collect()
+    }
+
+    /// This cluster's records of the topics with these names, where it has one.
+    pub(super) async fn namesakes(
+        self,
+        records: &[Record],
+    ) -> Result<BTreeMap<String, Record>, Error> {
+        let mut topics = self.mirrored().await?;
+        let found = records
+            .iter()
+            .filter_map(|record| topics.remove_entry(record.name()));
+        found
+            .map(|(name, topic)| Ok((name, Record::of(topic)?)))
+            .collect()
+    }
+
+    pub(super) async fn reread(self, records: &[Record]) -> Result<Vec<Record>, Error> {
+        let mut now = self.namesakes(records).await?;
+        let current = |record: &Record| {
+            let found = now
+                .remove(record.name())
+                .filter(|now| now.topic.id == record.topic.id);
+            found.ok_or_else(|| record.refusal(format_args!("it was deleted at the {}", self.side)))
+        };
+        records.iter().map(current).collect()
+    }
+
+    pub(super) async fn check_unchanged(self, records: &[Record]) -> Result<(), Error> {
+        match is_unchanged(records, &self.reread(records).await?) {
+            true => Ok(()),
+            false => Err(Error::new(
+                Kind::Refused,
+                "another command has changed these topics",
+            )),
+        }
+    }
+
+    /// Stores the records that `edit` changes, each by compare-and-set.
+    pub(super) async fn change(
+        self,
+        records: &mut [Record],
+        edit: impl Fn(&mut Record),
+    ) -> Result<(), Error> {
+        let edit = &edit;
+        let calls = records.iter_mut().map(|record| async move {
+            let mut wanted = record.clone();
+            edit(&mut wanted);
+            if wanted.note != record.note || wanted.topic.target != record.topic.target {
+                wanted.topic.target.note = wanted.note.encode();
+                let stored = self
+                    .client
+                    .alter_mirror(wanted.topic.id, &wanted.topic.target)
+                    .await;
+                let what = format!("change the role of topic '{}'", record.name());
+                wanted.topic.target = stored.map_err(|error| self.failed(&what, error))?;
+                *record = wanted;
+            }
+            Ok(())
+        });
+        all(calls).await.map(drop)
+    }
+
+    /// The topics with these names, without those that don't exist.
+    pub(super) async fn topics(
+        self,
+        records: &[Record],
+    ) -> Result<BTreeMap<String, TopicMetadata>, Error> {
+        let names: Vec<&str> = records.iter().map(Record::name).collect();
+        let metadata = self.client.metadata(TopicFilter::Named(&names)).await;
+        let mut topics = metadata
+            .map_err(|error| self.failed("describe the topics", error))?
+            .topics;
+        topics.retain(|_, topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        if let Some((name, topic)) = topics.iter().find(|(_, topic)| !topic.error.is_none()) {
+            let why = format!(
+                "describe topic '{name}' at the {}: {}",
+                self.side, topic.error
+            );
+            return Err(Error::new(Kind::Refused, why));
+        }
+        Ok(topics)
+    }
+
+    pub(super) async fn standings(self, records: &[Record]) -> Result<Each<MirrorStanding>, Error> {
+        let asked = partitions(records);
+        self.complete(&asked, self.client.mirror_standings(&asked).await, Some)
+    }
+
+    /// Of all partitions that this cluster has of these topics, which may be more than the records say.
+    pub(super) async fn log_ends(self, records: &[Record]) -> Result<Each<Offset>, Error> {
+        let mut asked = Vec::new();
+        for (name, topic) in self.topics(records).await? {
+            asked.extend(
+                topic
+                    .partitions
+                    .keys()
+                    .map(|index| TopicPartition::new(name.as_str(), *index)),
+            );
+        }
+        self.complete(
+            &asked,
+            self.client.log_ends(&asked).await,
+            |found: FoundOffset| found.offset,
+        )
+    }
+
+    pub(super) async fn last_stable(self, asked: &[TopicPartition]) -> Result<Each<Offset>, Error> {
+        let items = asked.iter().map(|at| (at.clone(), OffsetAt::Latest));
+        let found = self
+            .client
+            .list_offsets(items.collect(), Isolation::Committed)
+            .await;
+        self.complete(asked, found, |found: FoundOffset| found.offset)
+    }
+
+    fn complete<A, T>(
+        self,
+        asked: &[TopicPartition],
+        answers: impl IntoIterator<Item = (TopicPartition, Result<A, ClientError>)>,
+        pick: impl Fn(A) -> Option<T>,
+    ) -> Result<Each<T>, Error> {
+        let mut answers: Each<_> = answers.into_iter().collect();
+        let answer = |at: &TopicPartition| {
+            let found = answers.remove(at).transpose();
+            let found = found.map_err(|error| self.failed(&format!("ask for {at}"), error))?;
+            let missing = || {
+                Error::new(
+                    Kind::Refused,
+                    format!("the {} says nothing of {at}", self.side),
+                )
+            };
+            Ok((at.clone(), found.and_then(&pick).ok_or_else(missing)?))
+        };
+        asked.iter().map(answer).collect()
+    }
+
+    /// Waits until each partition has committed the role of its record. Until then its leader may act on the old one.
+    pub(super) async fn await_roles(
+        self,
+        records: &[Record],
+        wait: &mut Wait,
+    ) -> Result<(), Error> {
+        while wait.goes_on(self.lacks_role(records)).await? {
+            self.check_unchanged(records).await?;
+        }
+        Ok(())
+    }
+
+    /// Refuses unless the mirror process keeps up with each partition. A new leader or role has no report at first.
+    pub(super) async fn await_reports(self, records: &[Record]) -> Result<(), Error> {
+        let started = Instant::now();
+        loop {
+            let standings = self.standings(records).await?;
+            let why = standings
+                .iter()
+                .find_map(|(at, standing)| Some(format!("{at}: {}", unready(standing)?)));
+            if why.is_none() || started.elapsed() >= REPORT_WAIT_MAX {
+                return refuse(why);
+            }
+            // The same command may have finished in another process, and then no report comes.
+            if !is_unchanged(records, &self.reread(records).await?) {
+                return Ok(());
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    pub(super) async fn lacks_role(self, records: &[Record]) -> Result<Obstacle, Error> {
+        let standings = self.standings(records).await?;
+        for record in records {
+            let wanted = (record.topic.target.generation, record.role());
+            for at in record.partitions() {
+                let standing = &standings[&at];
+                if (standing.generation, standing.role) != wanted {
+                    return Ok(Some(format!(
+                        "{at} has yet to take the role '{}' at the {}",
+                        wanted.1.name(),
+                        self.side
+                    )));
+                }
+            }
+        }
+        Ok(None)
+    }
+}

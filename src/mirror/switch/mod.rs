@@ -1,0 +1,25 @@
+//! Changes which cluster takes a topic's writes: promotion, failover and failback.
+//!
+//! Each command makes a [`Plan`], which changes nothing, and then runs it. A step is recorded in the destination's
+//! topic by compare-and-set before it touches the source. So a command can be repeated after a kill, or run twice at
+//! once. All topics of a command take each step together. No command deletes a record.
+
+mod cluster;
+mod failback;
+mod failover;
+mod fence;
+mod history;
+mod plan;
+mod promotion;
+mod quiescence;
+mod record;
+mod reversal;
+mod rules;
+#[cfg(test)]
+mod rules_test;
+mod wait;
+
+pub use failback::Failback;
+pub use failover::Failover;
+pub use plan::{Line, Plan};
+pub use promotion::Promotion;

@@ -1,0 +1,103 @@
+//! What a command will do, and the loop that does it.
+
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::cluster::Cluster;
+use super::record::{Record, is_unchanged};
+use super::wait::Wait;
+use crate::{Error, Kind};
+
+/// The topics that a command has chosen. It runs on no others, whatever matches by then.
+pub struct Plan {
+    pub lines: Vec<Line>,
+    pub(super) records: Vec<Record>,
+}
+
+/// A sentence for the operator about one topic.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Line {
+    pub topic: String,
+    pub text: String,
+}
+
+impl Line {
+    pub(super) fn of(record: &Record, text: impl Into<String>) -> Self {
+        Self {
+            topic: record.topic.name.clone(),
+            text: text.into(),
+        }
+    }
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.topic, self.text)
+    }
+}
+
+pub(super) trait Command {
+    /// Goes on from wherever the records stand. It keeps its own changes in `records`.
+    async fn attempt(
+        &self,
+        records: &mut [Record],
+        wait: &mut Wait,
+        lines: &mut Vec<Line>,
+    ) -> Result<(), Error>;
+
+    /// Refuses to start over if that would take back what another command has done.
+    fn check_restart(&self, _before: &[Record], _now: &[Record]) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Lets producers write again after a failure, where that is safe. Gives sentences on what holds now.
+    async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error>;
+}
+
+impl Plan {
+    /// A failed attempt starts over if another command has changed a record. Otherwise it is undone.
+    pub(super) async fn run(
+        self,
+        command: &impl Command,
+        here: Cluster<'_>,
+        timeout: Duration,
+    ) -> Result<(Vec<Record>, Vec<Line>), Error> {
+        let mut records = here.reread(&self.records).await?;
+        let (started, mut lines) = (Instant::now(), Vec::new());
+        loop {
+            let mut wait = Wait::lasting(timeout.saturating_sub(started.elapsed()));
+            let Err(error) = command.attempt(&mut records, &mut wait, &mut lines).await else {
+                return Ok((records, lines));
+            };
+            let undone = match here.reread(&records).await {
+                Ok(mut now) if !is_unchanged(&records, &now) && started.elapsed() < timeout => {
+                    if let Err(error) = command.check_restart(&records, &now) {
+                        let undone = command.undo(&mut now).await;
+                        return Err(explained(error, &lines, undone));
+                    }
+                    records = now;
+                    continue;
+                }
+                Ok(mut now) => command.undo(&mut now).await,
+                Err(error) => Err(error),
+            };
+            return Err(explained(error, &lines, undone));
+        }
+    }
+}
+
+fn explained(error: Error, done: &[Line], undone: Result<Vec<Line>, Error>) -> Error {
+    let lines = done.iter().chain(undone.iter().flatten());
+    let mut more: Vec<String> = lines.map(Line::to_string).collect();
+    if let Err(error) = undone {
+        more.push(format!(
+            "Producers may still be fenced, so run the command again: {error}"
+        ));
+    }
+    match more.is_empty() {
+        true => error,
+        false => Error::new(Kind::Refused, format!("{error}\n{}", more.join("\n"))),
+    }
+}

@@ -1,0 +1,171 @@
+//! The decisions of the commands.
+
+use std::time::Duration;
+
+use corelog_base::{CopyState, MirrorReport, MirrorStanding, MirrorTarget, Offset, Role, TopicId};
+use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, MirroredTopic};
+
+use super::record::Record;
+use super::rules::*;
+use crate::{Note, Step};
+
+fn record(role: Role, step: Step) -> Record {
+    let note = Note {
+        source_cluster: "a".to_owned(),
+        step,
+        ..Note::default()
+    };
+    let target = MirrorTarget {
+        revision: 1,
+        role,
+        generation: 1,
+        source: TopicId::ZERO,
+        reverse: false,
+        note: note.encode(),
+    };
+    Record::of(MirroredTopic {
+        name: "orders".to_owned(),
+        id: TopicId::ZERO,
+        partitions: 1,
+        target,
+    })
+    .unwrap()
+}
+
+fn allow(topic: &str, principal: &str) -> Acl {
+    Acl {
+        permission: AclPermission::Allow,
+        ..denial(topic, principal)
+    }
+}
+
+fn fence(recorded: &[&str], acls: &[Acl]) -> Option<String> {
+    let mut record = record(Role::Mirror, Step::None);
+    record.note.fence = recorded.iter().map(|name| name.to_string()).collect();
+    record.note.has_fence = !recorded.is_empty();
+    let fence = fence_of(&record, &acls.iter().cloned().collect(), Some("mirror"));
+    Some(fence.ok()?.join(" "))
+}
+
+#[test]
+fn the_fence_denies_each_writer_but_the_mirror() {
+    let acls = [
+        allow("orders", "mirror"),
+        allow("ord", "other"),
+        Acl {
+            operation: AclOperation::Read,
+            ..allow("orders", "reader")
+        },
+        allow("orders", "a"),
+        allow("*", "a"),
+        Acl {
+            operation: AclOperation::All,
+            ..allow("*", "b")
+        },
+        Acl {
+            pattern: AclPattern::Prefixed,
+            ..allow("ord", "c")
+        },
+    ];
+    assert_eq!(fence(&[], &acls).unwrap(), "a b c");
+    assert_eq!(fence(&[], &acls[..3]), None);
+    assert_eq!(fence(&[], &[]), None);
+}
+
+#[test]
+fn the_fence_owns_only_the_denials_that_it_has_recorded() {
+    let acls = [allow("*", "a"), allow("*", "b"), denial("orders", "a")];
+    assert_eq!(fence(&[], &acls).unwrap(), "b");
+    assert_eq!(fence(&["a"], &acls).unwrap(), "a b");
+    assert_eq!(fence(&["gone"], &[]).unwrap(), "gone");
+}
+
+#[test]
+fn a_command_goes_on_from_its_own_steps_and_refuses_the_others() {
+    // Then: promote, promote --reverse, failback, failback --new-offsets.
+    let (work, done, no) = (Some(true), Some(false), None);
+    let cases = [
+        (Role::Mirror, Step::None, [work, work, done, done]),
+        (Role::Mirror, Step::Promoting, [work, work, no, no]),
+        (Role::Mirror, Step::Lifting, [work, work, done, done]),
+        (Role::Mirror, Step::FailingBack, [no, no, done, done]),
+        (Role::Writable, Step::None, [done, work, no, work]),
+        (Role::Writable, Step::Promoting, [no, work, no, no]),
+        (Role::Fenced, Step::FailingBack, [no, no, no, work]),
+        (Role::Fenced, Step::None, [no, no, done, done]),
+    ];
+    for (role, step, expected) in cases {
+        let record = record(role, step);
+        let found = [
+            needs_promotion(&record, false),
+            needs_promotion(&record, true),
+            needs_failback(&record, false),
+            needs_failback(&record, true),
+        ];
+        assert_eq!(found.map(Result::ok), expected, "{role:?} {step:?}");
+    }
+}
+
+#[test]
+fn a_topic_of_another_cluster_is_refused() {
+    let mut record = record(Role::Fenced, Step::None);
+    assert!(check_owner(&record, "a").is_ok());
+    assert!(check_owner(&record, "b").is_err());
+    record.note.fenced_by = Some("c".to_owned());
+    assert!(check_owner(&record, "a").is_err());
+}
+
+fn reported(state: CopyState, lag_seconds: u64, age_seconds: u64) -> MirrorStanding {
+    let report = MirrorReport {
+        state,
+        source_end: Some(Offset(9)),
+        lag: Duration::from_secs(lag_seconds),
+        ..MirrorReport::default()
+    };
+    MirrorStanding {
+        end: Offset(7),
+        report: Some((report, Duration::from_secs(age_seconds))),
+        ..MirrorStanding::default()
+    }
+}
+
+#[test]
+fn only_a_fresh_report_of_a_small_lag_counts() {
+    let mut ready = reported(CopyState::Running, 5, 1);
+    assert_eq!(unready(&ready), None);
+    assert!(unconfirmed(&ready).is_some());
+    ready.end = Offset(9);
+    assert_eq!(unconfirmed(&ready), None);
+    for standing in [
+        MirrorStanding::default(),
+        reported(CopyState::Running, 6, 1),
+        reported(CopyState::Running, 0, 30),
+        reported(CopyState::Stopped, 0, 1),
+    ] {
+        assert!(unready(&standing).is_some(), "{standing:?}");
+    }
+}
+
+#[test]
+fn lost_and_stranded_offsets_are_named() {
+    assert!(loss(&reported(CopyState::Retrying, 0, 1)).starts_with("offsets 7 to 8 "));
+    assert!(loss(&MirrorStanding::default()).contains("from offset 0 on"));
+    let check = |end| divergence(Some(Offset(5)), Offset(end));
+    assert_eq!(check(5), None);
+    assert_eq!(
+        check(8).unwrap(),
+        "offsets 5 to 7 are stranded at the source"
+    );
+    assert_eq!(check(3).unwrap(), "the source has lost offsets 3 to 4");
+    assert!(divergence(None, Offset(1)).is_some());
+}
+
+#[test]
+fn a_failback_gives_way_to_a_failover_but_not_to_another_failback() {
+    let waiting = record(Role::Fenced, Step::FailingBack);
+    let writable = record(Role::Writable, Step::None);
+    assert!(check_not_reopened(&waiting, &writable).is_err());
+    assert!(check_not_reopened(&waiting, &record(Role::Mirror, Step::None)).is_ok());
+    assert!(check_not_reopened(&writable, &waiting).is_ok());
+    assert!(check_not_reopened(&writable, &writable).is_ok());
+}

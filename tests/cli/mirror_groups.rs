@@ -1,0 +1,264 @@
+//! `mirror run` brings groups and ACLs along, and `mirror status` tells how far it is.
+
+use corelog_base::{Offset, PartitionIndex};
+use corelog_client::{Client, Commit, Options, TopicPartition};
+use serde_json::json;
+use tokio::runtime::Runtime;
+
+use super::failover::until_healthy;
+use super::founding::cluster;
+use super::secure_node::SecureNode;
+use super::until::{WAIT_MAX, until, until_it, until_json};
+use super::*;
+
+const STATUS: &[&str] = &["mirror", "status"];
+const ENFORCING: &[&str] = &[
+    "-s",
+    "acl.enforce=true",
+    "-s",
+    "acl.super_users=User:ANONYMOUS",
+];
+
+/// Starts the mirror as a systemd unit does: all options are variables.
+fn service(source: &str, destination: &Broker, variables: &[(&str, &str)]) -> Process {
+    let file = destination.dir.path().join("source.properties");
+    fs::write(&file, format!("bootstrap.servers={source}\n")).unwrap();
+    let mut command = Command::new(BINARY);
+    command
+        .args(["mirror", "run"])
+        .env("CORELOG_BOOTSTRAP", &destination.address);
+    command
+        .env("CORELOG_MIRROR_SOURCE", file)
+        .env("CORELOG_MIRROR_TOPICS", "orders,emptied");
+    command
+        .envs(variables.iter().copied())
+        .spawn()
+        .unwrap()
+        .into()
+}
+
+#[track_caller]
+fn ok(address: &str, line: &str) -> String {
+    until(address, &line.split(' ').collect::<Vec<_>>())
+}
+
+/// A topic of one partition, with records of 1 kB.
+fn fill(address: &str, topic: &str, records: usize) {
+    ok(
+        address,
+        &format!("topic create {topic} -p 1 --if-not-exists"),
+    );
+    let lines = format!("{}\n", "x".repeat(1000)).repeat(records);
+    let (code, _, error) = run(address, &["produce", topic, "-q", "-z", "none"], &lines);
+    assert_eq!(code, 0, "{error}");
+}
+
+fn first(topic: &str) -> TopicPartition {
+    TopicPartition::new(topic, PartitionIndex(0))
+}
+
+/// Waits until `status` says these words of the group. Gives whether it is safe to move.
+#[track_caller]
+fn is_safe(destination: &Broker, group: &str, words: &str) -> bool {
+    let find = |status: &Value| {
+        let mut groups = status["groups"].as_array()?.iter();
+        let found = groups
+            .find(|one| one["group"] == group && one["why"].as_str().unwrap().contains(words));
+        found?["safe_to_move"].as_bool()
+    };
+    find(&until_json(&destination.address, STATUS, |status| {
+        find(status).is_some()
+    }))
+    .unwrap()
+}
+
+/// The committed offsets of one cluster.
+struct Offsets {
+    client: Client,
+    runtime: Runtime,
+}
+
+impl Offsets {
+    fn of(brokers: &str) -> Self {
+        let runtime = Runtime::new().unwrap();
+        let brokers: Vec<_> = brokers.split(',').collect();
+        let options = Options {
+            retry_for: WAIT_MAX,
+            ..Options::default()
+        };
+        let client = runtime
+            .block_on(Client::connect(&brokers, options))
+            .unwrap();
+        Self { client, runtime }
+    }
+
+    fn set(&self, group: &str, topic: &str, offset: i64) {
+        let commits = vec![(first(topic), (Offset(offset), format!("at {offset}")))];
+        let outcomes = self
+            .runtime
+            .block_on(self.client.commit(group, None, commits))
+            .unwrap();
+        assert!(outcomes[0].1.is_ok(), "{outcomes:?}");
+    }
+
+    /// Each group here reads one partition.
+    fn get(&self, group: &str) -> Option<Commit> {
+        let commits = self.runtime.block_on(self.client.commits(group));
+        commits.unwrap().into_values().next()
+    }
+
+    #[track_caller]
+    fn reaches(&self, group: &str, offset: i64) {
+        let deadline = Instant::now() + WAIT_MAX;
+        while self.get(group) != Some((Offset(offset), format!("at {offset}"))) {
+            assert!(Instant::now() < deadline, "{group}: {:?}", self.get(group));
+            poll_pause();
+        }
+    }
+}
+
+#[test]
+fn offsets_follow_and_a_group_that_has_moved_is_not_set_back() {
+    let (mut source, destination) = (Broker::start(), Broker::start());
+    let (old, new) = (
+        Offsets::of(&source.address),
+        Offsets::of(&destination.address),
+    );
+    fill(&source.address, "orders", 10);
+    fill(&source.address, "emptied", 10);
+    ok(&source.address, "topic trim emptied -o 10 -p 0");
+    old.set("reset", "orders", 5);
+    old.set("moved", "orders", 5);
+    old.set("done", "emptied", 10);
+    old.set("beyond", "emptied", 99);
+    let starts = vec![(first("orders"), Offset(3))];
+    old.runtime
+        .block_on(old.client.set_share_starts("queue", starts))
+        .unwrap();
+    let mut consume = Command::new(BINARY);
+    consume.args(["consume", "orders", "-g", "busy", "-b", &source.address]);
+    let mut member = Process::from(consume.stdout(Stdio::null()).spawn().unwrap());
+
+    let mut mirror = service(&source.address, &destination, &[]);
+    for group in ["reset", "moved", "done", "beyond", "queue"] {
+        assert!(is_safe(&destination, group, "equal"));
+    }
+    assert!(!is_safe(&destination, "busy", "1 member at the source"));
+    new.reaches("done", 10);
+    // KAFKA-12635.
+    assert_eq!(new.get("beyond"), Some((Offset(10), String::new())));
+    let starts = new.runtime.block_on(new.client.share_starts("queue"));
+    assert_eq!(starts.unwrap()[&first("orders")], Offset(3));
+
+    member.stop();
+    new.set("moved", "orders", 8);
+    old.set("moved", "orders", 2);
+    old.set("reset", "orders", 2);
+    new.reaches("reset", 2);
+    assert!(!is_safe(&destination, "moved", "higher at the destination"));
+    assert!(is_safe(&destination, "busy", "equal"));
+    assert!(mirror.stop(), "SIGTERM ends it with code 0");
+    assert_eq!(new.get("moved").unwrap().0, Offset(8));
+
+    assert!(source.stop());
+    let shown = ok(&destination.address, "mirror status ord*");
+    assert!(
+        shown.contains("moved") && !shown.contains("beyond"),
+        "{shown}"
+    );
+    assert_eq!(destination.run(&["mirror", "status", "none"], "").0, 1);
+}
+
+/// KAFKA-12635.
+#[test]
+fn an_offset_never_lies_beyond_the_end_of_a_throttled_mirror() {
+    let (source, destination) = (Broker::start(), Broker::start());
+    fill(&source.address, "orders", 10);
+    fill(&source.address, "orders", 9990);
+    Offsets::of(&source.address).set("g", "orders", 10_000);
+    let _mirror = service(
+        &source.address,
+        &destination,
+        &[("CORELOG_MIRROR_RATE", "20000")],
+    );
+    assert!(!is_safe(&destination, "g", "have not reached"));
+    let (offset, _) = Offsets::of(&destination.address).get("g").unwrap();
+    let topic = destination.json(&["topic", "describe", "orders"]);
+    let end = topic[0]["partitions"][0]["high_watermark"]
+        .as_i64()
+        .unwrap();
+    assert!(offset.0 <= end && end < 10_000, "{offset:?} {end}");
+}
+
+/// strimzi#5533.
+#[test]
+fn offsets_go_on_after_their_coordinator_is_killed() {
+    let ((mut nodes, _, brokers), destination) = (cluster(3), Broker::start());
+    let (old, new) = (Offsets::of(&brokers), Offsets::of(&destination.address));
+    fill(&brokers, "orders", 10);
+    old.set("g", "orders", 3);
+    until_healthy(&brokers);
+    let _mirror = service(&brokers, &destination, &[]);
+    new.reaches("g", 3);
+    let id = old
+        .runtime
+        .block_on(old.client.group_coordinator("g"))
+        .unwrap();
+    let coordinator = nodes
+        .iter_mut()
+        .find(|node| node.identity().1 == i64::from(id.0));
+    coordinator.unwrap().kill();
+    old.set("g", "orders", 7);
+    new.reaches("g", 7);
+}
+
+#[test]
+fn acls_follow_and_missing_users_are_named() {
+    let (source, destination) = (Broker::start_with(ENFORCING), Broker::start_with(ENFORCING));
+    let (old, new) = (&source.address, &destination.address);
+    fill(old, "orders", 1);
+    ok(old, "user create billing");
+    ok(old, "acl allow billing --read orders");
+    ok(new, "acl allow local --operation read --topic orders");
+    let _mirror = service(old, &destination, &[("CORELOG_MIRROR_ACLS", "true")]);
+    let status = until_json(new, STATUS, |status| {
+        status["missing_users"] == json!(["billing"])
+    });
+    let extra = "allow User:local read on literal topic orders from *";
+    assert_eq!(status["extra_acls"], json!([extra]));
+    assert!(ok(new, "acl list").contains("billing"));
+    ok(old, "acl revoke billing --all");
+    until_it(new, &["acl", "list"], |(_, out, _)| {
+        out.contains("local") && !out.contains("billing")
+    });
+}
+
+#[test]
+fn a_wrong_address_password_or_acl_is_named() {
+    let (source, destination) = (SecureNode::start(&[]), Broker::start());
+    source.ok("topic create orders");
+    let password = source.create_user("mirror");
+    let settings = fs::read_to_string(source.path("mirror.java")).unwrap();
+    let fails = |settings: &str, code, words: &[&str]| {
+        fs::write(source.path("old.properties"), settings).unwrap();
+        let line = format!(
+            "mirror run --source old.properties --topics orders --acls -b {}",
+            destination.address
+        );
+        source.fails(&line, code, words);
+    };
+    let nobody = free_address();
+    fails("", 2, &["the source", "add bootstrap.servers"]);
+    fails(
+        &format!("bootstrap.servers={nobody}"),
+        3,
+        &["the source", &nobody, "old.properties"],
+    );
+    fails(
+        &settings.replace(&password, "wrong"),
+        1,
+        &["the source", "password", "old.properties"],
+    );
+    source.ok("acl allow mirror --operation read,describe-configs --topic orders");
+    fails(&settings, 1, &["source", "AUTHORIZATION_FAILED"]);
+}

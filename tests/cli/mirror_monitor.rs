@@ -1,0 +1,114 @@
+//! What a node shows of the reports of a mirror process.
+
+use corelog_base::{CopyState, MirrorReport, MirrorTarget, PartitionIndex, Role, TopicId};
+use corelog_client::{Client, Connection, MirrorAppend, MirroredTopic, NewTopic, Options};
+use corelog_metrics::{Detail, MirrorState};
+
+use super::metrics::{scrape_until, value};
+use super::until::until_json;
+use super::*;
+
+/// Each topic has two partitions.
+async fn create(client: &Client, names: [&str; 4]) -> Vec<MirroredTopic> {
+    let wanted = names.map(|name| {
+        let topic = NewTopic {
+            name: name.into(),
+            partitions: Some(2),
+            replicas: None,
+            configs: Vec::new(),
+        };
+        let target = MirrorTarget {
+            revision: 0,
+            role: Role::Mirror,
+            generation: 0,
+            source: TopicId([7; 16]),
+            reverse: false,
+            note: "{}".into(),
+        };
+        (topic, target)
+    });
+    for created in client.create_mirrors(&wanted).await.unwrap() {
+        created.unwrap();
+    }
+    client.mirrored_topics().await.unwrap()
+}
+
+/// Partition 1 is in the state that the topic's name starts with. Parts may be refused at first, so callers repeat it.
+async fn report(connection: &Connection, topics: &[MirroredTopic]) {
+    let parts = topics.iter().flat_map(|topic| {
+        let mut states = (0..).map_while(CopyState::of_number);
+        let named = states.find(|state| topic.name.starts_with(state.name()));
+        [(0, CopyState::Running), (1, named.unwrap())].map(|(index, state)| MirrorAppend {
+            topic: topic.id,
+            partition: PartitionIndex(index),
+            generation: topic.target.generation,
+            source: topic.target.source,
+            batches: Vec::new(),
+            log_start: None,
+            report: Some(MirrorReport {
+                state,
+                source_end: None,
+                lag_records: 20,
+                lag: Duration::from_secs(3),
+                skipped_offsets: 4,
+                message: format!("cause\n{index}"),
+            }),
+            detail: None,
+        })
+    });
+    let parts = Vec::from_iter(parts);
+    connection.mirror_append(1, &parts).await.unwrap();
+}
+
+#[test]
+fn reports_become_metrics_hints_and_warnings() {
+    let address = free_address();
+    let broker = Broker::start_with(&["-s", &format!("metrics.listen={address}")]);
+    let rt = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let client = rt
+        .block_on(Client::connect(&[&broker.address], Options::default()))
+        .unwrap();
+    let topics = rt.block_on(create(
+        &client,
+        ["running", "stopped-a", "stopped-b", "stranded"],
+    ));
+    let connection = rt.block_on(client.open(&broker.address)).unwrap();
+    let text = scrape_until(&address, |text| {
+        rt.block_on(report(&connection, &topics));
+        value(text, "hint", "mirror_stopped") == Some(2.0)
+            && value(text, "hint", "mirror_stranded") == Some(1.0)
+            && value(text, "mirror_lag_records", "running") == Some(40.0)
+    });
+    assert_eq!(value(&text, "mirror_lag_seconds", "running"), Some(3.0));
+    assert_eq!(value(&text, "mirror_lag_seconds", "stopped"), None);
+    assert_eq!(value(&text, "mirror_skipped_offsets", "running"), Some(8.0));
+    assert_eq!(value(&text, "mirror_state", "state=\"stopped\""), Some(2.0));
+
+    let status = rt
+        .block_on(client.status(Detail::Figures))
+        .unwrap()
+        .unwrap();
+    assert_eq!(status.mirrors.len(), 4);
+    assert_eq!(status.mirrors[0].state, MirrorState::Stranded);
+    let hidden = status.shown(Detail::Figures, &|_| false).to_json();
+    assert!(!hidden.contains("stopped-a"), "{hidden}");
+
+    let (code, told, _) = broker.run(&["cluster", "health"], "");
+    assert_eq!(code, 0, "{told}");
+    assert!(told.contains(r"mirroring has stopped: cause\n1"), "{told}");
+
+    for topic in &topics {
+        let wanted = MirrorTarget {
+            role: Role::Writable,
+            ..topic.target.clone()
+        };
+        rt.block_on(client.alter_mirror(topic.id, &wanted)).unwrap();
+    }
+    until_json(&broker.address, &["cluster", "health"], |health| {
+        let warnings = health["warnings"].as_array();
+        warnings.is_some_and(|all| all.iter().all(|one| one["kind"] != "mirror_stopped"))
+    });
+}

@@ -1,0 +1,309 @@
+//! `mirror run` between two nodes.
+
+use corelog_native::{Client, Record};
+
+use super::mirror_setup::{Pair, offsets, ok, records};
+use super::until::{until_it, until_json};
+use super::*;
+
+const ALL: &[&str] = &["--topics", "*"];
+
+/// The source has the topic `t`, with one batch per input.
+fn pair_with(inputs: &[&str]) -> Pair {
+    let pair = Pair::start();
+    ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
+    for input in inputs {
+        produce(&pair, input);
+    }
+    pair
+}
+
+fn produce(pair: &Pair, input: &str) {
+    ok(&pair.source, &["produce", "t", "-p", "0"], input);
+}
+
+fn trim(pair: &Pair, offset: &str) {
+    ok(
+        &pair.source,
+        &["topic", "trim", "t", "-o", offset, "-p", "0"],
+        "",
+    );
+}
+
+fn restart(broker: &mut Broker) {
+    broker.process = serve(broker.dir.path(), &broker.address, &[]);
+}
+
+#[track_caller]
+fn until_state(pair: &Pair, state: &str, says: &str) {
+    pair.until_status("t", |row| {
+        row["state"] == state && row["message"].to_string().contains(says)
+    });
+}
+
+#[track_caller]
+fn until_described(pair: &Pair, holds: impl Fn(&Value) -> bool) {
+    until_json(
+        &pair.destination.address,
+        &["topic", "describe", "t"],
+        |all| holds(&all[0]),
+    );
+}
+
+#[track_caller]
+fn until_setting(pair: &Pair, key: &str, value: &str) {
+    until_described(pair, |topic| {
+        let mut configs = topic["configs"].as_array().into_iter().flatten();
+        configs.any(|config| config["key"] == key && config["value"] == value)
+    });
+}
+
+#[test]
+fn transactions_keep_their_offsets_and_outcomes() {
+    let (dir, address, native) = (scratch(), free_address(), free_address());
+    let process = Serve::new(BINARY)
+        .kafka(&address)
+        .native(&native)
+        .data(dir.path())
+        .start();
+    let pair = Pair::of(
+        Broker {
+            process,
+            address,
+            dir,
+        },
+        Broker::start(),
+    );
+    ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
+    let _mirror = pair.mirror(ALL);
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::builder()
+            .bootstrap(&native)
+            .connect()
+            .await
+            .unwrap();
+        let builder = client.producer("t").transactional("id");
+        let mut producer = builder
+            .timeout(Duration::from_secs(600))
+            .build()
+            .await
+            .unwrap();
+        for value in ["a", "aborted", "b"] {
+            let mut transaction = producer.begin().await.unwrap();
+            transaction
+                .send(Record::new(value))
+                .await
+                .unwrap()
+                .await
+                .unwrap();
+            // The mirror doesn't wait for the outcome.
+            pair.until_equal("t");
+            match value {
+                "aborted" => transaction.abort().await.unwrap(),
+                _ => transaction.commit().await.unwrap(),
+            }
+        }
+    });
+    until_described(&pair, |topic| topic["partitions"][0]["high_watermark"] == 6);
+    assert_eq!(records(&pair.destination, "t"), ["0/0 a", "0/4 b"]);
+}
+
+#[test]
+fn new_topics_partitions_and_effective_settings_are_followed() {
+    let pair = Pair::of(
+        Broker::start_with(&["--set", "broker.log.retention.ms=-1"]),
+        Broker::start(),
+    );
+    for broker in [&pair.source, &pair.destination] {
+        ok(broker, &["topic", "create", "own"], "");
+    }
+    let mirror = pair.mirror(&["--topics", "t*", "--topics", "own"]);
+    mirror.until_it_says("'t*' matches no topic");
+    mirror.until_it_says("topic 'own' is not mirrored");
+    ok(
+        &pair.source,
+        &["topic", "create", "t", "other", "-p", "1"],
+        "",
+    );
+    until_setting(&pair, "retention.ms", "-1");
+
+    ok(
+        &pair.source,
+        &["topic", "add-partitions", "t", "-n", "1"],
+        "",
+    );
+    ok(&pair.source, &["produce", "t", "-p", "1"], "a\n");
+    ok(
+        &pair.source,
+        &[
+            "topic",
+            "alter",
+            "t",
+            "--set",
+            "retention.ms=3600000",
+            "--set",
+            "max.message.bytes=2000000",
+        ],
+        "",
+    );
+    until_setting(&pair, "max.message.bytes", "2000000");
+    until_state(&pair, "running", "retention.ms=3600000");
+    until_setting(&pair, "retention.ms", "-1");
+    pair.until_equal("t");
+    assert_eq!(records(&pair.destination, "t"), ["1/0 a"]);
+    assert!(!ok(&pair.destination, &["topic", "list"], "").contains("other"));
+}
+
+#[test]
+fn the_start_of_an_idle_log_is_followed_on_request_and_outlives_an_election() {
+    let mut pair = pair_with(&["a\n", "b\nc\nd\ne\n"]);
+    trim(&pair, "2");
+    let mirror = pair.mirror(ALL);
+    until_described(&pair, |topic| {
+        topic["partitions"][0]["log_start_offset"] == 2
+    });
+    pair.until_equal("t");
+    trim(&pair, "3");
+    until_state(&pair, "running", "before offset 3");
+    assert_eq!(records(&pair.destination, "t"), ["0/2 c", "0/3 d", "0/4 e"]);
+
+    drop(mirror);
+    let _mirror = pair.mirror(&["--topics", "t", "--follow-deletes"]);
+    until_described(&pair, |topic| {
+        topic["partitions"][0]["log_start_offset"] == 3
+    });
+    trim(&pair, "4");
+    until_described(&pair, |topic| {
+        topic["partitions"][0]["log_start_offset"] == 4
+    });
+    assert!(pair.destination.stop());
+    restart(&mut pair.destination);
+    produce(&pair, "f\n");
+    pair.until_equal("t");
+    assert_eq!(offsets(&pair.destination, "t", "log_start_offset"), [4]);
+    assert_eq!(records(&pair.destination, "t"), ["0/4 e", "0/5 f"]);
+}
+
+#[test]
+fn a_second_process_takes_over_and_names_what_retention_took() {
+    let pair = pair_with(&["a\n"]);
+    let first = pair.mirror(ALL);
+    pair.until_equal("t");
+    let second = pair.mirror(ALL);
+    second.until_it_says("standing by");
+    produce(&pair, "b\n");
+    drop(first);
+    produce(&pair, "c\n");
+    pair.until_equal("t");
+
+    drop(second);
+    produce(&pair, "d\ne\n");
+    produce(&pair, "f\n");
+    trim(&pair, "5");
+    let third = pair.mirror(ALL);
+    third.until_it_says("deleted offsets 3 to 4");
+    pair.until_status("t", |row| row["skipped_offsets"] == 2);
+    assert_eq!(
+        records(&pair.destination, "t"),
+        ["0/0 a", "0/1 b", "0/2 c", "0/5 f"]
+    );
+}
+
+#[test]
+fn a_topic_that_was_created_again_stops_until_its_mirror_is_deleted() {
+    let pair = pair_with(&["a\n"]);
+    let _mirror = pair.mirror(ALL);
+    pair.until_equal("t");
+    ok(&pair.source, &["topic", "delete", "t"], "");
+    ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
+    produce(&pair, "x\ny\n");
+    until_state(&pair, "stopped", "created again");
+    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
+    ok(&pair.destination, &["topic", "delete", "t"], "");
+    pair.until_equal("t");
+    assert_eq!(records(&pair.destination, "t"), ["0/0 x", "0/1 y"]);
+}
+
+#[test]
+fn the_retention_of_a_topic_that_was_created_again_is_not_followed() {
+    let pair = Pair::start();
+    let create = |name, setting| ok(&pair.source, &["topic", "create", name, "-c", setting], "");
+    create("t", "retention.ms=-1");
+    let mirror = pair.mirror(&["--topics", "*", "--follow-deletes"]);
+    until_state(&pair, "running", "");
+    mirror.process.signal("STOP");
+    ok(&pair.source, &["topic", "delete", "t"], "");
+    create("t", "retention.ms=1");
+    create("later", "retention.ms=1");
+    // The next look at the settings falls due, and starts with the old list of topics.
+    std::thread::sleep(Duration::from_secs(3));
+    mirror.process.signal("CONT");
+    mirror.until_it_says("created the mirror of topic 'later'");
+    until_setting(&pair, "retention.ms", "-1");
+}
+
+#[test]
+fn an_outage_is_waited_out_and_a_truncation_that_has_grown_back_stops() {
+    let mut pair = pair_with(&["a\n"]);
+    let mirror = pair.mirror(ALL);
+    pair.until_equal("t");
+    assert!(pair.source.stop());
+    until_state(&pair, "retrying", "source");
+    let backup = scratch();
+    let copied = Command::new("cp")
+        .arg("-aT")
+        .args([pair.source.dir.path(), backup.path()])
+        .status();
+    assert!(copied.unwrap().success());
+    restart(&mut pair.source);
+    produce(&pair, "b\n");
+    pair.until_equal("t");
+
+    mirror.process.signal("STOP");
+    assert!(pair.source.stop());
+    pair.source.dir = backup;
+    restart(&mut pair.source);
+    produce(&pair, "x\n");
+    produce(&pair, "y\n");
+    mirror.process.signal("CONT");
+    until_state(&pair, "stopped", "other records at offset 1");
+    assert_eq!(records(&pair.destination, "t"), ["0/0 a", "0/1 b"]);
+}
+
+#[test]
+fn a_pause_beyond_the_retention_of_tombstones_stops() {
+    let pair = Pair::of(
+        Broker::start_with(&["--set", "broker.log.cleaner.backoff.ms=100"]),
+        Broker::start(),
+    );
+    let create = "topic create t -p 1 -c cleanup.policy=compact -c delete.retention.ms=100 -c max.compaction.lag.ms=100 -c segment.ms=100";
+    ok(&pair.source, &Vec::from_iter(create.split(' ')), "");
+    ok(&pair.source, &["produce", "t", "-k", "gone"], "a\n");
+    let mirror = pair.mirror(ALL);
+    pair.until_equal("t");
+    drop(mirror);
+    ok(&pair.source, &["produce", "t", "-k", "gone", "-Z"], "\n");
+    until_it(
+        &pair.source.address,
+        &["consume", "t", "-e", "-f", "%k\\n"],
+        |(code, out, _)| {
+            // New records bring the cleaner back.
+            ok(&pair.source, &["produce", "t", "-k", "stays"], "b\n");
+            *code == 0 && !out.contains("gone")
+        },
+    );
+    let _mirror = pair.mirror(ALL);
+    until_state(&pair, "stopped", "delete.retention.ms");
+    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
+}
+
+#[test]
+fn records_that_reach_the_source_after_a_failover_are_named() {
+    let pair = pair_with(&["a\n"]);
+    let _mirror = pair.mirror(ALL);
+    pair.until_equal("t");
+    ok(&pair.destination, &["mirror", "failover", "t", "--yes"], "");
+    produce(&pair, "b\nc\n");
+    until_state(&pair, "stranded", "offsets 1 to 2");
+    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
+}
