@@ -55,6 +55,10 @@ compat *ARGUMENTS: _release
 differential *ARGUMENTS: _release
     BINARY={{release}} tests/compat/differential/run {{ARGUMENTS}}
 
+# Takes over from three nodes of Apache Kafka and goes back, under load and kills. With --short, from one
+mirror *ARGUMENTS: _release
+    BINARY={{release}} tests/compat/mirror/run {{ARGUMENTS}}
+
 # A real Prometheus scrapes three nodes, and the generated alerts fire. Needs root
 prometheus: _release
     BINARY={{release}} tests/compat/prometheus/run
@@ -151,6 +155,10 @@ bench-consumers *ARGUMENTS: _release
 # TLS against plain at batches of 100 kB, beside Apache Kafka: just bench-encryption --rounds 3
 bench-encryption *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run encryption {{ARGUMENTS}}
+
+# The mirror's first copy against a producer, its lag, and its memory with 10,000 partitions
+bench-mirror *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run mirror {{ARGUMENTS}}
 
 # All runtimes, parked and spinning, with and without latency = "low", by both protocols
 bench-runtimes *ARGUMENTS: _release

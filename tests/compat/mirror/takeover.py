@@ -1,0 +1,240 @@
+"""Mirrors Apache Kafka, promotes the topics, moves the applications, and fails back, under transactional load and kills.
+
+No committed record may be missing, doubled or at another offset, on either side.
+"""
+
+import argparse
+import pathlib
+import shutil
+import signal
+import sys
+import time
+
+import logs
+import odd_logs
+import sides
+from applications import ORDERS, PARTITIONS, STATE, Group, Load, producer_of, send
+from confluent_kafka import Producer
+from odd_logs import COMPACTED, DAY_MS, GAPS, LATE
+from probe import until
+
+import mirror
+
+# These keep their offsets on the way back. SPLIT can't, because both sides write to it.
+EQUAL, SPLIT = [ORDERS, STATE, GAPS, LATE], "shop-split"
+APPLICATION = {f"--topic {mirror.TOPICS}": "read write", "--group *": "read", "--transactional-id app-*": "write"}
+
+
+class Takeover:
+    def __init__(self, options):
+        self.options = options
+        self.kafka, self.corelog = self.sides = sides.both(options, 1 if options.short else 3)
+        self.nodes = [node for side in self.sides for node in side.cluster.nodes]
+        self.mirror, self.load = mirror.Mirror(self.kafka, self.corelog, options), Load()
+        self.groups = [Group("java", "consumer"), Group("librdkafka", "range")]
+        # By topic and partition: the promotion offset, and the offsets from there to the failback.
+        self.promoted, self.returned = {}, {}
+
+    def steps(self):
+        there = [self.start_clusters, self.fill_kafka, self.start_mirror, self.read_odd_logs, self.kill_on_the_way_there, self.compare]
+        back = [self.promote, self.kill_on_the_way_back, self.fail_back, self.write_to_kafka, self.compare, self.check_groups]
+        return [*there, *back, self.fail_back_with_new_offsets]
+
+    def start_clusters(self):
+        for node in self.nodes:
+            node.spawn()
+        for side, user, permissions in [(self.kafka, mirror.KAFKA_USER, mirror.TO_RUN), (self.corelog, mirror.CORELOG_USER, mirror.AT_CORELOG)]:
+            side.start()
+            side.add_user("app")
+            side.add_user(user)
+            side.allow(user, permissions)
+        # At corelog, the application has only the ACLs that the mirror brings.
+        self.kafka.allow("app", APPLICATION)
+
+    def fill_kafka(self):
+        self.kafka.create(ORDERS, PARTITIONS)
+        self.kafka.create(STATE, configs={**COMPACTED, "segment.ms": "2000"})
+        self.kafka.create(SPLIT)
+        self.load.start(self.kafka)
+        self.load.advance()
+        self.start_groups(self.kafka)
+        send(producer_of(self.kafka, {}), [(SPLIT, 0, None, "shared")])
+        odd_logs.write_gaps(self.kafka)
+        odd_logs.write_late(self.kafka)
+
+    def start_mirror(self):
+        self.mirror.start()
+        self.mirror.wait_until_running([*EQUAL, SPLIT], "mirror")
+        assert self.corelog.setting(ORDERS, "retention.ms") == "-1", "the retention that the topic inherits in Kafka is not copied"
+
+        def acls(side):
+            asked = {"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1, "PrincipalFilter": "User:app"}
+            asked |= {"HostFilter": None, "Operation": 1, "PermissionType": 1}
+            found = [one for node in side.probe.nodes for one in side.probe.insist("DescribeAcls", node, asked)["Resources"]]
+            return sorted((one["ResourceType"], one["ResourceName"], acl["Operation"]) for one in found for acl in one["Acls"])
+
+        until("the application's ACLs on all nodes", lambda: acls(self.kafka) == acls(self.corelog))
+
+    def read_odd_logs(self):
+        for topic in [GAPS, LATE]:
+            logs.wait_for_equal_spans(*self.sides, topic)
+        odd_logs.read_gaps(self.kafka, self.corelog)
+        odd_logs.read_late(self.corelog)
+
+    def kill_on_the_way_there(self):
+        self.kill_in_turn(self.kafka, self.corelog, self.sides)
+        self.load.stop()
+
+    def compare(self):
+        for topic in EQUAL:
+            logs.wait_for_equal_spans(*self.sides, topic)
+        for side in self.sides:
+            self.load.check(side)
+        count = sum(logs.compare(*self.sides, topic, self.returned) for topic in EQUAL if topic != STATE)
+        print(f"     {count} equal batches, {len(self.load.committed)} committed transactions")
+
+    def promote(self):
+        """The producers go on until the fence stops them."""
+        self.kafka.allow(mirror.KAFKA_USER, mirror.TO_SWITCH)
+        # Records that corelog compacts before they have gone back would end the equality of offsets.
+        self.kafka.alter(STATE, "min.compaction.lag.ms", DAY_MS)
+        self.load.start(self.kafka)
+        self.load.advance()
+        self.stop_groups()
+        self.mirror.wait("safe to move", "group", [group.name for group in self.groups], lambda row: row["safe_to_move"])
+        until("the changed setting", lambda: self.corelog.setting(STATE, "min.compaction.lag.ms") == DAY_MS)
+        self.mirror.wait_until_running([*EQUAL, SPLIT], "mirror")
+        self.mirror.switch("promote", mirror.TOPICS, "--reverse")
+        self.load.stop()
+        self.promoted, count = self.ends(self.corelog), len(self.load.commit_times)
+        assert self.ends(self.kafka) == self.promoted, f"Kafka ends at {self.ends(self.kafka)}, and corelog at {self.promoted}"
+        self.load.start(self.corelog)
+        self.load.advance()
+        last, first = self.load.commit_times[count - 1 : count + 1]
+        print(f"     the producers stood for {first - last:.1f} s, from their last commit in Kafka to their first in corelog")
+        self.start_groups(self.corelog)
+
+    def kill_on_the_way_back(self):
+        self.kill_in_turn(self.corelog, self.kafka, [self.corelog] if self.options.short else self.sides)
+
+    def fail_back(self):
+        self.stop_groups()
+        # The groups have to read these records from Kafka.
+        self.load.advance()
+        self.load.stop()
+        self.mirror.wait_until_running(EQUAL, "writable")
+        self.mirror.switch("failback", *EQUAL)
+        ends = self.ends(self.corelog)
+        assert self.ends(self.kafka) == ends, f"Kafka ends at {self.ends(self.kafka)}, and corelog at {ends}"
+        self.returned = {place: range(self.promoted[place], end) for place, end in ends.items()}
+
+    def write_to_kafka(self):
+        self.start_groups(self.kafka)
+        self.load.start(self.kafka)
+        self.load.advance()
+        self.load.stop()
+        self.mirror.wait_until_running(EQUAL, "mirror")
+
+    def check_groups(self):
+        self.stop_groups()
+        for group in self.groups:
+            group.check(self.load)
+
+    def fail_back_with_new_offsets(self):
+        """A super user writes past the fence."""
+        foreign = [b"foreign"] * 3
+        send(Producer({"bootstrap.servers": self.kafka.cluster.bootstrap}), [(SPLIT, 0, None, value) for value in foreign])
+        producer = producer_of(self.corelog, {"enable.idempotence": True})
+        ours = [record for _, record in send(producer, [(SPLIT, 0, None, str(number)) for number in range(20)])]
+        self.mirror.wait("stopped", "topic", [SPLIT], lambda row: row["state"] in ("stopped", "stranded"))
+        unread = ours[12:]
+        self.corelog.commit("app-split", SPLIT, unread[0].offset)
+        self.mirror.switch("failback", SPLIT, code=1)
+        self.mirror.switch("failback", SPLIT, "--new-offsets")
+        found, position = logs.records(self.kafka, SPLIT), self.kafka.committed("app-split", SPLIT)
+        # A record may come more than once.
+        values = list(dict.fromkeys(record.value for record in found))
+        logs.assert_equal(SPLIT, [b"shared", b"foreign", *(record.value for record in ours)], values)
+        left = [record.value for record in found if record.offset >= position]
+        logs.assert_equal(f"the records from the group's new offset {position} on", [record.value for record in unread], left)
+        until("the fence to go", lambda: "deny" not in self.kafka.administer("acl", "list").lower())
+
+    def kill_in_turn(self, leading, following, victims):
+        """Kills the mirror, and then the groups' coordinator of each side in `victims`. The mirror must catch up each time."""
+        self.mirror.kill()
+        self.load.advance()
+        self.mirror.start()
+        self.catch_up(leading, following)
+        for side in victims:
+            side.probe.nodes[side.probe.coordinator("group")].kill()
+            if not self.options.short:
+                self.load.advance()
+            side.start()
+            self.catch_up(leading, following)
+
+    def catch_up(self, leading, following):
+        self.load.advance()
+        wanted = self.ends(leading)
+
+        def has_all():
+            self.mirror.check_runs()
+            return all(end >= wanted[place] for place, end in self.ends(following).items())
+
+        until(f"{following.name} to reach {wanted}", has_all)
+
+    @staticmethod
+    def ends(side):
+        return {(topic, partition): span.stop for topic in EQUAL for partition, span in enumerate(side.spans(topic))}
+
+    def start_groups(self, side):
+        for group in self.groups:
+            group.start(side)
+
+    def stop_groups(self):
+        for group in self.groups:
+            group.stop(self.load)
+
+    def explain(self):
+        tails = {"the producers' errors": self.load.errors[-5:]}
+        tails |= {group.name: group.member.said[-5:] for group in self.groups if group.member}
+        for path in sorted(pathlib.Path(self.options.folder).glob("*.log")):
+            tails[path] = path.read_text(errors="replace").splitlines()[-80 if path.stem == "mirror" else -8 :]
+        for name, lines in tails.items():
+            print(f"-- {name}", *lines, sep="\n", flush=True)
+        status = self.mirror.call("status")
+        print(f"-- corelog mirror status\n{status.stdout}{status.stderr}", flush=True)
+
+    def close(self):
+        self.load.stopped.set()
+        for one in [self.mirror, *(group.member for group in self.groups), *self.nodes]:
+            if one and one.process:
+                one.process.kill()
+                one.process.wait()
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name in ["--build", "--jars", "--binary"]:
+        parser.add_argument(name, required=True)
+    parser.add_argument("--short", action="store_true", help="one node on each side instead of three")
+    parser.add_argument("--port", type=int, default=21092)
+    options = parser.parse_args()
+    options.folder = f"{options.build}/mirror"
+    shutil.rmtree(options.folder, ignore_errors=True)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    takeover = Takeover(options)
+    try:
+        for step in takeover.steps():
+            started = time.monotonic()
+            step()
+            print(f"pass {step.__name__} ({time.monotonic() - started:.1f} s)", flush=True)
+    except BaseException:
+        print(f"FAIL {step.__name__}", flush=True)
+        takeover.explain()
+        raise
+    finally:
+        takeover.close()
+
+
+if __name__ == "__main__":
+    main()
