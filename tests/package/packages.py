@@ -59,14 +59,27 @@ def installs(machine, kind):
     owners = machine.sh(f"stat -c '%U:%G %a' /var/lib/corelog /var/lib/corelog-security /etc/corelog {SETTINGS}")
     same(owners.splitlines(), ["corelog:corelog 700", "corelog:corelog 755", "root:root 755", "root:corelog 640"])
     same(machine.sh("find /var/lib/corelog -perm /077 -o ! -user corelog"), "")
-    same(machine.sh("systemd-analyze verify --man=no corelog.service corelog-tune.service 2>&1"), "")
-    same(machine.sh("systemctl is-enabled corelog corelog-tune", code=None).split(), ["enabled", "disabled"])
+    same(machine.sh("systemd-analyze verify --man=no corelog.service corelog-tune.service corelog-mirror.service 2>&1"), "")
+    same(machine.sh("systemctl is-enabled corelog corelog-tune corelog-mirror", code=None).split(), ["enabled", "disabled", "disabled"])
     share = machine.root / ("usr/local/share" if kind == "tar" else "usr/share")
     has(run("man", "-M", share / "man", "corelog-topic-create"), "partitions")
     has(machine.sh(f"bash -c '. /{share.relative_to(machine.root)}/bash-completion/completions/corelog; complete -p'"), "corelog")
     assert list(share.glob("zsh/*/_corelog")) and (share / "fish/vendor_completions.d/corelog.fish").exists()
     assert (share / "doc/corelog/docs/reference/settings.md").exists()
     passed(f"{kind}: installs a running service on loopback, with man pages and completions")
+
+
+def mirrors(machine):
+    ports = "--listen-kafka 127.0.0.1:19092 --listen-http 127.0.0.1:19644 --listen-native off"
+    machine.sh(f"systemd-run --unit source --service-type notify corelog serve --data /opt/source --cores 1 {ports}")
+    machine.sh("echo lamp | corelog produce far -b 127.0.0.1:19092")
+    for side, port in [("source", 19092), ("destination", 9092)]:
+        machine.sh(f"echo bootstrap.servers=127.0.0.1:{port} >/etc/corelog/mirror-{side}.properties")
+    machine.sh("cd /etc/corelog; echo CORELOG_MIRROR_TOPICS=far >mirror.env; chown root:corelog mirror*; chmod 640 mirror*")
+    machine.sh("systemctl start corelog-mirror")
+    until("lamp", lambda: machine.sh("corelog consume far --exit-at-end; journalctl -u corelog-mirror -n 5", code=None))
+    machine.sh("systemctl stop corelog-mirror source && rm -r /opt/source /etc/corelog/mirror* && corelog topic delete far")
+    passed("the mirror runs as a service")
 
 
 def upgrades(machine, kind):
@@ -227,6 +240,7 @@ def main(scratch, kinds):
             if kind == "tar":
                 runs_without_installing(machine)
             installs(machine, kind)
+            mirrors(machine)
             upgrades(machine, kind)
             is_secured_by_root(machine)
             an_earlier_layout_is_migrated(machine)
