@@ -18,6 +18,8 @@ use super::session;
 use crate::rules::{Stop, reported_divergence};
 
 const TICK: Duration = Duration::from_millis(500);
+/// The first failure may only mean that a new leader is not ready yet.
+const FIRST_RETRY: Duration = Duration::from_millis(50);
 /// An unchanged report is repeated after this, and a lasting failure is tried again.
 const REPEAT: Duration = Duration::from_secs(2);
 /// An election or a new role ends a few sessions, which is nobody's concern.
@@ -63,6 +65,11 @@ impl Partition {
         };
         let lasts = failure_count > QUIET_FAILURES_MAX;
         let suspected = stops.suspected.take().filter(|_| failure_count > 1);
+        let pause = match halt {
+            _ if lasts => REPEAT,
+            Halt::Retry(_) if failure_count == 1 => FIRST_RETRY,
+            _ => TICK,
+        };
         match halt {
             Halt::Standby => self.tracker.lock().claim = Claim::Standby,
             Halt::Retry(why) if lasts && stops.confirmed.is_none() => {
@@ -79,7 +86,7 @@ impl Partition {
             Halt::Stop(stop) => stops.suspected = Some(stop),
             Halt::Retry(_) => {}
         }
-        self.engine.tick(if lasts { REPEAT } else { TICK }).await;
+        self.engine.tick(pause).await;
     }
 
     fn trouble(&self, job: &Job, state: CopyState, why: String) {

@@ -151,6 +151,7 @@ impl Topics {
             match outcome {
                 Ok(()) => {
                     tracing::info!("created the mirror of topic '{}'", topic.name);
+                    self.direction.to.borrow().expect_change();
                     self.publish(
                         target.source,
                         Ok(Facts {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use corelog_base::{Role, TopicId};
 use corelog_client::{Metadata, MirroredTopic, TopicFilter, TopicPartition};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
 
 use super::engine::Side;
 use super::job::Leader;
@@ -15,12 +15,16 @@ use super::link::Halt;
 use crate::rules::Stop;
 use crate::{Error, Kind, Note, Selection};
 
+/// After this process has changed the cluster. It doubles up to `PAUSE_MIN`.
+const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(25);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 pub(crate) struct View {
     side: Side,
     has_roles: bool,
+    /// All views of one cluster share it.
+    changed: Arc<Notify>,
     pub(super) metadata: Metadata,
     /// By name. They were listed after `metadata`.
     pub(super) mirrors: BTreeMap<String, MirroredTopic>,
@@ -38,6 +42,10 @@ pub(crate) struct Direction {
 
 impl View {
     pub(crate) async fn of(side: &Side, has_roles: bool) -> Result<Arc<Self>, Error> {
+        Self::read(side, has_roles, Arc::default()).await
+    }
+
+    async fn read(side: &Side, has_roles: bool, changed: Arc<Notify>) -> Result<Arc<Self>, Error> {
         let failed = |error| Error::of(error, format!("list the {}'s topics", side.name));
         let metadata = side
             .client
@@ -52,6 +60,7 @@ impl View {
         Ok(Arc::new(Self {
             side: side.clone(),
             has_roles,
+            changed,
             metadata,
             mirrors,
         }))
@@ -59,11 +68,15 @@ impl View {
 
     /// Ends only if the addresses lead to another cluster.
     pub(crate) async fn follow(views: watch::Sender<Arc<Self>>) -> Result<(), Error> {
-        let mut pause = PAUSE_MIN;
+        let (mut pause, mut pause_min) = (PAUSE_MIN, PAUSE_MIN);
         loop {
-            sleep(pause).await;
-            let (last, started) = (Arc::clone(&views.borrow()), Instant::now());
-            match Self::of(&last.side, last.has_roles).await {
+            let last = Arc::clone(&views.borrow());
+            pause_min = match timeout(pause, last.changed.notified()).await {
+                Ok(()) => PAUSE_AFTER_CHANGE,
+                Err(_) => (pause_min * 2).min(PAUSE_MIN),
+            };
+            let started = Instant::now();
+            match Self::read(&last.side, last.has_roles, Arc::clone(&last.changed)).await {
                 Ok(view) if view.cluster() != last.cluster() => {
                     let why = format!(
                         "the {}'s address now leads to cluster {}, not to {}",
@@ -79,8 +92,13 @@ impl View {
                 Err(error) => tracing::warn!("{error}"),
             }
             // The list of a very large cluster is asked for less often.
-            pause = (started.elapsed() * 4).clamp(PAUSE_MIN, PAUSE_MAX);
+            pause = (started.elapsed() * 4).clamp(pause_min, PAUSE_MAX);
         }
+    }
+
+    /// The next views come sooner, so new partitions are mirrored as soon as they have leaders.
+    pub(super) fn expect_change(&self) {
+        self.changed.notify_one();
     }
 
     pub(super) fn cluster(&self) -> &str {
