@@ -2,8 +2,10 @@
 
 use corelog_native::{Client, Record};
 
+use super::failover::until_healthy;
+use super::founding::cluster;
 use super::mirror_setup::{Pair, offsets, ok, records};
-use super::until::{until_it, until_json};
+use super::until::{until, until_it, until_json};
 use super::*;
 
 const ALL: &[&str] = &["--topics", "*"];
@@ -155,7 +157,7 @@ fn new_topics_partitions_and_effective_settings_are_followed() {
 }
 
 #[test]
-fn the_start_of_an_idle_log_is_followed_on_request_and_outlives_an_election() {
+fn the_start_of_an_idle_log_is_followed_on_request_and_outlives_a_restart() {
     let mut pair = pair_with(&["a\n", "b\nc\nd\ne\n"]);
     trim(&pair, "2");
     let mirror = pair.mirror(ALL);
@@ -182,6 +184,42 @@ fn the_start_of_an_idle_log_is_followed_on_request_and_outlives_an_election() {
     pair.until_equal("t");
     assert_eq!(offsets(&pair.destination, "t", "log_start_offset"), [4]);
     assert_eq!(records(&pair.destination, "t"), ["0/4 e", "0/5 f"]);
+}
+
+#[test]
+fn elections_keep_a_start_within_a_batch() {
+    let (pair, (mut nodes, join, brokers)) = (pair_with(&["a\n", "b\nc\nd\ne\n"]), cluster(3));
+    trim(&pair, "2");
+    let _mirror = pair.mirror_to(
+        &brokers,
+        &["--topics", "t", "--replicas", "3", "--follow-deletes"],
+    );
+    let partition_with = |key: &str, offset: i64| {
+        let holds = |all: &Value| {
+            all[0]["partitions"][0][key] == offset && all[0]["partitions"][0]["leader"].is_u64()
+        };
+        until_json(&brokers, &["topic", "describe", "t"], holds)[0]["partitions"][0].clone()
+    };
+    for (start, end, left) in [(2, 6, "2c 3d 4e 5f "), (3, 7, "3d 4e 5f 6f ")] {
+        trim(&pair, &start.to_string());
+        partition_with("log_start_offset", start);
+        until_healthy(&brokers);
+        let leader = partition_with("log_start_offset", start)["leader"].clone();
+        let leader = nodes
+            .iter_mut()
+            .find(|node| leader == node.identity().1)
+            .unwrap();
+        leader.kill();
+        produce(&pair, "f\n");
+        partition_with("high_watermark", end);
+        partition_with("log_start_offset", start);
+        assert_eq!(
+            until(&brokers, &["consume", "t", "-e", "-f", "%o%v "]),
+            left
+        );
+        leader.join(&join);
+        leader.is_ready();
+    }
 }
 
 #[test]

@@ -38,16 +38,14 @@ impl Pair {
 
     /// Starts `mirror run` with more arguments, among them `--topics`.
     pub(super) fn mirror(&self, arguments: &[&str]) -> Mirror {
+        self.mirror_to(&self.destination.address, arguments)
+    }
+
+    /// With another destination than that of the pair.
+    pub(super) fn mirror_to(&self, brokers: &str, arguments: &[&str]) -> Mirror {
         let log = NamedTempFile::new_in(self.dir.path()).unwrap();
         let child = Command::new(BINARY)
-            .args([
-                "mirror",
-                "run",
-                "--source",
-                &self.file,
-                "-b",
-                &self.destination.address,
-            ])
+            .args(["mirror", "run", "--source", &self.file, "-b", brokers])
             .args(arguments)
             .stderr(log.reopen().unwrap())
             .spawn();
