@@ -2,6 +2,7 @@
 
 import base64
 import itertools
+import pathlib
 from concurrent.futures import ThreadPoolExecutor
 
 import groups
@@ -27,6 +28,12 @@ def write_late(kafka):
     kafka.ask_leader("DeleteRecords", LATE, 0, {"Topics": topics, "TimeoutMs": 20_000}, 2)
     for client in all_clients(kafka.options.build):
         kafka.commit(f"app-late-{client.name}", LATE, LATE_COMMITTED, HIGH_EPOCH)
+
+
+def wait_for_stored_start(kafka):
+    """A Kafka that is killed before this checkpoint forgets a DeleteRecords. It writes the first one 30 s after its start."""
+    files = [pathlib.Path(node.dir, "log-start-offset-checkpoint") for node in kafka.cluster.nodes]
+    until("Kafka's checkpoints of the log start", lambda: all(f"{LATE} 0 {LATE_START}" in file.read_text() for file in files))
 
 
 def read_late(side):

@@ -9,6 +9,7 @@ from unittest import mock
 
 import bodies
 import schema
+import zookeeper
 from clients import run
 from issuers import Authority
 from probe import Probe, is_fine, until
@@ -25,9 +26,9 @@ TOPIC_RESOURCE = 2
 class Side:
     """One cluster. Its topics are named by text, and `bootstrap` is its secure listener."""
 
-    def __init__(self, name, nodes, options, authority):
+    def __init__(self, name, nodes, options, authority, helpers=()):
         self.name, self.options, self.authority = name, options, authority
-        self.cluster = Cluster(nodes, options.binary)
+        self.cluster, self.servers = Cluster(nodes, options.binary), [*helpers, *nodes]
         self.probe = Probe(self.cluster, schema.load(options.jars), None, options.folder)
         self.bootstrap = ",".join(f"127.0.0.1:{node.port + SECURE_PORT}" for node in nodes)
 
@@ -142,7 +143,6 @@ def kafka_settings(port, store, count):
         "min.insync.replicas": majority,
         "log.retention.ms": -1,
         "log.cleaner.backoff.ms": 200,
-        # A Kafka that is killed before this checkpoint forgets a DeleteRecords.
         "log.flush.start.offset.checkpoint.interval.ms": 500,
         # A killed node can register again only after its session has ended.
         "broker.session.timeout.ms": 6000,
@@ -154,7 +154,12 @@ def both(options, count):
     """Kafka and corelog, neither of them started."""
     folder, authority = options.folder, Authority(options.folder, "company")
     store, ports = authority.issue("broker", PASSWORD), ports_from(options.port, count)
-    theirs = kafka_nodes(folder, options.port, count, lambda node: kafka_settings(ports[node - 1], store, count), f"{options.jars}/*")
+    settings, helpers = [kafka_settings(port, store, count) for port in ports], []
+    if options.kafka3:
+        helpers = [zookeeper.ZooKeeper(folder, options.port + 1, f"{options.kafka3}/*")]
+        theirs = [zookeeper.Kafka(folder, port, *helpers, settings[at] | {"broker.id": at + 1}) for at, port in enumerate(ports)]
+    else:
+        theirs = kafka_nodes(folder, options.port, count, lambda node: settings[node - 1], f"{options.jars}/*")
     flags = ["--insecure", "-s", "log.journal_file_bytes=32MiB"]
     ours = [SecureNode(folder, port + PORTS_OF_A_NODE * count, options.binary, flags) for port in ports]
     for number, node in enumerate(ours, 1):
@@ -162,4 +167,4 @@ def both(options, count):
         node.options += ["--node-id", str(number), "--config", config]
         if count > 1:
             node.join(",".join(node.name for node in ours))
-    return Side("Kafka", theirs, options, authority.pem), Side("corelog", ours, options, authority.pem)
+    return Side("Kafka", theirs, options, authority.pem, helpers), Side("corelog", ours, options, authority.pem)

@@ -29,9 +29,9 @@ class Takeover:
     def __init__(self, options):
         self.options = options
         self.kafka, self.corelog = self.sides = sides.both(options, 1 if options.short else 3)
-        self.nodes = [node for side in self.sides for node in side.cluster.nodes]
+        self.nodes = [node for side in self.sides for node in side.servers]
         self.mirror, self.load = mirror.Mirror(self.kafka, self.corelog, options), Load()
-        self.groups = [Group("java", "consumer"), Group("librdkafka", "range")]
+        self.groups = [Group("java", "range" if options.kafka3 else "consumer"), Group("librdkafka", "range")]
         # By topic and partition: the promotion offset, and the offsets from there to the failback.
         self.promoted, self.returned = {}, {}
 
@@ -82,6 +82,7 @@ class Takeover:
         odd_logs.read_late(self.corelog)
 
     def kill_on_the_way_there(self):
+        odd_logs.wait_for_stored_start(self.kafka)
         self.kill_in_turn(self.kafka, self.corelog, self.sides)
         self.load.stop()
 
@@ -96,6 +97,8 @@ class Takeover:
     def promote(self):
         """The producers go on until the fence stops them."""
         self.kafka.allow(mirror.KAFKA_USER, mirror.TO_SWITCH)
+        if self.options.kafka3:
+            self.kafka.allow(mirror.KAFKA_USER, {"--cluster": "cluster-action"})
         # Records that corelog compacts before they have gone back would end the equality of offsets.
         self.kafka.alter(STATE, "min.compaction.lag.ms", DAY_MS)
         self.load.start(self.kafka)
@@ -217,6 +220,7 @@ def main():
     for name in ["--build", "--jars", "--binary"]:
         parser.add_argument(name, required=True)
     parser.add_argument("--short", action="store_true", help="one node on each side instead of three")
+    parser.add_argument("--kafka3", help="a directory with the jars of a Kafka 3, which is then the source")
     parser.add_argument("--port", type=int, default=21092)
     options = parser.parse_args()
     options.folder = f"{options.build}/mirror"
