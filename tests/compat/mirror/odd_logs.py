@@ -65,7 +65,7 @@ def has_all_shapes(batches):
 
 def write_gaps(kafka):
     """Lets Kafka's cleaner work, and then stops it. There is one replica, because each would be compacted in another way."""
-    kafka.create(GAPS, replicas=1, configs={**COMPACTED, "segment.ms": "100", "delete.retention.ms": "0"})
+    kafka.create(GAPS, replicas=1, configs={**COMPACTED, "min.insync.replicas": "1", "segment.ms": "100", "delete.retention.ms": "0"})
     plain, numbers = producer_of(kafka, {"linger.ms": 100}), itertools.count()
 
     def write(producer, *keys):
