@@ -414,7 +414,10 @@ async fn first_of<F: Future>(tries: &mut Vec<Pin<Box<F>>>) -> F::Output {
     .await
 }
 
-async fn ask(connection: &Connection, filter: TopicFilter<'_>) -> Result<Metadata, Error> {
+pub(crate) async fn ask(
+    connection: &Connection,
+    filter: TopicFilter<'_>,
+) -> Result<Metadata, Error> {
     let names: Option<&[&str]> = match filter {
         TopicFilter::None => Some(&[]),
         TopicFilter::All => None,

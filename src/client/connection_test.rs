@@ -43,11 +43,11 @@ async fn what_has_no_answer_is_written_before_the_connection_ends() {
         ..Default::default()
     };
     {
-        let mut sending = std::pin::pin!(connection.send(0..=1, &request));
+        let mut sending = std::pin::pin!(connection.send(0..=11, &request));
         let early = timeout(Duration::from_millis(50), sending.as_mut()).await;
         assert!(early.is_err(), "it is not written as long as nobody reads");
         // Another one is queued, and nobody waits for it.
-        let _ = timeout(Duration::ZERO, connection.send(0..=1, &request)).await;
+        let _ = timeout(Duration::ZERO, connection.send(0..=11, &request)).await;
         go.send(()).unwrap();
         sending.await.unwrap();
     }

@@ -1,6 +1,6 @@
 //! Batches as the leader stores them, markers and aborted records included.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use corelog_record::batches;
 use corelog_wire::kafka::{ErrorCode, FetchResponse, PartitionData};
 
 use crate::backoff::Backoff;
+use crate::client::ask;
 use crate::error::check;
 use crate::fetch::{FetchLimits, Wanted, fetch_request};
 use crate::routed::leader;
@@ -36,7 +37,7 @@ pub struct RawFetched {
 
 impl Connection {
     /// One try, with an outcome for each of `wanted`, which names no partition twice. The outcome is None if the answer
-    /// leaves the partition out, as that of a throttling broker does.
+    /// leaves the partition out, as that of a throttling broker does. It is never that of a later topic of the same name.
     ///
     /// # Errors
     /// Those of [`Connection::call`], or a refusal of the request.
@@ -46,7 +47,38 @@ impl Connection {
         limits: FetchLimits,
     ) -> Result<Vec<Option<Result<RawFetched, Error>>>, Error> {
         let (range, request) = fetch_request(wanted, limits);
-        outcomes(&self.call(range, &request, limits.wait).await?, wanted)
+        let reply = self.call(range, &request, limits.wait).await?;
+        let mut outcomes = outcomes(&reply, wanted)?;
+        if reply.version < BY_ID_FROM {
+            self.check_topic_ids(wanted, &mut outcomes).await?;
+        }
+        Ok(outcomes)
+    }
+
+    /// Kafka 3.0 has topic ids, but fetches by name. An id never returns, so one that this broker shows after its answer
+    /// was also the topic's during the fetch.
+    async fn check_topic_ids(
+        &self,
+        wanted: &[Wanted],
+        outcomes: &mut [Option<Result<RawFetched, Error>>],
+    ) -> Result<(), Error> {
+        let names = BTreeSet::from_iter(wanted.iter().map(|one| one.partition.topic.as_str()));
+        let now = ask(self, TopicFilter::Named(&Vec::from_iter(names))).await?;
+        for (one, outcome) in wanted.iter().zip(outcomes) {
+            let code = match now.topics.get(&one.partition.topic) {
+                Some(topic) if one.topic_id == topic.id || one.topic_id == TopicId::ZERO => {
+                    continue;
+                }
+                Some(topic) if !topic.error.is_none() => topic.error,
+                _ => ErrorCode::UNKNOWN_TOPIC_ID,
+            };
+            *outcome = Some(Err(Error::broker(
+                code,
+                None,
+                &format!("read {}", one.partition),
+            )));
+        }
+        Ok(())
     }
 }
 
@@ -178,7 +210,39 @@ fn complete_batches(bytes: &Bytes) -> Result<Bytes, Error> {
 
 #[cfg(test)]
 mod tests {
+    use corelog_base::{LeaderEpoch, PartitionIndex};
+
     use super::*;
+    use crate::testing::{TOPIC, TOPIC_ID, busy_broker, never_times_out};
+
+    #[tokio::test]
+    async fn a_fetch_by_name_gives_nothing_of_another_topic_with_that_name() {
+        let addresses = [busy_broker().await];
+        let client = Client::connect(&addresses, never_times_out())
+            .await
+            .unwrap();
+        let connection = client.open(&addresses[0]).await.unwrap();
+        let limits = FetchLimits {
+            wait: Duration::ZERO,
+            bytes_min: 1,
+            bytes_max: 1,
+            partition_bytes_max: 1,
+            isolation: Isolation::Uncommitted,
+        };
+        let refused = Err(Some(ErrorCode::UNKNOWN_TOPIC_ID));
+        for (topic_id, expected) in [(TOPIC_ID, Ok(Offset(5))), (TopicId([9; 16]), refused)] {
+            let partition = Arc::new(TopicPartition::new(TOPIC, PartitionIndex(0)));
+            let wanted = [Wanted {
+                partition,
+                topic_id,
+                from: Offset(5),
+                epoch: LeaderEpoch(0),
+            }];
+            let mut outcomes = connection.fetch_raw(&wanted, limits).await.unwrap();
+            let end = outcomes.remove(0).unwrap().map(|raw| raw.high_watermark);
+            assert_eq!(end.map_err(|error| error.code()), expected);
+        }
+    }
 
     #[test]
     fn a_partial_batch_is_cut_off_and_an_old_format_is_named() {

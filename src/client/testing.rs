@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use corelog_base::TopicId;
 use corelog_wire::kafka::{
-    ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode, LeaderIdAndEpoch,
-    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopicResponse, Message, MetadataResponse, MetadataResponseBroker,
-    MetadataResponsePartition, MetadataResponseTopic, PartitionProduceResponse, ProduceResponse,
-    RequestHeader, TopicProduceResponse,
+    ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode, FetchResponse,
+    FetchableTopicResponse, LeaderIdAndEpoch, ListOffsetsPartitionResponse, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopicResponse, Message, MetadataResponse,
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic, PartitionData,
+    PartitionProduceResponse, ProduceResponse, RequestHeader, TopicProduceResponse,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 pub(crate) const TOPIC: &str = "t";
+pub(crate) const TOPIC_ID: TopicId = TopicId([7; 16]);
 
 /// The next request; None once the client has gone.
 pub(crate) async fn next(socket: &mut TcpStream) -> Option<Vec<u8>> {
@@ -38,7 +40,9 @@ pub(crate) async fn tell_versions(socket: &mut TcpStream, frame: &[u8]) {
     let (header, _) = RequestHeader::decode(frame).unwrap();
     let known = [
         (ApiKey::ListOffsets, 1),
-        (ApiKey::Metadata, 1),
+        // As in Kafka 3.0, only Metadata has topic ids.
+        (ApiKey::Metadata, 11),
+        (ApiKey::Fetch, 12),
         // The first that names a new leader.
         (ApiKey::Produce, 10),
     ];
@@ -105,6 +109,7 @@ async fn serve(mut socket: TcpStream, known: MetadataResponse<'static>, fresh: A
         }
         let answer = match ApiKey::of(header.key) {
             Some(ApiKey::Metadata) => encode(ApiKey::Metadata, &header, &known),
+            Some(ApiKey::Fetch) => encode(ApiKey::Fetch, &header, &nothing_new()),
             Some(ApiKey::Produce) => {
                 let epoch = fresh.fetch_add(1, Ordering::Relaxed) + 1;
                 encode(ApiKey::Produce, &header, &moved(epoch.try_into().unwrap()))
@@ -138,6 +143,7 @@ fn metadata(port: u16, leader: i32) -> MetadataResponse<'static> {
     };
     let topic = MetadataResponseTopic {
         name: Some(TOPIC),
+        topic_id: TOPIC_ID,
         partitions: vec![partition].into(),
         ..Default::default()
     };
@@ -164,6 +170,22 @@ fn moved(epoch: i32) -> ProduceResponse<'static> {
         ..Default::default()
     };
     ProduceResponse {
+        responses: vec![topic].into(),
+        ..Default::default()
+    }
+}
+
+fn nothing_new() -> FetchResponse<'static> {
+    let partition = PartitionData {
+        high_watermark: 5,
+        ..Default::default()
+    };
+    let topic = FetchableTopicResponse {
+        topic: TOPIC,
+        partitions: vec![partition].into(),
+        ..Default::default()
+    };
+    FetchResponse {
         responses: vec![topic].into(),
         ..Default::default()
     }
