@@ -80,11 +80,15 @@ pub(super) async fn reopened(
     }
 }
 
-/// Whether the latest metadata shows another topic of this name.
-pub(super) fn is_replaced(kafka: &Client, topic: &MirroredTopic) -> bool {
+/// Refuses if the latest metadata shows another topic of this name.
+pub(super) fn check_not_replaced(kafka: &Client, topic: &MirroredTopic) -> Result<(), Error> {
     let known = kafka.known();
     let found = known.topics.get(&topic.name);
-    found.is_some_and(|found| found.error.is_none() && found.id != topic.target.source)
+    if found.is_some_and(|found| found.error.is_none() && found.id != topic.target.source) {
+        let why = "the source's topic was deleted and created again, so there is no way back to it. The records stay here";
+        return Err(Error::new(Kind::Refused, why));
+    }
+    Ok(())
 }
 
 /// Adds the partitions that Kafka lacks by the latest metadata.
@@ -129,6 +133,9 @@ pub(super) fn at_kafka(error: ClientError) -> Error {
         }
         Some(ErrorCode::MESSAGE_TOO_LARGE) => {
             "the way back needs a larger max.message.bytes at the source"
+        }
+        Some(ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT) => {
+            "the way back needs message.format.version 0.11 or later on the source's topic"
         }
         _ => "write back to the source",
     };

@@ -9,7 +9,7 @@ use corelog_record::ProducerState;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
-use super::kafka::{Leaders, add_partitions, at_kafka, is_replaced, wants_smaller};
+use super::kafka::{Leaders, add_partitions, at_kafka, check_not_replaced, wants_smaller};
 use super::partition::{Grant, Partition};
 use super::piece::{BATCH_BYTES_MAX, MARKERS_MAX, Piece};
 use super::position::{Position, next_producer};
@@ -113,9 +113,7 @@ impl Writer {
         grant: &Grant,
     ) -> Result<(), Error> {
         let at = self.partition.at.clone();
-        if is_replaced(&sides.source, &grant.topic) {
-            return Err(unequal("the source's topic was deleted and created again"));
-        }
+        check_not_replaced(&sides.source, &grant.topic)?;
         if sides.source.known_leader(&at).is_err() {
             add_partitions(&sides.source, &grant.topic).await?;
         }
@@ -146,6 +144,8 @@ impl Writer {
                 _ => return Err(missing(end)),
             };
             leader.unthrottled().await;
+            // Writes name the topic, and that wait may have been long.
+            check_not_replaced(&sides.source, &grant.topic)?;
             if self.partition.grant().map(|now| now.since) != Some(grant.since) {
                 break;
             }

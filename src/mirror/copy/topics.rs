@@ -92,7 +92,7 @@ impl Topics {
                 }
                 None if theirs.partitions.is_empty() => continue,
                 None if theirs.id == TopicId::ZERO => {
-                    "the source gives it no topic id, as Kafka 3.0 and later do"
+                    "the source gives it no topic id. That needs Kafka 3.0 or later, with inter.broker.protocol.version 2.8 or later"
                 }
                 None => {
                     missing.push(name);
