@@ -1,6 +1,7 @@
 """Each package on a machine of its own, by the steps of docs/install.md: packages.py SCRATCH KIND…"""
 
 import ctypes
+import json
 import os
 import sys
 import time
@@ -215,6 +216,11 @@ def form_a_cluster(a, b, c):
 
 
 def a_long_start_is_left_alone(a, b, c):
+    def voters():
+        return f"{len(json.loads(a.sh('cat /var/lib/corelog/member.json')).get('voters', []))} voters"
+
+    # Just after the others have joined, the first node is still the whole controller quorum, and would wait for nobody.
+    until("3 voters", voters)
     for machine in (a, b, c):
         machine.sh("systemctl stop corelog")
     shorten_watchdog(a)
