@@ -2,9 +2,10 @@
 
 import time
 
-from broker import Broker
 from clients import java
 from secure_cluster import write
+
+from broker import Broker
 
 SESSION_SECONDS = 10
 
