@@ -350,6 +350,32 @@ fn a_record_that_the_source_has_lost_goes_back() {
 }
 
 #[test]
+fn a_failback_fails_if_the_sources_topic_is_created_again_meanwhile() {
+    let (a, b) = (source(), Broker::start());
+    let link = Link::between(&a, &b);
+    let _mirror = link.mirror();
+    link.switch("promote t --reverse");
+    fail_over(&a);
+    write(&b, "b");
+    let mut failback = link.spawn("failback t --new-offsets --yes");
+    // The command has passed its first checks, and waits for a running mirror to see this.
+    eventually(|| {
+        with_client(&b, async |client| {
+            !client.mirrored_topics().await.unwrap()[0].target.reverse
+        })
+    });
+    failback.signal("STOP");
+    ok(&a, &["topic", "delete", "t"], "");
+    ok(&a, &["topic", "create", "t"], "");
+    failback.signal("CONT");
+    assert_eq!(failback.wait().unwrap().code(), Some(1));
+    write(&a, "x");
+    await_records(&a, "0:x");
+    write(&b, "c");
+    await_records(&b, "0:a 1:b 2:c");
+}
+
+#[test]
 fn a_mirrored_producer_id_writes_again_along_a_chain() {
     let (a, b, mut c) = (source(), Broker::start(), Broker::start());
     write_as_one_producer(&a, "x");

@@ -29,16 +29,19 @@ type Offsets = BTreeMap<TopicPartition, Offset>;
 /// Appends the committed records that the source lacks, and gives each group the new offset of its next record. The topic
 /// must be fenced, without `reverse` and without open transactions. A repeated call may append the records again.
 ///
+/// All requests name the topic, so `check_source` must read its metadata and refuse one that was deleted or created again.
+/// It comes before the records, before the groups' offsets, and last: after a success, the operator may delete our copy.
+///
 /// # Errors
 /// `Refused` if the topic is not ready; what a cluster refuses.
-pub async fn copy_with_new_offsets(sides: &Sides, topic: &MirroredTopic) -> Result<(), Error> {
+pub async fn copy_with_new_offsets(
+    sides: &Sides,
+    topic: &MirroredTopic,
+    check_source: impl AsyncFn() -> Result<(), Error>,
+) -> Result<(), Error> {
     // A running mirror needs a moment to see that `reverse` is off. A write that comes even later only doubles records.
     sleep(LEASE + REST).await;
-    sides
-        .source
-        .metadata(TopicFilter::Named(&[&topic.name]))
-        .await
-        .map_err(at_kafka)?;
+    check_source().await?;
     add_partitions(&sides.source, topic).await?;
     let groups = read_groups(&sides.destination, &topic.name).await;
     let mut groups = groups.map_err(|error| Error::of(error, "read the destination's groups"))?;
@@ -85,6 +88,7 @@ pub async fn copy_with_new_offsets(sides: &Sides, topic: &MirroredTopic) -> Resu
             *offset = translation.of(*offset);
         }
     }
+    check_source().await?;
     for (group, offsets) in groups {
         let written = write_group(&sides.source, &group, offsets).await;
         written.map_err(|error| {
@@ -94,7 +98,7 @@ pub async fn copy_with_new_offsets(sides: &Sides, topic: &MirroredTopic) -> Resu
             )
         })?;
     }
-    Ok(())
+    check_source().await
 }
 
 /// The offset after the last record that the source has committed at its equal offset, before any difference.

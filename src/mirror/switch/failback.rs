@@ -171,7 +171,8 @@ impl Failback {
             .iter_mut()
             .filter(|record| record.state() == DRAINING)
         {
-            back::copy_with_new_offsets(&self.sides, &record.topic).await?;
+            let check = async || self.check_source(std::slice::from_ref(record)).await;
+            back::copy_with_new_offsets(&self.sides, &record.topic, check).await?;
             // Topic by topic, so that a repeated command doesn't write a finished one again.
             self.advance(
                 std::slice::from_mut(record),

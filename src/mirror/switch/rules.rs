@@ -75,7 +75,7 @@ pub(super) fn check_same_topic(
 ) -> Result<(), Error> {
     match found {
         Some(topic) if topic.id == record.topic.target.source => Ok(()),
-        _ if record.role() == Role::Writable => Err(record.refusal("the source's topic was deleted or created again, so there is no way back to it. The topic stays writable here")),
+        _ if record.role() != Role::Mirror => Err(record.refusal("the source's topic was deleted or created again, so there is no way back to it. The records stay here")),
         _ => Err(record.refusal("the source's topic was deleted or created again. 'corelog mirror failover' makes a mirror writable without its source")),
     }
 }
