@@ -73,6 +73,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
+/// Not the clone's root: a broker that was started there has left the default data directory, which `config check` reads.
+const WORKING_DIR: &str = env!("CARGO_TARGET_TMPDIR");
 
 struct Broker {
     process: Process,
@@ -140,6 +142,7 @@ fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> Ended {
     // What waits for something that doesn't come fails this test, and holds up no other.
     let mut process = Command::new("timeout")
         .args(["300", BINARY])
+        .current_dir(WORKING_DIR)
         .args(arguments)
         .env("CORELOG_BOOTSTRAP", address)
         .stdin(Stdio::piped())

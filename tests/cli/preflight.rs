@@ -63,6 +63,7 @@ fn a_variable_that_is_not_utf8_matters_only_if_it_is_read() {
         let mut command = Command::new(BINARY);
         command
             .args(["config", "check"])
+            .current_dir(WORKING_DIR)
             .env(name, OsStr::from_bytes(b"K\xF6ln"));
         let ended = command.output().unwrap();
         (

@@ -42,6 +42,7 @@ fn variables(text: &str) -> Vec<(String, String)> {
 fn corelog(arguments: &[&str], variables: &[(String, String)]) -> Ended {
     let ended = Command::new(BINARY)
         .args(arguments)
+        .current_dir(WORKING_DIR)
         .envs(variables.iter().cloned())
         .output()
         .unwrap();
