@@ -122,10 +122,6 @@ fuzz-long INPUTS="1000000" SEED="1":
 bench-consensus:
     cargo bench -p corelog-consensus
 
-# Groups and commits on a running broker: just coordinate 127.0.0.1:9092 classic|consumer|commits
-coordinate ADDRESS="127.0.0.1:9092" WHAT="classic" *ARGUMENTS:
-    cargo run --release -p corelog-client --example coordinate -- {{ADDRESS}} {{WHAT}} {{ARGUMENTS}}
-
 # Rates, latencies and costs beside Apache Kafka, Redis and fio. With --page FILE, the marked tables in it are replaced.
 # For tuning, in a few minutes: just yardstick --short
 yardstick *ARGUMENTS: _release
@@ -135,11 +131,7 @@ yardstick *ARGUMENTS: _release
 peers *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run {{ARGUMENTS}}
 
-# Transactions of 10 partitions beside Apache Kafka: just peers-transactions --rounds 3
-peers-transactions *ARGUMENTS: _release
-    BINARY={{release}} bench/peers/run transactions {{ARGUMENTS}}
-
-# Three nodes beside three of Apache Kafka, and the aims of three replicas: rates, bytes written, CPU, repair and pauses.
+# Three nodes beside three of Apache Kafka: rates, bytes written, CPU, repair and pauses.
 # docs/internals/bench-cluster.md has the parts: just bench-cluster --rounds 1 --parts bytes fresh cpu disk
 bench-cluster *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run cluster {{ARGUMENTS}}
@@ -152,26 +144,13 @@ bench-instructions *ARGUMENTS: _release
 bench-consumers *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run consumers {{ARGUMENTS}}
 
-# TLS against plain at batches of 100 kB, beside Apache Kafka: just bench-encryption --rounds 3
-bench-encryption *ARGUMENTS: _release
-    BINARY={{release}} bench/peers/run encryption {{ARGUMENTS}}
-
 # The mirror's first copy against a producer, its lag, and its memory with 10,000 partitions
 bench-mirror *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run mirror {{ARGUMENTS}}
 
-# All runtimes, parked and spinning, with and without latency = "low", by both protocols
-bench-runtimes *ARGUMENTS: _release
-    BINARY={{release}} bench/peers/run runtimes {{ARGUMENTS}}
-
 # Beside the machine's floors: one in flight, 1 MiB batches, a tail consumer, cold reads
 bench-floors *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run floors {{ARGUMENTS}}
-
-# What 1,000 partitions get of one partition's rate, same client and bytes. Beside an older binary, in
-# turns: just bench-spread --before $(.ci/older c3bd72d dist)
-bench-spread *ARGUMENTS: _release
-    BINARY={{release}} bench/peers/run spread {{ARGUMENTS}}
 
 # A .deb, an .rpm and a static tarball in target/packages; or some of them: just package deb
 package *ARGUMENTS:

@@ -3,7 +3,7 @@
 Both have three replicas, `min.insync.replicas=2` and producers with `acks=all`. corelog flushes each record
 first, Apache Kafka does not. One cluster runs at a time, in turns, with fresh folders. A pause is the
 longest that a record waited for its acknowledgement. Each figure is printed as soon as it is measured; a table
-of all figures and a table of the aims follow at the end. docs/internals/bench-cluster.md describes the parts.
+of all figures follows at the end. docs/internals/bench-cluster.md describes the parts.
 """
 
 import contextlib
@@ -13,11 +13,7 @@ import os
 import signal
 import sys
 
-import aims
 import costs
-import kafka_tools
-import latency
-import outages
 import real_clients
 import repairs
 from clusters import Cluster, CorelogNode, KafkaNode
@@ -44,21 +40,15 @@ def rates(cluster, options):
             yield f"{what}, records/s", flat_out(cluster, options, topic, FEW, arguments)["rate_per_s"]
 
 
-# These parts share one cluster, in this order: a restarted node of Apache Kafka is cold, and the topic with many
-# partitions stays. Each part has the kinds of cluster that it is for.
+# These parts share one cluster, in this order: a restarted node of Apache Kafka is cold. Each part has the kinds
+# of cluster that it is for.
 SHARED = [
     ("rates", rates, KINDS),
     ("bytes", costs.on_used_journals, KINDS),
     ("cpu", costs.cpu, KINDS),
-    ("latency", latency.one_in_flight, KINDS),
-    ("tools", kafka_tools.second_opinion, KINDS),
     ("disk", repairs.lose_disk, ["kafka"]),
     ("clients-kill", real_clients.kill, KINDS),
     ("clients-restart", real_clients.restart, KINDS),
-    ("native-kill", outages.native_kill, ["corelog"]),
-    ("kill", outages.kill, KINDS),
-    ("hang", outages.hang, KINDS),
-    ("restart", outages.restart, KINDS),
 ]
 # These parts make their own clusters of corelog.
 ALONE = {"fresh": costs.on_new_journals, "disk": repairs.disk, "grow": repairs.grow}
@@ -98,7 +88,7 @@ class Record:
         return self.attempt(kind, part, work)
 
     def add(self, kind, what, value):
-        print(f"round {self.round + 1}: {kind}: {what}: {aims.form(value)}{aims.beside(what)}", file=sys.stderr)
+        print(f"round {self.round + 1}: {kind}: {what}: {form(value)}", file=sys.stderr)
         self.rows.append({"cluster": kind, "round": self.round, "what": what, "value": value})
         with open(self.path, "w") as file:
             json.dump(self.rows, file, indent=1)
@@ -165,10 +155,16 @@ def table(rows):
     return "\n".join(lines)
 
 
+def form(value):
+    if value >= 100 or value == int(value):
+        return f"{value:,.0f}"
+    return f"{value:.1f}" if value >= 10 else f"{value:.2f}"
+
+
 def cell(rows):
     if not rows:
         return "–"
-    values, form = [row["value"] for row in rows], aims.form
+    values = [row["value"] for row in rows]
     return f"**{form(median(rows, 'value'))}** ({form(min(values))} to {form(max(values))}, {len(values)})"
 
 
@@ -178,7 +174,6 @@ def parse(arguments=None):
     add("--jars", required=True)
     add("--only", nargs="*", choices=KINDS, default=list(KINDS))
     add("--parts", nargs="*", choices=PARTS, default=PARTS)
-    add("--partitions", type=int, default=1000, help="that each node leads when it is harmed")
     add("--rate", type=int, default=1000, help="records per second of steady loads")
     add("--megabytes", type=int, default=1000, help="that are copied to new disks")
     add("--repair-rate", type=int, default=0, help="MB/s that a new disk may get; 0 is no limit")
@@ -205,7 +200,7 @@ def main():
             one_round(options, record)
     except KeyboardInterrupt:
         code = 128 + signal.SIGINT
-    print(table(record.rows), aims.table(record.rows), sep="\n\n")
+    print(table(record.rows))
     for failure in record.failures:
         print(f"left out: {failure}", file=sys.stderr)
     return code or (0 if record.rows else 1)

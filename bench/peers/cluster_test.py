@@ -10,14 +10,10 @@ import threading
 import unittest
 from unittest import mock
 
-import aims
 import clusters
 import costs
 import device
-import kafka_tools
-import latency
 import loads
-import outages
 import repairs
 
 import cluster
@@ -25,24 +21,6 @@ import cluster
 
 def rows(kind, what, *values):
     return [{"cluster": kind, "round": 0, "what": what, "value": value} for value in values]
-
-
-class Aims(unittest.TestCase):
-    def test_a_figure_stands_beside_its_aim_and_kafkas(self):
-        written, share = f"6 partitions: {costs.WRITTEN}", f"100 partitions: {costs.SHARE}"
-        text = aims.table(rows("corelog", written, 3.2, 3.5, 9) + rows("kafka", written, 3.05) + rows("corelog", share, 0.79))
-        self.assertIn(f"| {written} | 3.50 | 3.05 | at most 3.5 | met |", text)
-        self.assertIn(f"| {share} | 0.79 | – | at least 0.8 | **missed** |", text)
-        self.assertEqual(aims.beside(share), " (aim: at least 0.8)")
-        self.assertEqual(aims.beside(kafka_tools.END_TO_END), "")
-
-    def test_a_pause_is_judged_by_the_longest(self):
-        text = aims.table(rows("corelog", outages.native_pause(1000), 10, 20, 51))
-        self.assertIn("1,000, ms | 51 | – | at most 50 | **missed** |", text)
-
-    def test_an_aim_is_not_met_by_an_easier_case_or_by_kafka(self):
-        text = aims.table(rows("corelog", outages.native_pause(34), 10) + rows("kafka", f"single: {costs.CPU_RATIO}", 2))
-        self.assertEqual(text.count("not measured"), len(aims.AIMS))
 
 
 class Costs(unittest.TestCase):
@@ -77,10 +55,6 @@ class Costs(unittest.TestCase):
         with self.assertRaisesRegex(RuntimeError, "3 requests were refused"):
             loads.checked({"reasons": [*early["reasons"], "3 requests were refused"]})
 
-    def test_the_least_latency_has_two_round_trips(self):
-        p50 = {"write and flush 1 MiB": 900, "write and flush 4 KiB": 100, "loopback round trip of 64 B": 15}
-        self.assertEqual(latency.least_us({"what": what, "p50": value} for what, value in p50.items()), 130)
-
     def test_the_rate_of_a_repair_leaves_out_the_waits_at_its_ends(self):
         progress = [(0, 0), (3, 0), (4, 500), (5, 1000), (9, 1001)]
         self.assertEqual(repairs.copying_rate(progress, 1000), 500)
@@ -108,23 +82,6 @@ class Costs(unittest.TestCase):
 
     def test_a_metric_is_not_taken_for_one_with_a_longer_name(self):
         self.assertEqual(clusters.samples('# TYPE a gauge\na{core="0"} 1\na_b{core="0"} 5\na{core="1"} 2\n', "a"), [1, 2])
-
-
-class Tools(unittest.TestCase):
-    def test_the_producers_warm_up_is_left_out(self):
-        said = (
-            "60000 records sent, 9000.5 records/sec (8.58 MB/sec), 1.00 ms avg latency, 9.00 ms max latency, "
-            "1 ms 50th, 2 ms 95th, 3 ms 99th, 4 ms 99.9th.\n"
-            "40000 steady state records sent, 21052.631579 records/sec (20.08 MB/sec), 700.10 ms avg latency, "
-            "990.00 ms max latency, 690 ms 50th, 900 ms 95th, 950 ms 99th, 980 ms 99.9th.\n"
-        )
-        self.assertEqual(kafka_tools.of_producer(said), [21052.631579, 950])
-        with self.assertRaisesRegex(RuntimeError, "no result"):
-            kafka_tools.of_producer(said.splitlines()[0])
-
-    def test_end_to_end(self):
-        said = "0\t95.1\nAvg latency: 1.8342 ms\nPercentiles: 50th = 1, 99th = 7, 99.9th = 95\n"
-        self.assertEqual(kafka_tools.of_end_to_end(said), [1.8342, 7])
 
 
 def good(*_):
@@ -196,12 +153,12 @@ class Turns(unittest.TestCase):
 
     def test_each_kind_gets_the_parts_that_it_has(self):
         def names(kind, *more):
-            options = self.options("--parts", "kill", "native-kill", "disk", "grow", "rates", *more)
+            options = self.options("--parts", "clients-kill", "disk", "grow", "rates", *more)
             return [name for name, _ in cluster.shared_parts(kind, options)]
 
-        self.assertEqual(names("corelog"), ["rates", "native-kill", "kill"])
-        self.assertEqual(names("kafka"), ["rates", "disk", "kill"])
-        self.assertEqual(names("kafka", "--repair-rate", "50"), ["rates", "kill"])
+        self.assertEqual(names("corelog"), ["rates", "clients-kill"])
+        self.assertEqual(names("kafka"), ["rates", "disk", "clients-kill"])
+        self.assertEqual(names("kafka", "--repair-rate", "50"), ["rates", "clients-kill"])
 
 
 if __name__ == "__main__":

@@ -136,10 +136,6 @@ class Cluster:
     def __exit__(self, *_):
         self.stop()
 
-    @property
-    def native_address(self):
-        return ",".join(node.native for node in self.nodes)
-
     @staticmethod
     def of_node(kind, number, options):
         build = os.path.join(options.build, f"cluster-{kind.__name__}-{number + 1}")

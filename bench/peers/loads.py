@@ -40,9 +40,8 @@ class Load:
         self.log = os.path.join(options.build, "cluster-run.log")
         if os.path.exists(self.path):
             os.remove(self.path)
-        address = cluster.native_address if "native" in arguments else cluster.address
         command = [
-            options.binary, "bench", "run", "--bootstrap", address, "--topic", topic,
+            options.binary, "bench", "run", "--bootstrap", cluster.address, "--topic", topic,
             "--size", str(SIZE), "--duration", f"{round(seconds * 1e3)}ms", "--out", self.out, *arguments,
         ]
         with open(self.log, "w") as log:
@@ -107,9 +106,9 @@ def checked(result: dict[str, Any]) -> dict[str, Any]:
     return result
 
 
-def steady(options: Namespace, partitions: int, driver: str = "client") -> list[str]:
+def steady(options: Namespace, partitions: int) -> list[str]:
     """A load at the rate that both kinds of cluster bear, by a client that finds new leaders."""
-    return ["--driver", driver, "--mode", "produce", "--rate", str(options.rate), "--partitions", str(partitions)]
+    return ["--driver", "client", "--mode", "produce", "--rate", str(options.rate), "--partitions", str(partitions)]
 
 
 def batches(records: int, in_flight: int = 5) -> list[str]:

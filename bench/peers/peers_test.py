@@ -8,13 +8,10 @@ import tempfile
 import unittest
 
 import cluster
-import encryption
 import floors
 import loads
 import matrix
 import report
-import spread
-import transactions
 from brokers import nats_rate
 
 
@@ -26,12 +23,6 @@ class Peers(unittest.TestCase):
     def test_rate_of_nats(self):
         said = "noise\nPub stats: 107,123 msgs/sec ~ 102.16 MB/sec\n"
         self.assertEqual(nats_rate(said), 107123)
-
-    def test_tls_is_compared_with_the_same_broker_without_it(self):
-        rates = [("corelog", 800e6), ("corelog with TLS", 600e6), ("Apache Kafka with TLS", 100e6)]
-        text = encryption.table([row(name, 0, bytes=rate, valid=True, cpu_s_per_gb=1) for name, rate in rates])
-        self.assertIn("| corelog with TLS | 600 | 75 % | 1.00 | 1, 0 |", text)
-        self.assertIn("| Apache Kafka with TLS | 100 | – |", text)
 
     def test_percentiles_without_samples_stay_empty(self):
         result = {
@@ -64,22 +55,6 @@ class Peers(unittest.TestCase):
         floors.write(rows, file)
         self.assertIn("| one kafka | 5.00 | – | – | – | – | – | 2.50 | 3, 1 |", file.getvalue())
 
-    def test_a_spread_is_told_by_medians_and_by_each_round(self):
-        rates = {1: [200, 100, 400], 1000: [150, 90, 100]}
-        rows = [
-            {"batch": 10, "partitions": partitions, "rate": rate, "valid": rate != 90}
-            for partitions, all_ in rates.items() for rate in all_
-        ]
-        file = io.StringIO()
-        spread.write(rows, file)
-        self.assertIn("| 10 | 200 | 100 | **0.50** | 0.75, 0.90, 0.25 | 1 |", file.getvalue())
-
-    def test_another_binary_is_set_beside_this_one(self):
-        rows = lambda rate: [{"batch": 1, "partitions": 1000, "rate": rate, "valid": True}]
-        file = io.StringIO()
-        spread.compare(rows(90), rows(60) + rows(80) + rows(100), file)
-        self.assertEqual(file.getvalue().splitlines()[2:], ["| 1 | 1000 | 80 | 90 | **1.12** |"])
-
     def test_figures_of_clusters_stand_beside_each_other(self):
         rows = [{"cluster": "corelog", "what": "pause, ms", "value": value} for value in (60, 1200, 61.5)]
         rows += [{"cluster": "kafka", "what": what, "value": 9000} for what in ("pause, ms", "errors")]
@@ -92,13 +67,6 @@ class Peers(unittest.TestCase):
     def test_a_percentile_is_read_of_few_samples(self):
         lines = ["       Value     Percentile\n", "\n", " 2.5 0.980000000000 98 50.00\n", " 7.5 0.990625 100 106.67\n"]
         self.assertEqual(loads.quantile_of([*lines, " 9.0 1.0 100\n", "#[Mean = 2]\n"]), 7.5)
-
-    def test_percentiles_of_transactions_are_of_all_turns(self):
-        hundred = list(range(1, 101))
-        self.assertEqual([transactions.percentile(hundred, part) for part in (50, 99)], [50, 99])
-        self.assertEqual(transactions.percentile([7], 99), 7)
-        made = transactions.line("a, disk", [[1, 2, 3], [10, 20, 3000]])
-        self.assertEqual(made, "| a, disk | 6 | 3 | 3,000 | 3,000 | 2 to 20 |")
 
 
 if __name__ == "__main__":
