@@ -45,7 +45,7 @@ def librdkafka_administers(context):
 
 def plan(context, name, entry):
     """A file that says what is to be done with a partition."""
-    path = f"{context.options.build}/{name}.json"
+    path = f"{context.options.folder}/{name}.json"
     with open(path, "w") as file:
         json.dump({"version": 1, "partitions": [entry]}, file)
     return path

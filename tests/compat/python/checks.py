@@ -54,7 +54,7 @@ class Context:
         for partition, lines in by_partition.items():
             for index in range(RECORDS):
                 lines.append(case(rng, partition, index, simple, large))
-        path = f"{self.options.build}/cases-{seed}"
+        path = f"{self.options.folder}/cases-{seed}"
         with open(path, "w") as file:
             for index in range(RECORDS):
                 for lines in by_partition.values():
@@ -194,7 +194,7 @@ def administration(context):
     assert "PartitionCount: 6" in said, said
     path, _ = context.cases(70, large=False)
     context.client("java").produce(context.bootstrap, topic, path, "all", "none", True)
-    plan = f"{context.options.build}/delete.json"
+    plan = f"{context.options.folder}/delete.json"
     with open(plan, "w") as file:
         file.write(
             '{"version":1,"partitions":[{"topic":"%s","partition":0,"offset":5}]}' % topic
@@ -241,8 +241,8 @@ def big_topics_cross(context):
     """A topic by Java and one by librdkafka, read by each other's consumer after SIGKILL."""
     size, record = context.options.big, 16 << 10
     count = size // record
-    build = context.options.build
-    path = f"{build}/big"
+    folder = context.options.folder
+    path = f"{folder}/big"
     lines = []
     rng = random.Random(90)
     with open(path, "w") as file:

@@ -44,7 +44,10 @@ def archive_classes(bootstrap):
     """Writes ARCHIVE from a run of a tool, unless it is there."""
     if not os.path.exists(ARCHIVE):
         tool = java("org.apache.kafka.tools.TopicCommand", "--bootstrap-server", bootstrap, "--list")
-        run([word.replace("SharedArchiveFile", "ArchiveClassesAtExit") for word in tool])
+        # Other runs may start their clients meanwhile.
+        unfinished = f"{ARCHIVE}.{os.getpid()}"
+        run([word.replace(f"SharedArchiveFile={ARCHIVE}", f"ArchiveClassesAtExit={unfinished}") for word in tool])
+        os.replace(unfinished, ARCHIVE)
 
 
 class Program:

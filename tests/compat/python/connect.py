@@ -22,7 +22,7 @@ class Files:
 
     def __init__(self, context, name, filler):
         self.filler = filler
-        self.folder = f"{context.options.build}/{name}"
+        self.folder = f"{context.options.folder}/{name}"
         shutil.rmtree(self.folder, ignore_errors=True)
         os.makedirs(self.folder)
         self.source, self.sink = f"{self.folder}/in.txt", f"{self.folder}/out.txt"

@@ -33,7 +33,7 @@ def partitions_are_moved_by_tools(context):
     topic = context.topic(partitions=2)
 
     def write(name, content):
-        path = f"{context.options.build}/{name}.json"
+        path = f"{context.options.folder}/{name}.json"
         with open(path, "w") as file:
             json.dump(content, file)
         return path

@@ -76,20 +76,23 @@ def main():
     parser.add_argument("--big", type=int, default=64 << 20)
     parser.add_argument("--nodes", type=int, default=1)
     options = parser.parse_args()
+    # Runs on different ports share no file that they write.
+    options.folder = f"{options.build}/port-{options.port}"
+    os.makedirs(options.folder, exist_ok=True)
     if options.kafka and options.nodes > 1:
-        nodes = kafka_nodes(options.build, options.port, options.nodes, lambda _: KAFKA_CLUSTER)
+        nodes = kafka_nodes(options.folder, options.port, options.nodes, lambda _: KAFKA_CLUSTER)
         broker = Cluster(nodes, options.binary)
     elif options.kafka:
-        broker = Kafka(options.build, options.port)
+        broker = Kafka(options.folder, options.port)
     else:
         extra = ["--runtime", options.runtime] if options.runtime else []
         if options.secure:
-            broker = SecureCluster(options.build, options.port, options.binary, extra, options.nodes)
+            broker = SecureCluster(options.folder, options.port, options.binary, extra, options.nodes)
         elif options.nodes > 1:
-            nodes = corelog_nodes(options.build, options.port, options.binary, extra, options.nodes)
+            nodes = corelog_nodes(options.folder, options.port, options.binary, extra, options.nodes)
             broker = Cluster(nodes, options.binary)
         else:
-            broker = Corelog(options.build, options.port, options.binary, extra)
+            broker = Corelog(options.folder, options.port, options.binary, extra)
     for node in broker.nodes if isinstance(broker, Cluster) else [broker]:
         if not options.kafka and not options.secure:
             node.native = f"127.0.0.1:{node.port + 8}"

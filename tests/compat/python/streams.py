@@ -38,7 +38,7 @@ def count_words(context, store, kill_application):
     source = context.topic(partitions=PARTITIONS)
     target = context.topic(partitions=1)
     name = f"words-{store}"
-    folder = f"{context.options.build}/{name}"
+    folder = f"{context.options.folder}/{name}"
     shutil.rmtree(folder, ignore_errors=True)
     os.makedirs(folder)
     arguments = [context.bootstrap, source, target, name, folder, store]
@@ -107,7 +107,7 @@ def streams_share_out_tasks(context):
         return run(command).decode()
 
     def begin():
-        folder = f"{context.options.build}/{name}-{len(running)}"
+        folder = f"{context.options.folder}/{name}-{len(running)}"
         shutil.rmtree(folder, ignore_errors=True)
         os.makedirs(folder)
         arguments = [context.bootstrap, source, target, name, folder, "rocksdb", "streams"]
