@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use corelog_front::http::{self, Board};
+use corelog_admin::http::{self, Board};
 use corelog_rt::Runtime;
 
 use crate::config::Settings;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corelog_base::{CoreId, entropy};
-use corelog_front::http::{self, Board};
+use corelog_admin::http::{self, Board};
 use corelog_log::JournalId;
 use corelog_rt::backend::Boxed;
 use corelog_rt::{

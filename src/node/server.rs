@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use corelog_broker::Subject;
 use corelog_cluster::{Endpoint, Image, ListenerAddress, Node};
-use corelog_front::http::Board;
+use corelog_admin::http::Board;
 use corelog_front::kafka::Listener;
 use corelog_front::native::Address;
 use corelog_peers::Introduction;
@@ -223,7 +223,7 @@ impl<'a> Server<'a> {
         }
         if self.process.is_some() {
             board.desk().open();
-            plan.door.desk = Some(board.desk());
+            plan.status = Some(board.desk());
         }
         plan.voters = replicas(&member.voters);
         plan.learners = replicas(&member.learners);
@@ -405,6 +405,7 @@ fn plan(
     };
     let native = native(settings, cores)?;
     Ok(Plan {
+        status: None,
         enforcement: Enforcement::new(settings, &door.access),
         dir: settings.data.clone(),
         cluster: identity.cluster,

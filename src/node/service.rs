@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use corelog_broker::{Finding, FindingKind, Subject};
-use corelog_front::http::Board;
+use corelog_admin::http::Board;
 use corelog_metrics::{Figures, HintChange, Monitor};
 use corelog_rt::{Runtime, timeout};
 use futures_lite::future::{or, pending};

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use corelog_front::http::Board;
+use corelog_admin::http::Board;
 use corelog_log::is_full;
 use corelog_rt::Runtime;
 

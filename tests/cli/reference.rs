@@ -7,7 +7,7 @@ use corelog_cluster::{
     Access, Check, ConfigType, Definition, Local, ResourceType, broker_definitions,
     group_definitions, topic_definitions,
 };
-use corelog_front::kafka::Api;
+use corelog_admin::KAFKA_APIS;
 use corelog_node::KEYS;
 use corelog_wire::kafka::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
@@ -321,7 +321,7 @@ fn acls() {
         "or only, on the cluster",
         "note",
     ];
-    let rows = Api::TABLE.iter().map(|api| {
+    let rows = KAFKA_APIS.rows().iter().map(|api| {
         let on = |kind| api.needs.on(kind, "").map(|want| want.operation);
         let operations = [
             on(TransactionalId),

@@ -12,7 +12,7 @@ use corelog_base::{CoreId, Monotonic};
 use corelog_broker::Broker;
 use corelog_front::Door;
 use corelog_front::audit::{Audit, Reader};
-use corelog_front::http::Board;
+use corelog_admin::http::Board;
 use corelog_log::{JournalId, Scan};
 use corelog_node::{
     CoreChoice, CoreMain, End, Flags, Machine, Remains, Resources, Server, Settings,

@@ -58,6 +58,7 @@ const FLOORS: &[(&str, &[&str])] = &[
             "coordinator",
         ],
     ),
+    ("admin", &["tls", "tls-stream", "auth", "metrics", "base", "record", "logging", "rt", "wire", "broker", "cluster", "coordinator", "front"]),
     (
         "node",
         &[
@@ -77,6 +78,7 @@ const FLOORS: &[(&str, &[&str])] = &[
             "partition",
             "broker",
             "front",
+            "admin",
         ],
     ),
     (
@@ -102,7 +104,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         "simkafka",
         &[
             "tls", "auth", "metrics", "sim", "base", "rt", "wire", "broker", "front", "client",
-            "log", "node",
+            "log", "node", "admin",
         ],
     ),
     (

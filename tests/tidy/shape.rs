@@ -190,6 +190,7 @@ fn error_codes_stay_at_the_doors() {
     sources.retain(|source| {
         let doors = [
             "src/wire/",
+            "src/admin/kafka/",
             "src/front/kafka/",
             "src/front/native/",
             "src/front/operation/",

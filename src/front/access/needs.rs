@@ -31,34 +31,34 @@ impl Needs {
     };
 
     /// To create a topic, whatever the API.
-    pub(crate) const CREATE: Self =
+    pub const CREATE: Self =
         Self::on_topic(AclOperation::Create).or_cluster(AclOperation::Create);
 
-    pub(crate) const fn on_topic(operation: AclOperation) -> Self {
+    pub const fn on_topic(operation: AclOperation) -> Self {
         Self::NOTHING.and_topic(operation)
     }
 
-    pub(crate) const fn on_group(operation: AclOperation) -> Self {
+    pub const fn on_group(operation: AclOperation) -> Self {
         Self::NOTHING.and_group(operation)
     }
 
-    pub(crate) const fn on_transactional_id(operation: AclOperation) -> Self {
+    pub const fn on_transactional_id(operation: AclOperation) -> Self {
         let mut needs = Self::NOTHING;
         needs.transactional_id = Some(operation);
         needs
     }
 
-    pub(crate) const fn on_cluster(operation: AclOperation) -> Self {
+    pub const fn on_cluster(operation: AclOperation) -> Self {
         Self::NOTHING.and_cluster(operation)
     }
 
     /// For configs, which topics, groups and brokers have. Those of brokers are the cluster's.
-    pub(crate) const fn on_configs(operation: AclOperation) -> Self {
+    pub const fn on_configs(operation: AclOperation) -> Self {
         let needs = Self::on_topic(operation).and_group(operation);
         needs.and_cluster(operation)
     }
 
-    pub(crate) const fn and_topic(mut self, operation: AclOperation) -> Self {
+    pub const fn and_topic(mut self, operation: AclOperation) -> Self {
         self.topic = Some(operation);
         self
     }
@@ -73,7 +73,7 @@ impl Needs {
         self
     }
 
-    pub(crate) const fn or_cluster(mut self, operation: AclOperation) -> Self {
+    pub const fn or_cluster(mut self, operation: AclOperation) -> Self {
         self.instead = Some(operation);
         self
     }

@@ -25,7 +25,7 @@ pub struct Budget {
 }
 
 /// The memory of a core, or one principal's share of it.
-pub(crate) struct Pools {
+pub struct Pools {
     /// For frames, from their first byte until they are answered.
     pub(crate) frames: Credits,
     /// Memory for decoding and for responses without records. Who waits for it holds a frame at
@@ -99,7 +99,7 @@ impl Budget {
 
 impl Pools {
     /// Waits for memory, at most for all that there is. A caller that holds some of it already must not.
-    pub(crate) async fn take_work(&self, bytes: u64) -> Credit {
+    pub async fn take_work(&self, bytes: u64) -> Credit {
         self.work.take(bytes.min(self.work.total())).await
     }
 

@@ -43,6 +43,7 @@ pub use meter::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSampl
 pub use options::Options;
 pub(crate) use options::{HEAD_BYTES, LOGIN_FRAME_BYTES_MAX};
 pub(crate) use pushes::Pushes;
-pub(crate) use service::{Aside, Frame, Order, Reply, Response, Service, Started, Task};
+pub(crate) use service::{Aside, Frame, Order, Response, Service};
+pub use service::{Reply, Started, Task};
 pub(crate) use session::Session;
 pub(crate) use stopwatch::Labels;

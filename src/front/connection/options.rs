@@ -9,7 +9,6 @@ use super::limits::Census;
 use crate::access::Access;
 use crate::quota::Ledger;
 use crate::sasl::Sasl;
-use crate::status::Desk;
 use crate::tls::ListenerTls;
 
 /// One connection's own memory for what it reads: half is the chunk into which small requests are
@@ -74,8 +73,6 @@ pub(crate) const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub struct Options {
     /// Whether ACLs are enforced, and the audit log.
     pub access: Access,
-    /// Where the cluster's status is asked for. None where no housekeeping thread runs.
-    pub desk: Option<Desk>,
     /// `socket.request.max.bytes`: a frame above it closes the connection.
     pub request_bytes_max: u32,
     /// `connections.max.idle.ms`; none keeps idle connections.
@@ -117,7 +114,6 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             access: Access::default(),
-            desk: None,
             request_bytes_max: 100 << 20,
             idle_max: Some(Duration::from_secs(600)),
             memory_bytes: 256 << 20,

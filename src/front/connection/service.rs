@@ -12,7 +12,7 @@ use super::frames::Framing;
 use super::pushes::Pushes;
 
 /// A future of this core.
-pub(crate) type Task<T> = Pin<Box<dyn Future<Output = T>>>;
+pub type Task<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// A frame without its length, and the memory that was reserved for it.
 pub(crate) struct Frame {
@@ -38,7 +38,7 @@ pub(crate) enum Order {
 }
 
 /// A request that has been started.
-pub(crate) enum Started {
+pub enum Started {
     Done(Reply),
     /// It has its place in the order; the answer follows.
     Later(Task<Reply>),
@@ -56,7 +56,7 @@ pub(crate) enum Aside {
 }
 
 /// What becomes of a request.
-pub(crate) enum Reply {
+pub enum Reply {
     Send(Response),
     /// Nothing is sent: acks=0.
     Silence,
@@ -66,7 +66,7 @@ pub(crate) enum Reply {
 
 impl Reply {
     /// The memory goes back once the response is sent; what it does not need goes back now.
-    pub(crate) fn holding(self, mut credit: Credit) -> Reply {
+    pub fn holding(self, mut credit: Credit) -> Reply {
         match self {
             // A handler that took its memory itself holds it already.
             Reply::Send(mut response) if response.credit.is_none() => {
@@ -79,7 +79,7 @@ impl Reply {
     }
 }
 
-pub(crate) struct Response {
+pub struct Response {
     /// The whole frame, its length first.
     pub(crate) parts: Vec<Bytes>,
     /// Memory that the parts pin; given back once they are sent.

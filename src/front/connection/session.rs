@@ -15,7 +15,7 @@ use crate::quota::Account;
 
 /// One a connection. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Session(Rc<Inner>);
+pub struct Session(Rc<Inner>);
 
 struct Inner {
     peer: SocketAddr,
@@ -70,7 +70,7 @@ impl Session {
     }
 
     /// All shared memory is taken from here: the principal's share if it has one, or else the core's.
-    pub(crate) fn pools(&self) -> &Pools {
+    pub fn pools(&self) -> &Pools {
         self.0.share.get().unwrap_or(&self.0.core_pools)
     }
 
@@ -79,7 +79,7 @@ impl Session {
         self.0.share.get_or_init(|| share);
     }
 
-    pub(crate) fn account(&self) -> &Account {
+    pub fn account(&self) -> &Account {
         &self.0.account
     }
 
@@ -119,7 +119,7 @@ impl Session {
         &self.0.password
     }
 
-    pub(crate) fn viewer(&self) -> Viewer {
+    pub fn viewer(&self) -> Viewer {
         Viewer {
             principal: self.principal(),
             address: self.0.peer,

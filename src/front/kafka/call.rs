@@ -13,12 +13,12 @@ use super::api::{Api, Estimate};
 use super::context::Context;
 use super::quotas;
 use crate::connection::{ApiId, Frame, Reply, Response, Session};
-pub(super) use crate::operation::Fault;
+pub use crate::operation::Fault;
 use crate::operation::{Origin, Rights};
 
 /// The body contradicts its format: the connection is closed, as Kafka does.
 #[derive(Debug)]
-pub(super) struct Malformed(pub(super) corelog_wire::Error);
+pub struct Malformed(pub(super) corelog_wire::Error);
 
 impl From<corelog_wire::Error> for Malformed {
     fn from(error: corelog_wire::Error) -> Self {
@@ -26,12 +26,12 @@ impl From<corelog_wire::Error> for Malformed {
     }
 }
 
-pub(super) struct Call {
-    pub(super) context: Rc<Context>,
-    pub(super) api: &'static Api,
-    pub(super) version: i16,
+pub struct Call {
+    pub context: Rc<Context>,
+    pub api: &'static Api,
+    pub version: i16,
     pub(super) peer: SocketAddr,
-    pub(super) session: Session,
+    pub session: Session,
     correlation_id: i32,
     pub(super) timed: Option<Box<Timed>>,
     frame: BytesMut,
@@ -62,7 +62,7 @@ impl Call {
         }
     }
 
-    pub(super) fn body(&self) -> &[u8] {
+    pub fn body(&self) -> &[u8] {
         self.frame.get(self.body_at..).unwrap_or_default()
     }
 
@@ -74,7 +74,7 @@ impl Call {
     }
 
     /// What the client may do, by this API's row of the table.
-    pub(super) fn rights(&self) -> Rights<'_> {
+    pub fn rights(&self) -> Rights<'_> {
         Rights {
             broker: &self.context.broker,
             access: &self.context.access,
@@ -100,7 +100,7 @@ impl Call {
     }
 
     /// Waits for the memory that the handler needs beyond the frame.
-    pub(super) async fn admit(&self) -> Credit {
+    pub async fn admit(&self) -> Credit {
         let frame = self.frame.len() as u64;
         let bytes = match self.api.estimate {
             Estimate::Frames(times) => frame * times,
@@ -118,7 +118,7 @@ impl Call {
         BASE_BYTES + partitions * PARTITION_BYTES
     }
 
-    pub(super) fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
+    pub fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
         let (context, session) = (&self.context, &self.session);
         encode(
             context,
@@ -129,7 +129,7 @@ impl Call {
         )
     }
 
-    pub(super) fn refuse(&self, malformed: &Malformed) -> Reply {
+    pub fn refuse(&self, malformed: &Malformed) -> Reply {
         let (peer, version, error) = (self.peer, self.version, &malformed.0);
         tracing::warn!(%peer, api = %self.api.key, version, %error, "a malformed request: closed");
         Reply::Close

@@ -8,20 +8,23 @@ use corelog_cluster::Node;
 use corelog_rt::Shared;
 use corelog_wire::kafka::NodeEndpoint;
 
+use super::api::ApiTable;
 use super::door::Listener;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
+use super::status_source::StatusSource;
 use crate::access::Access;
 use crate::connection::Meter;
 use crate::operation::RollCalls;
 use crate::quota::Ledger;
-use crate::status::Desk;
 
 /// One a core, shared by its connections.
-pub(super) struct Context {
-    pub(super) access: Access,
-    pub(super) broker: Broker,
-    pub(super) desk: Option<Desk>,
+pub struct Context {
+    pub access: Access,
+    pub broker: Broker,
+    pub(super) apis: &'static ApiTable,
+    /// None where no housekeeping thread runs.
+    pub status: Option<Box<dyn StatusSource>>,
     pub(super) sessions: Shared<Sessions>,
     pub(super) shares: Shared<ShareSessions>,
     pub(super) ledger: Ledger,
@@ -37,11 +40,11 @@ pub(super) struct Context {
 
 /// Where a broker can be reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Endpoint {
-    pub(super) node: NodeId,
-    pub(super) host: String,
-    pub(super) port: u16,
-    pub(super) rack: Option<String>,
+pub struct Endpoint {
+    pub node: NodeId,
+    pub host: String,
+    pub port: u16,
+    pub rack: Option<String>,
 }
 
 impl Endpoint {
@@ -57,7 +60,7 @@ impl Endpoint {
 
 impl Context {
     /// Where clients of this listener can go, by id: to the brokers that are up.
-    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
+    pub fn endpoints(&self) -> Vec<Endpoint> {
         let all = self.registered();
         let up = all
             .iter()
@@ -73,7 +76,7 @@ impl Context {
 
     /// The brokers that are registered, by id, as clients of this listener reach them. As in Kafka, one that
     /// has no listener of this name is left out.
-    pub(super) fn registered(&self) -> Vec<Endpoint> {
+    pub fn registered(&self) -> Vec<Endpoint> {
         let me = self.broker.node();
         let endpoint = |node: &Node| {
             let (host, port) = match node.id == me {

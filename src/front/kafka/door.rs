@@ -8,11 +8,13 @@ use corelog_broker::Broker;
 use corelog_rt::{BoxFuture, Shared};
 use corelog_wire::kafka::{ApiKey, RequestHeader};
 
-use super::api::Requests;
+use super::api::ApiTable;
+use super::requests::Requests;
 use super::context::Context;
 use super::login::KafkaLogin;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
+use super::status_source::StatusSource;
 use crate::connection::{ApiId, Budget, Door, Framing, Labels, Options, Prefix, Services};
 use crate::login::{Guarded, Logins};
 use crate::operation::RollCalls;
@@ -75,6 +77,8 @@ pub struct Listener {
 /// If three quarters of the memory cannot hold one frame of the largest size.
 pub fn open(
     broker: Broker,
+    apis: &'static ApiTable,
+    status: Option<Box<dyn StatusSource>>,
     listener: Listener,
     options: Options,
     budget: Budget,
@@ -88,7 +92,8 @@ pub fn open(
         let context = Rc::new(Context {
             access: options.access.clone(),
             broker,
-            desk: options.desk.clone(),
+            apis,
+            status,
             sessions: Shared::new(Sessions::default()),
             shares: Shared::new(ShareSessions::default()),
             ledger: options.ledger.clone(),

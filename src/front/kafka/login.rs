@@ -13,7 +13,7 @@ use corelog_wire::kafka::{
     SaslHandshakeResponse,
 };
 
-use super::api::Api;
+use super::api::CLIENT_APIS;
 use super::call::Head;
 use super::handlers::sasl::NO_LOGIN;
 use super::recovering::encode;
@@ -48,9 +48,8 @@ impl Dialect for KafkaLogin {
             _ => return Route::Handler(frame),
         }
         let head = Head::of(&frame.bytes).ok();
-        let Some((head, api)) =
-            head.and_then(|head| Some((head, Api::of(head.key, head.version)?)))
-        else {
+        let api_of = |head: Head| CLIENT_APIS.iter().find(|api| api.serves(head.key, head.version));
+        let Some((head, api)) = head.and_then(|head| Some((head, api_of(head)?))) else {
             return out_of_turn(Rc::clone(login));
         };
         let login = Rc::clone(login);

@@ -6,21 +6,22 @@
 
 mod api;
 mod call;
-mod checkpoint;
 mod context;
 mod door;
 mod error;
-mod handlers;
+pub mod handlers;
 mod login;
 mod quotas;
 pub mod recovering;
+mod requests;
 mod sessions;
-mod share_sessions;
+pub mod share_sessions;
+mod status_source;
 
-#[cfg(test)]
-mod api_test;
-
-pub use api::{Api, advertised};
+pub use api::{Api, ApiTable, Estimate, RefuseRequest};
+pub use call::{Call, Fault, Malformed};
+pub use quotas::excess;
+pub use status_source::StatusSource;
 #[cfg(test)]
 pub(crate) use door::FRAMING;
 pub use door::{Listener, open};

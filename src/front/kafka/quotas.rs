@@ -70,7 +70,7 @@ pub(super) fn settle(account: &Account, now: Monotonic, api: ApiKey, response: &
 }
 
 /// What becomes of the partitions that a request creates or deletes beyond its quota.
-pub(super) fn excess(api: ApiKey, version: i16) -> Excess {
+pub fn excess(api: ApiKey, version: i16) -> Excess {
     let refused_from = match api {
         ApiKey::CreateTopics => 6,
         ApiKey::DeleteTopics => 5,

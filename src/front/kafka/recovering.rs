@@ -16,7 +16,8 @@ use corelog_wire::kafka::{
     ProduceRequest, ProduceResponse, TopicProduceResponse, frame_bytes,
 };
 
-use super::api::{Api, advertised, unsupported};
+use super::api::ApiTable;
+use super::requests::unsupported;
 use super::call::Head;
 use super::handlers::api_versions;
 use crate::connection::Reply;
@@ -26,6 +27,8 @@ use crate::tls::ListenerTls;
 /// Who answers.
 #[derive(Clone)]
 pub struct Recovering {
+    /// The APIs that the node will serve. Clients keep this list for the connection.
+    pub apis: &'static ApiTable,
     pub cluster: ClusterId,
     pub node: Node,
     /// How long a client may take for the next frame, and to receive its answer.
@@ -56,7 +59,7 @@ impl Recovering {
     /// None if the connection is to be closed.
     fn reply_to(&self, frame: &[u8]) -> Option<Vec<Bytes>> {
         let head = Head::of(frame).ok()?;
-        let Some(api) = Api::of(head.key, head.version) else {
+        let Some(api) = self.apis.find(head.key, head.version) else {
             return match unsupported(head) {
                 Reply::Send(response) if head.key == ApiKey::ApiVersions.number() => {
                     Some(response.parts)
@@ -77,7 +80,7 @@ impl Recovering {
         let request = ApiVersionsRequest::decode(head.version, body).ok()?;
         let mut response = ApiVersionsResponse::default();
         match api_versions::check(&request, head.version, Some(self.cluster), self.node.id) {
-            Ok(()) => response.api_keys = advertised().into(),
+            Ok(()) => response.api_keys = self.apis.advertised().into(),
             Err(code) => response.error_code = code,
         }
         encode(ApiKey::ApiVersions, head, &response)

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 
 use super::Recovering;
+use crate::kafka::ApiTable;
 use crate::{Housekeeping, ListenerTls};
 use corelog_rt::{Runtime, Stream as _};
 use corelog_tls::testing::TestAuthority;
@@ -36,6 +37,7 @@ fn with_tls<F: Future<Output = ()>>(tls: Option<ListenerTls>, check: impl FnOnce
         let listener = rt.listen(any).await.expect("a port");
         let address = listener.local_addr().expect("bound");
         let recovering = Recovering {
+            apis: Box::leak(Box::new(ApiTable::with(&[]))),
             cluster: ClusterId([7; 16]),
             node: Node {
                 id: NodeId(3),

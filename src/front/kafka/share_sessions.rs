@@ -25,7 +25,7 @@ const PARTITIONS_MAX: usize = 10_000;
 pub(super) const OPEN: i32 = 0;
 pub(super) const CLOSE: i32 = -1;
 
-pub(super) type Place = (TopicId, i32);
+pub type Place = (TopicId, i32);
 
 /// A member of a group.
 pub(super) type Member = (String, String);

@@ -19,7 +19,7 @@ const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Asks for changes of the metadata; gives `count` outcomes. Asks nothing if there are none. The caller has
 /// checked the ACLs; this logs who has changed what.
-pub(crate) async fn admin<T>(
+pub async fn admin<T>(
     rights: &Rights<'_>,
     request: AdminRequest,
     limit: Duration,
@@ -43,7 +43,7 @@ pub(crate) async fn admin<T>(
 }
 
 /// The outcomes of everything but created topics.
-pub(crate) fn done(reply: AdminReply) -> Outcomes<()> {
+pub fn done(reply: AdminReply) -> Outcomes<()> {
     match reply {
         AdminReply::Done(outcomes) => outcomes,
         _ => unreachable!("changes are answered as done"),

@@ -20,13 +20,13 @@ const UNKNOWN_CONFIGS_MAX: usize = 8;
 /// Changes that are on their way to the controller, one sentence per part of the request.
 ///
 /// A client may close its connection before the answer. The change happens all the same, so a drop writes the lines too.
-pub(crate) struct Changes<'a> {
+pub struct Changes<'a> {
     rights: &'a Rights<'a>,
     sentences: Vec<Sentence>,
 }
 
 /// It takes one line per ending, or one line if it has none.
-pub(crate) struct Sentence {
+pub struct Sentence {
     start: String,
     endings: Vec<String>,
 }
@@ -39,13 +39,13 @@ impl From<String> for Sentence {
 }
 
 impl<'a> Changes<'a> {
-    pub(crate) fn new(rights: &'a Rights<'a>, sentences: Vec<impl Into<Sentence>>) -> Self {
+    pub fn new(rights: &'a Rights<'a>, sentences: Vec<impl Into<Sentence>>) -> Self {
         let sentences = sentences.into_iter().map(Into::into).collect();
         Self { rights, sentences }
     }
 
     /// The outcomes are in the order of the sentences. A part that was refused has changed nothing, and gets no line.
-    pub(crate) fn end<T>(mut self, outcomes: &Outcomes<T>) {
+    pub fn end<T>(mut self, outcomes: &Outcomes<T>) {
         let sentences = std::mem::take(&mut self.sentences);
         for (sentence, outcome) in sentences.iter().zip(outcomes) {
             match outcome {

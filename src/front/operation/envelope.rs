@@ -10,7 +10,7 @@ use crate::access::{Ground, Want};
 
 impl Rights<'_> {
     /// None if ACLs are not enforced.
-    pub(crate) fn caller(&self) -> Option<Caller> {
+    pub fn caller(&self) -> Option<Caller> {
         let viewer = self.session.viewer();
         self.access.is_enforced().then(|| Caller {
             needs_no_acl: self.access.privilege(&viewer).is_some(),

@@ -5,7 +5,7 @@ use corelog_cluster::ConfigSource;
 use corelog_wire::kafka::ErrorCode;
 
 /// The code of a broker's refusal.
-pub(crate) fn code(error: &Error) -> ErrorCode {
+pub fn code(error: &Error) -> ErrorCode {
     match error {
         Error::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         Error::UnknownTopicId => ErrorCode::UNKNOWN_TOPIC_ID,
@@ -41,7 +41,7 @@ pub(crate) fn code(error: &Error) -> ErrorCode {
 }
 
 /// The number of where a configuration's value comes from.
-pub(crate) fn source_number(source: ConfigSource) -> i8 {
+pub fn source_number(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::DynamicTopic => 1,
         ConfigSource::DynamicBroker => 2,
@@ -80,7 +80,7 @@ fn cluster_code(kind: corelog_cluster::Kind) -> ErrorCode {
 }
 
 /// The code of a coordinator's refusal.
-pub(crate) fn coordinator_code(error: corelog_coordinator::Error) -> ErrorCode {
+pub fn coordinator_code(error: corelog_coordinator::Error) -> ErrorCode {
     use corelog_coordinator::Error;
     match error {
         Error::Loading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,

@@ -6,13 +6,13 @@ use super::error::{code, coordinator_code};
 
 /// An error and what a person may be told of it.
 #[derive(Clone, Debug)]
-pub(crate) struct Fault {
-    pub(crate) code: ErrorCode,
-    pub(crate) message: Option<String>,
+pub struct Fault {
+    pub code: ErrorCode,
+    pub message: Option<String>,
 }
 
 impl Fault {
-    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
             message: Some(message.into()),

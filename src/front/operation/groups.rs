@@ -107,7 +107,7 @@ pub(crate) fn outcome_code(outcome: corelog_coordinator::Result<()>) -> ErrorCod
 }
 
 /// One code a part: those of the answer, or the same for all.
-pub(crate) fn codes(answer: Result<Reply, ErrorCode>, count: usize) -> Vec<ErrorCode> {
+pub fn codes(answer: Result<Reply, ErrorCode>, count: usize) -> Vec<ErrorCode> {
     match answer {
         Ok(Reply::Partitions(outcomes) | Reply::Left(outcomes)) => {
             outcomes.into_iter().map(outcome_code).collect()

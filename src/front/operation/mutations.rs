@@ -9,7 +9,7 @@ use super::fault::Fault;
 use crate::quota::{Account, Admission};
 
 /// The changes of one request. They happen even if the client leaves before the answer, so a drop charges them too.
-pub(crate) struct Mutations<'a> {
+pub struct Mutations<'a> {
     broker: &'a Broker,
     account: &'a Account,
     /// Of each part of the request. Empty without a quota.
@@ -18,7 +18,7 @@ pub(crate) struct Mutations<'a> {
 
 /// What becomes of changes while the quota is used up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Excess {
+pub enum Excess {
     /// They are refused, and the client tries again after its pause.
     Refused,
     /// They are made, because the client doesn't know that error. Its pause is longer then.
@@ -28,13 +28,13 @@ pub(crate) enum Excess {
 }
 
 /// A change that creates or deletes partitions.
-pub(crate) trait Mutation {
+pub trait Mutation {
     fn partitions(&self, image: &Image) -> u32;
 }
 
 impl<'a> Mutations<'a> {
     /// A part is admitted while the quota is not used up, however many partitions it has.
-    pub(crate) fn admit<M: Mutation>(
+    pub fn admit<M: Mutation>(
         broker: &'a Broker,
         account: &'a Account,
         parts: &mut [Result<M, Fault>],
@@ -62,7 +62,7 @@ impl<'a> Mutations<'a> {
     }
 
     /// Charges the parts that have happened, or may still happen. There is one outcome per part.
-    pub(crate) fn charge<T>(mut self, outcomes: &[Result<T, Fault>]) {
+    pub fn charge<T>(mut self, outcomes: &[Result<T, Fault>]) {
         let now = self.broker.runtime().now();
         for (count, outcome) in self.partitions.drain(..).zip(outcomes) {
             match outcome.as_ref().map_err(|fault| fault.code) {

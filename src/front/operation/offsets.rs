@@ -124,7 +124,7 @@ impl Wanted {
 
 /// Offsets are stored with the id of their topic. So this comes before a name is looked up for them. Clients retry the
 /// error.
-pub(crate) async fn confirm_names(broker: &Broker) -> Result<(), ErrorCode> {
+pub async fn confirm_names(broker: &Broker) -> Result<(), ErrorCode> {
     let are_current = broker.confirm_names().await;
     are_current
         .then_some(())

@@ -29,8 +29,8 @@ pub(crate) trait Origin {
     fn client(&self, session: &Session) -> String;
 }
 
-pub(crate) struct Rights<'a> {
-    pub(crate) broker: &'a Broker,
+pub struct Rights<'a> {
+    pub broker: &'a Broker,
     pub(crate) access: &'a Access,
     pub(crate) session: &'a Session,
     pub(crate) origin: &'a dyn Origin,
@@ -39,32 +39,32 @@ pub(crate) struct Rights<'a> {
 
 /// Why a request may not go on with a resource. It never names the resource, which may have been asked for by id.
 #[derive(Clone, Debug)]
-pub(crate) enum Denied {
+pub enum Denied {
     Operation(Principal, AclOperation, ResourceType),
     /// Without the topic's name nothing can be allowed. Another node may know the id, so it must not be passed on.
     UnknownTopicId,
 }
 
-pub(crate) type Checked = Result<(), Denied>;
+pub type Checked = Result<(), Denied>;
 
 impl Rights<'_> {
     /// The same client, for something that the request causes on the way.
-    pub(crate) fn needing(&self, needs: Needs) -> Self {
+    pub fn needing(&self, needs: Needs) -> Self {
         Self { needs, ..*self }
     }
 
-    pub(crate) fn topic(&self, name: &str) -> Checked {
+    pub fn topic(&self, name: &str) -> Checked {
         self.check(ResourceType::Topic, name)
     }
 
-    pub(crate) fn topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Checked {
+    pub fn topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Checked {
         match self.access.is_enforced() {
             true => names.into_iter().try_for_each(|name| self.topic(name)),
             false => Ok(()),
         }
     }
 
-    pub(crate) fn topic_id(&self, id: TopicId) -> Checked {
+    pub fn topic_id(&self, id: TopicId) -> Checked {
         if !self.access.is_enforced() {
             return Ok(());
         }
@@ -81,15 +81,15 @@ impl Rights<'_> {
         }
     }
 
-    pub(crate) fn group(&self, name: &str) -> Checked {
+    pub fn group(&self, name: &str) -> Checked {
         self.check(ResourceType::Group, name)
     }
 
-    pub(crate) fn transactional_id(&self, name: &str) -> Checked {
+    pub fn transactional_id(&self, name: &str) -> Checked {
         self.check(ResourceType::TransactionalId, name)
     }
 
-    pub(crate) fn cluster(&self) -> Checked {
+    pub fn cluster(&self) -> Checked {
         self.check(ResourceType::Cluster, CLUSTER_RESOURCE)
     }
 
@@ -130,7 +130,7 @@ impl Rights<'_> {
     }
 
     /// Whether a list may have this resource. The client has not named it, so the audit log hears nothing.
-    pub(crate) fn sees(&self, image: &Image, resource_type: ResourceType, name: &str) -> bool {
+    pub fn sees(&self, image: &Image, resource_type: ResourceType, name: &str) -> bool {
         !self.access.is_enforced()
             || self
                 .want(image, resource_type, name)
@@ -219,7 +219,7 @@ impl Rights<'_> {
 }
 
 impl Denied {
-    pub(crate) fn code(&self) -> ErrorCode {
+    pub fn code(&self) -> ErrorCode {
         match self {
             Denied::Operation(_, _, resource_type) => match resource_type {
                 ResourceType::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,

@@ -173,7 +173,7 @@ pub(crate) async fn init(
 }
 
 /// Asks the coordinator of a transactional id.
-pub(crate) async fn ask(broker: &Broker, id: &str, request: Request) -> Result<Reply, Error> {
+pub async fn ask(broker: &Broker, id: &str, request: Request) -> Result<Reply, Error> {
     if id.is_empty() {
         return Err(Error::InvalidRequest);
     }

@@ -9,15 +9,15 @@ use corelog_rt::Runtime;
 const TURN: Duration = Duration::from_micros(200);
 
 /// Since others have run.
-pub(crate) struct Turn(Monotonic);
+pub struct Turn(Monotonic);
 
 impl Turn {
-    pub(crate) fn begin(rt: &Runtime) -> Self {
+    pub fn begin(rt: &Runtime) -> Self {
         Self(rt.now())
     }
 
     /// Between two batches: lets others run if this has taken long.
-    pub(crate) async fn next(&mut self, rt: &Runtime) {
+    pub async fn next(&mut self, rt: &Runtime) {
         if rt.now().since(self.0) >= TURN {
             rt.yield_now().await;
             self.0 = rt.now();

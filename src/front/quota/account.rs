@@ -20,7 +20,7 @@ const REPORT_STEP: Duration = Duration::from_millis(100);
 
 /// One per connection.
 #[derive(Default)]
-pub(crate) struct Account(RefCell<State>);
+pub struct Account(RefCell<State>);
 
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,7 +75,7 @@ impl Account {
     }
 
     /// Finds the quotas that apply, if they or the client's names have changed.
-    pub(crate) fn update(
+    pub fn update(
         &self,
         now: Monotonic,
         quotas: &Quotas,
@@ -143,13 +143,13 @@ impl Account {
     }
 
     /// Counts as [`Account::charge`] does, but the connection goes on. Says how long it takes until the amount is paid for.
-    pub(crate) fn charge_quietly(&self, now: Monotonic, kind: QuotaKind, amount: f64) -> Duration {
+    pub fn charge_quietly(&self, now: Monotonic, kind: QuotaKind, amount: f64) -> Duration {
         let delay = self.with(kind, |meter| meter.charge(now, amount));
         delay.unwrap_or_default()
     }
 
     /// Adds a wait that is not the whole connection's to the metrics.
-    pub(crate) fn note_wait(&self, kind: QuotaKind, wait: Duration) {
+    pub fn note_wait(&self, kind: QuotaKind, wait: Duration) {
         self.with(kind, |meter| meter.report(wait));
     }
 
@@ -159,7 +159,7 @@ impl Account {
     }
 
     /// How long it takes until all that share this quota owe nothing.
-    pub(crate) fn debt(&self, now: Monotonic, kind: QuotaKind) -> Duration {
+    pub fn debt(&self, now: Monotonic, kind: QuotaKind) -> Duration {
         let debt = self.with(kind, |meter| meter.debt(now));
         debt.unwrap_or_default()
     }

@@ -8,6 +8,7 @@ mod bucket;
 mod connections;
 mod ledger;
 
-pub(crate) use account::{Account, Admission, CLIENT_ID_BYTES_MAX};
+pub use account::Account;
+pub(crate) use account::{Admission, CLIENT_ID_BYTES_MAX};
 pub(crate) use connections::ConnectionRates;
 pub use ledger::Ledger;

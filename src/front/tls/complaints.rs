@@ -38,7 +38,7 @@ impl Complaints {
 }
 
 /// A client has started a handshake on a listener without TLS.
-pub(crate) fn note_unexpected_tls(peer: SocketAddr, now: TimestampMs) {
+pub fn note_unexpected_tls(peer: SocketAddr, now: TimestampMs) {
     static COMPLAINTS: Complaints = Complaints::new();
     if let Some(skipped) = COMPLAINTS.admit(now) {
         tracing::warn!(

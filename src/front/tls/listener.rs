@@ -49,10 +49,10 @@ struct Inner {
 }
 
 /// A connection after its handshake.
-pub(crate) struct Accepted<S: Stream> {
-    pub(crate) stream: MaybeTls<S>,
+pub struct Accepted<S: Stream> {
+    pub stream: MaybeTls<S>,
     /// The name of its certificate.
-    pub(crate) principal: Option<Principal>,
+    pub principal: Option<Principal>,
 }
 
 impl ListenerTls {
@@ -80,11 +80,11 @@ impl ListenerTls {
         self
     }
 
-    pub(crate) fn takes_plaintext(&self) -> bool {
+    pub fn takes_plaintext(&self) -> bool {
         self.0.takes_plaintext
     }
 
-    pub(crate) fn requires_certificate(&self) -> bool {
+    pub fn requires_certificate(&self) -> bool {
         self.0.names.as_ref().is_some_and(|names| names.is_required)
     }
 
@@ -139,7 +139,7 @@ impl ListenerTls {
     }
 
     /// As [`ListenerTls::accept`], after the first byte.
-    pub(crate) async fn accept_sniffed<S: Stream>(
+    pub async fn accept_sniffed<S: Stream>(
         &self,
         host: &impl Host,
         sniffed: Sniffed<S>,

@@ -6,7 +6,7 @@ mod complaints;
 mod handshakes;
 mod listener;
 
-pub(crate) use complaints::{Complaints, note_unexpected_tls};
+pub(crate) use complaints::Complaints;
+pub use complaints::note_unexpected_tls;
 pub(crate) use handshakes::Handshakes;
-pub(crate) use listener::Accepted;
-pub use listener::{ClientNames, ListenerTls};
+pub use listener::{Accepted, ClientNames, ListenerTls};

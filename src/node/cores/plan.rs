@@ -45,6 +45,8 @@ pub(crate) struct Plan {
     pub(crate) local: Arc<Local>,
     pub(crate) log: corelog_log::Options,
     pub(crate) door: corelog_front::Options,
+    /// The status of the cluster. None where no housekeeping thread runs.
+    pub(crate) status: Option<corelog_admin::Desk>,
     pub(crate) tls: TlsListeners,
     pub(crate) logins: Logins,
     pub(crate) enforcement: Enforcement,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use corelog_base::CoreId;
 use corelog_broker::{Broker, Lanes, NoPeers, Opened, Setup};
+use corelog_admin::KAFKA_APIS;
 use corelog_front::{Budget, Counters, Door, kafka, native};
 use corelog_log::{JournalId, Scan, Share};
 use corelog_rt::{Runtime, Shared, join_all};
@@ -135,7 +136,8 @@ impl Listeners {
         };
         for listener in &plan.listeners {
             let options = options(ListenerKind::Kafka, &listener.name);
-            let door = kafka::open(broker.clone(), listener.clone(), options, budget.clone());
+            let status = plan.status.clone().map(|desk| Box::new(desk) as _);
+            let door = kafka::open(broker.clone(), &KAFKA_APIS, status, listener.clone(), options, budget.clone());
             let door = door.await;
             let door = door.map_err(|e| format!("listen on {}: {e}", listener.at))?;
             listeners.kafka.push(door);
@@ -301,7 +303,7 @@ async fn await_metadata(
     if rt.core() == CoreId(0) {
         plan.findings.forward(broker);
         plan.enforcement.follow(broker)?;
-        if let Some(desk) = &plan.door.desk {
+        if let Some(desk) = &plan.status {
             desk.attach(broker, &plan.door.access, &plan.door.ledger);
             corelog_front::report_audit_losses(broker, &plan.door.access);
         }

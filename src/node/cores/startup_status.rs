@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use corelog_cluster::Node;
-use corelog_front::http::Board;
+use corelog_admin::KAFKA_APIS;
+use corelog_admin::http::Board;
 use corelog_front::{kafka, native};
 use corelog_rt::{BoxFuture, Runtime, join_all};
 use futures_lite::future::zip;
@@ -60,6 +61,7 @@ async fn listen_meanwhile(rt: &Runtime, plan: &Plan) {
         .filter(|door| is_open(ListenerKind::Kafka, &door.name))
     {
         let recovering = kafka::recovering::Recovering {
+            apis: &KAFKA_APIS,
             cluster: plan.cluster,
             node: Node {
                 host: door.host.clone(),

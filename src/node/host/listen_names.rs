@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_front::http::Board;
+use corelog_admin::http::Board;
 use corelog_rt::Runtime;
 use futures_lite::future::or;
 use tokio::runtime::{Builder, LocalOptions};

@@ -15,7 +15,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use corelog_front::http::Board;
+use corelog_admin::http::Board;
 use tokio::sync::watch;
 
 /// A start that takes longer goes on behind `systemctl start`: a node may wait for others, and whoever starts

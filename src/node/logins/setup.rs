@@ -9,7 +9,7 @@ use corelog_broker::Broker;
 use corelog_cluster::Image;
 use corelog_front::Sasl;
 use corelog_front::audit::Audit;
-use corelog_front::http::Board;
+use corelog_admin::http::Board;
 use corelog_front::login::HttpLogins;
 
 use super::first_admin::FirstAdmin;

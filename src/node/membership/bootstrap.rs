@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use corelog_cluster::LEVELS;
-use corelog_front::http::Board;
+use corelog_admin::http::Board;
 use corelog_peers::{ClusterView, Directories, Introduction, Relays};
 use corelog_rt::{Runtime, Task};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corelog_base::{Monotonic, successor};
 use corelog_cluster::{ClusterId, LEVELS};
-use corelog_front::http::Board;
+use corelog_admin::http::Board;
 use corelog_peers::{Credentials, Introduction};
 use corelog_rt::{Runtime, Task, timeout};
 use tokio::sync::{mpsc, watch};

@@ -6,7 +6,6 @@ use corelog_wire::kafka::{
     ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use super::super::api::advertised;
 use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 
@@ -51,7 +50,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         min_version_level: feature.finalized,
     });
     Ok(call.reply(&ApiVersionsResponse {
-        api_keys: advertised().into(),
+        api_keys: call.context.apis.advertised().into(),
         supported_features: supported.collect(),
         // It rises whenever a feature does.
         finalized_features_epoch: i64::from(level),
@@ -87,7 +86,7 @@ pub(in super::super) fn check(
 }
 
 /// A feature's present level, if corelog has the feature. `level` is that of `corelog.version`.
-pub(super) fn finalized(name: &str, level: u16) -> Option<i16> {
+pub fn finalized(name: &str, level: u16) -> Option<i16> {
     let found = features(level).into_iter().find(|f| f.name == name);
     found.map(|feature| feature.finalized)
 }

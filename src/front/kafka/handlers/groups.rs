@@ -10,12 +10,12 @@ use super::super::error::coordinator_code;
 use crate::operation::groups::{self, ANSWER_MAX};
 
 /// Asks the coordinator of a group, if the ACLs allow it.
-pub(super) async fn ask(call: &Call, group: &str, request: Request) -> Result<Reply, ErrorCode> {
+pub async fn ask(call: &Call, group: &str, request: Request) -> Result<Reply, ErrorCode> {
     groups::ask(&call.rights(), group, request).await
 }
 
 /// Asks every coordinator of a kind on this node. Gives their answers, and the last error, if any.
-pub(super) async fn ask_all(call: &Call, kind: Kind, request: &Asked) -> (Vec<Answer>, ErrorCode) {
+pub async fn ask_all(call: &Call, kind: Kind, request: &Asked) -> (Vec<Answer>, ErrorCode) {
     let broker = &call.context.broker;
     let mut answers = Vec::new();
     let mut failed = ErrorCode::NONE;
@@ -53,7 +53,7 @@ fn may_coordinate(call: &Call, key: PartitionKey) -> bool {
 }
 
 /// The code of a request that succeeds or fails as a whole.
-pub(super) fn code(answer: &Result<Reply, ErrorCode>) -> ErrorCode {
+pub fn code(answer: &Result<Reply, ErrorCode>) -> ErrorCode {
     match answer {
         Ok(_) => ErrorCode::NONE,
         Err(code) => *code,

@@ -18,7 +18,7 @@ use super::super::call::{Call, Fault, Malformed};
 use super::parts::merge;
 use super::produce::REASONS_MAX;
 use crate::access::Needs;
-use crate::connection::{Started, Task};
+use crate::connection::{Reply, Started, Task};
 use crate::operation::{Checked, Refusal, Turn};
 
 /// Leaves a promoted partition more offsets than it can ever use.
@@ -193,6 +193,17 @@ fn result<'a>(
             }
         }
     }
+}
+
+
+/// Answers a request that lacks the ACL on the cluster.
+pub(in super::super) fn refuse(call: &Call, why: &str) -> Result<Reply, Malformed> {
+    MirrorAppendRequest::decode(call.version, call.body())?;
+    Ok(call.reply(&MirrorAppendResponse {
+        error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+        error_message: Some(why),
+        ..Default::default()
+    }))
 }
 
 #[cfg(test)]

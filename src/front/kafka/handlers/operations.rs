@@ -34,7 +34,7 @@ const CLUSTER: &[AclOperation] = &[
 const GROUP: &[AclOperation] = &[Read, Delete, Describe, DescribeConfigs, AlterConfigs];
 
 /// A topic without a name was asked for by an id that is unknown or forbidden.
-pub(super) fn of_topic(call: &Call, image: &Image, name: Option<&str>) -> i32 {
+pub fn of_topic(call: &Call, image: &Image, name: Option<&str>) -> i32 {
     if name.is_none() && call.context.access.is_enforced() {
         return NOT_ASKED;
     }
@@ -42,14 +42,14 @@ pub(super) fn of_topic(call: &Call, image: &Image, name: Option<&str>) -> i32 {
     allowed(call, image, ResourceType::Topic, name, TOPIC).unwrap_or(NOT_ASKED)
 }
 
-pub(super) fn of_group(call: &Call, asked: bool, name: &str) -> i32 {
+pub fn of_group(call: &Call, asked: bool, name: &str) -> i32 {
     let look = |image: &Image| allowed(call, image, ResourceType::Group, name, GROUP);
     let found = asked.then(|| call.context.broker.image(look));
     found.flatten().unwrap_or(NOT_ASKED)
 }
 
 /// Kafka tells nothing of a group whose members have a topic that the client may not describe.
-pub(super) fn of_described<T>(
+pub fn of_described<T>(
     call: &Call,
     asked: bool,
     name: &str,
@@ -59,7 +59,7 @@ pub(super) fn of_described<T>(
     of_group(call, asked && !is_hidden, name)
 }
 
-pub(super) fn of_cluster(call: &Call, asked: bool) -> i32 {
+pub fn of_cluster(call: &Call, asked: bool) -> i32 {
     let kind = ResourceType::Cluster;
     let look = |image: &Image| allowed(call, image, kind, CLUSTER_RESOURCE, CLUSTER);
     match asked {

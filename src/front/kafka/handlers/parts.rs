@@ -10,7 +10,7 @@ use crate::operation::Denied;
 ///
 /// # Errors
 /// `TopicForbidden`, whether it exists or not; `UnknownPartition`. Whether the topic has the partition is for the broker to say.
-pub(super) fn key_of(call: &Call, topic: &str, partition: i32) -> Result<PartitionKey, Error> {
+pub fn key_of(call: &Call, topic: &str, partition: i32) -> Result<PartitionKey, Error> {
     call.rights().topic(topic).map_err(Denied::of_topic)?;
     let id = call
         .context
@@ -23,12 +23,12 @@ pub(super) fn key_of(call: &Call, topic: &str, partition: i32) -> Result<Partiti
 }
 
 /// The parts that may be asked of the broker.
-pub(super) fn good<P: Clone, E>(parts: &[Result<P, E>]) -> Vec<P> {
+pub fn good<P: Clone, E>(parts: &[Result<P, E>]) -> Vec<P> {
     parts.iter().flatten().cloned().collect()
 }
 
 /// Puts the outcomes of the good parts back among the others.
-pub(super) fn merge<P, T, E>(
+pub fn merge<P, T, E>(
     parts: Vec<Result<P, E>>,
     outcomes: Vec<Result<T, Error>>,
 ) -> Vec<Result<T, E>>

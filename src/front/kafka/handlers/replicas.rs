@@ -14,22 +14,22 @@ pub(super) fn routes(broker: &Broker, topic: TopicId) -> Vec<Route> {
     indexes.into_iter().map(route).collect()
 }
 
-pub(super) fn leader_id(route: &Route) -> i32 {
+pub fn leader_id(route: &Route) -> i32 {
     route.leadership.leader.map_or(-1, |node| node.0)
 }
 
 /// During a reassignment, the target comes first and then the replicas that are being removed, as in Kafka.
-pub(super) fn all(partition: &Partition) -> Vec<i32> {
+pub fn all(partition: &Partition) -> Vec<i32> {
     let mut all = without(partition.target(), &[]);
     all.extend(removing(partition));
     all
 }
 
-pub(super) fn adding(partition: &Partition) -> Vec<i32> {
+pub fn adding(partition: &Partition) -> Vec<i32> {
     without(partition.target(), &partition.replicas)
 }
 
-pub(super) fn removing(partition: &Partition) -> Vec<i32> {
+pub fn removing(partition: &Partition) -> Vec<i32> {
     without(&partition.replicas, partition.target())
 }
 
@@ -40,12 +40,12 @@ fn without(members: &[Member], others: &[Member]) -> Vec<i32> {
 }
 
 /// A replica that is being added joins the ISR when the reassignment ends.
-pub(super) fn in_sync(partition: &Partition, route: &Route) -> Vec<i32> {
+pub fn in_sync(partition: &Partition, route: &Route) -> Vec<i32> {
     let nodes = partition.replicas.iter().map(|replica| replica.node);
     let in_sync = nodes.filter(|node| !route.out_of_sync.contains(node));
     in_sync.map(|node| node.0).collect()
 }
 
-pub(super) fn offline(route: &Route) -> Vec<i32> {
+pub fn offline(route: &Route) -> Vec<i32> {
     route.offline.iter().map(|node| node.0).collect()
 }

@@ -105,7 +105,7 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     }))
 }
 
-pub(super) async fn described(call: &Call, group: &str) -> Result<DescribedShare, ErrorCode> {
+pub async fn described(call: &Call, group: &str) -> Result<DescribedShare, ErrorCode> {
     match ask(call, group, Request::DescribeShare(group.to_owned())).await? {
         Answer::DescribedShare(described) => Ok(described),
         _ => unreachable!("a group is described"),

@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// How often it asks meanwhile.
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) fn key(group: &str, (topic, partition): Place) -> Key {
+pub fn key(group: &str, (topic, partition): Place) -> Key {
     Key {
         group: group.to_owned(),
         topic,
@@ -38,7 +38,7 @@ pub(super) fn partition_key((topic, partition): Place) -> PartitionKey {
 }
 
 /// Until when a request may wait for its coordinators, all in all.
-pub(super) fn patience(context: &Context) -> Monotonic {
+pub fn patience(context: &Context) -> Monotonic {
     context.broker.runtime().now() + PATIENCE
 }
 
@@ -54,7 +54,7 @@ pub(super) fn is_coming(code: ErrorCode) -> bool {
 }
 
 /// Asks the coordinator of a share group's place in a partition; once, or until it is there.
-pub(super) async fn ask(
+pub async fn ask(
     context: &Context,
     key: &Key,
     request: Request,
@@ -102,7 +102,7 @@ pub(super) async fn enter(
 }
 
 /// Whether the ACLs allow the topic, and the partition is there.
-pub(super) fn check(call: &Call, (topic, partition): Place) -> Result<(), ErrorCode> {
+pub fn check(call: &Call, (topic, partition): Place) -> Result<(), ErrorCode> {
     call.rights().topic_id(topic)?;
     call.context.broker.image(|image| {
         let topic = image.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
@@ -112,7 +112,7 @@ pub(super) fn check(call: &Call, (topic, partition): Place) -> Result<(), ErrorC
 }
 
 /// The end of a partition.
-pub(super) async fn end(call: &Call, place: Place) -> Result<Offset, ErrorCode> {
+pub async fn end(call: &Call, place: Place) -> Result<Offset, ErrorCode> {
     let end = call.context.broker.end(partition_key(place)).await;
     end.map_err(|error| code(&error))
 }

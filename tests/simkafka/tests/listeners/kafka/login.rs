@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use corelog_auth::{ClientLogin, ClientStep, Credentials, ExposeSecret, Hash};
-use corelog_front::kafka::Api;
+use corelog_admin::KAFKA_APIS;
 use corelog_rt::timeout;
 use corelog_wire::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlterableConfig, ApiKey,
@@ -153,7 +153,7 @@ fn a_refusal_comes_after_the_delay_and_closes() {
 fn before_the_login_every_api_in_every_version_closes() {
     check(|node| async move {
         let mut asked = 0;
-        for api in Api::TABLE {
+        for api in KAFKA_APIS.rows() {
             let path = format!(
                 "{}/../../src/wire/corpus/{:?}Request.hex",
                 env!("CARGO_MANIFEST_DIR"),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{Random, TopicId};
-use corelog_front::kafka::advertised;
+use corelog_admin::KAFKA_APIS;
 use corelog_rt::timeout;
 use corelog_wire::kafka::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FetchPartition, FetchRequest,
@@ -39,7 +39,7 @@ fn api_versions_at_every_version() {
             let body = client.ask(version, &request).await;
             let response = ApiVersionsResponse::decode(version, &body).unwrap();
             assert_eq!(response.error_code, ErrorCode::NONE);
-            let expected = advertised();
+            let expected = KAFKA_APIS.advertised();
             assert_eq!(response.api_keys.iter().collect::<Vec<_>>(), expected);
             let mut features = response.supported_features.iter();
             assert_eq!(features.any(|f| f.min_version == 0), version >= 4);
@@ -111,7 +111,7 @@ fn a_flexible_header_has_a_plain_client_id_and_unknown_tags_are_skipped() {
         let frame = client.frame().await.unwrap();
         // Behind the correlation id is the code: the header has no tags, though it is flexible.
         assert_eq!(frame[..6], *b"\x00\x00\x00\x2a\x00\x00");
-        assert_eq!(usize::from(frame[6]), advertised().len() + 1);
+        assert_eq!(usize::from(frame[6]), KAFKA_APIS.advertised().len() + 1);
         // A null client id; Metadata of no topic, with tags in header and body.
         let header = b"\x00\x03\x00\x0d\x00\x00\x00\x2b\xff\xff\x01\x7f\x01z";
         let body = b"\x01\x00\x00\x01\x11\x01z";
@@ -186,7 +186,7 @@ fn api_versions_at_an_unknown_version_is_answered_at_version_0() {
 #[test]
 fn whatever_is_not_served_closes() {
     check(|node| async move {
-        let served: BTreeSet<i16> = advertised().iter().map(|a| a.api_key).collect();
+        let served: BTreeSet<i16> = KAFKA_APIS.advertised().iter().map(|a| a.api_key).collect();
         let unknown = (0..100)
             .filter(|key| !served.contains(key))
             .map(|key| (key, 0));
@@ -225,7 +225,7 @@ fn random_bodies_are_answered_or_closed() {
     check(|node| async move {
         let mut random = Random::new(3);
         let (mut answered, mut closed) = (0, 0);
-        for api in advertised() {
+        for api in KAFKA_APIS.advertised() {
             for version in api.min_version..=api.max_version {
                 for _ in 0..20 {
                     let mut body = vec![0; random.below(60) as usize];
@@ -256,7 +256,7 @@ fn random_bodies_are_answered_or_closed() {
 #[test]
 fn a_body_that_ends_too_early_closes() {
     check(|node| async move {
-        for api in advertised() {
+        for api in KAFKA_APIS.advertised() {
             let mut client = node.client(0).await;
             // A tagged header, and an array of more than there is.
             let body = [0, 0xff, 0xff, 0xff, 0xff, 0x0f];

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use corelog_cluster::{AclOperation, ResourceType};
-use corelog_front::kafka::Api;
+use corelog_admin::KAFKA_APIS;
 use corelog_wire::kafka::{ApiKey, ErrorCode, InitProducerIdResponse, ResponseHeader};
 
 use super::rights_cases::{Case, Topics, all, of, one};
@@ -51,7 +51,7 @@ async fn ask(node: &Guarded, case: &Case, version: i16) -> String {
 }
 
 fn versions(case: &Case) -> Vec<i16> {
-    let api = Api::TABLE.iter().filter(|api| api.key == case.key);
+    let api = KAFKA_APIS.rows().iter().filter(|api| api.key == case.key);
     let served = api.flat_map(|api| api.versions.clone());
     served.filter(|version| (case.is_for)(*version)).collect()
 }
@@ -212,7 +212,7 @@ fn every_row_of_the_table_has_cases_that_ask_for_all_of_it() {
         id: corelog_base::TopicId::ZERO,
         doomed: corelog_base::TopicId::ZERO,
     });
-    for api in Api::TABLE {
+    for api in KAFKA_APIS.rows() {
         let own = || cases.iter().filter(|case| case.key == api.key);
         for version in api.versions.clone() {
             let has_case = own().any(|case| (case.is_for)(version));

@@ -1,0 +1,76 @@
+//! DeleteRecords: the start of partitions moves forward.
+
+use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::kafka::handlers::parts::{good, key_of, merge};
+use corelog_front::Reply;
+use corelog_base::Offset;
+use corelog_broker::{Error, TrimPart};
+use corelog_cluster::is_internal;
+use corelog_wire::kafka::{
+    DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
+    DeleteRecordsResponse, DeleteRecordsTopicResult, ErrorCode,
+};
+
+
+/// Kafka's name for everything up to the high watermark.
+const HIGH_WATERMARK: i64 = -1;
+
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+    let request = DeleteRecordsRequest::decode(call.version, call.body())?;
+    let mut parts = Vec::new();
+    for topic in request.topics.iter() {
+        for partition in topic.partitions.iter() {
+            parts.push(part(call, topic.name, &partition));
+        }
+    }
+    let starts = call.context.broker.trim(good(&parts)).await;
+    let mut starts = merge(parts, starts).into_iter();
+    let topics = request.topics.iter().map(|topic| DeleteRecordsTopicResult {
+        name: topic.name,
+        partitions: topic
+            .partitions
+            .iter()
+            .zip(&mut starts)
+            .map(|(partition, start)| DeleteRecordsPartitionResult {
+                partition_index: partition.partition_index,
+                low_watermark: start.as_ref().map_or(-1, |start| start.0),
+                error_code: start.map_or_else(|fault| fault.code, |_| ErrorCode::NONE),
+            })
+            .collect(),
+    });
+    Ok(call.reply(&DeleteRecordsResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    }))
+}
+
+/// What the broker lives on, and the last value of each key, is nobody's to delete.
+fn permitted(call: &Call, topic: &str) -> Result<(), ErrorCode> {
+    call.rights().topic(topic)?;
+    if is_internal(topic) {
+        return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+    }
+    let cleanup = call.context.broker.image(|image| {
+        let topic = image.topic_named(topic);
+        topic.map(|topic| topic.settings().cleanup)
+    });
+    match cleanup {
+        Some(cleanup) if !cleanup.delete => Err(ErrorCode::POLICY_VIOLATION),
+        _ => Ok(()),
+    }
+}
+
+fn part(call: &Call, topic: &str, partition: &DeleteRecordsPartition) -> Result<TrimPart, Fault> {
+    permitted(call, topic)?;
+    Ok(TrimPart {
+        key: key_of(call, topic, partition.partition_index).map_err(Fault::from)?,
+        before: match partition.offset {
+            HIGH_WATERMARK => None,
+            0.. => Some(Offset(partition.offset)),
+            _ => {
+                let (start, end) = (Offset(0), Offset(0));
+                return Err(Error::OffsetOutOfRange { start, end }.into());
+            }
+        },
+    })
+}

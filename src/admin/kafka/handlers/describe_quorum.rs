@@ -1,0 +1,141 @@
+//! DescribeQuorum: the replicas of the cluster's metadata.
+
+use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::Reply;
+use corelog_base::{NodeId, TimestampMs};
+use corelog_broker::Quorum;
+use corelog_wire::kafka::{
+    DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode, QuorumListener, QuorumNode,
+    QuorumPartition, QuorumReplica, QuorumTopic,
+};
+
+
+/// Kafka's name of the metadata's log.
+const METADATA: &str = "__cluster_metadata";
+/// Of the listener that answers this.
+const LISTENER: &str = "PLAINTEXT";
+
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+    let request = DescribeQuorumRequest::decode(call.version, call.body())?;
+    let quorum = call.context.broker.quorum().await;
+    let ends = match &quorum {
+        Ok(_) => call.context.broker.metadata_ends().await,
+        Err(_) => Vec::new(),
+    };
+    let now = call.context.broker.runtime().wall();
+    let mut faults = Vec::new();
+    for topic in request.topics.iter() {
+        for partition in topic.partitions.iter() {
+            let known = topic.topic_name == METADATA && partition.partition_index == 0;
+            faults.push(match (&quorum, known) {
+                (_, false) => Some(Fault::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
+                (Err(error), true) => Some(Fault::from(error)),
+                (Ok(_), true) => None,
+            });
+        }
+    }
+    let mut rest = faults.iter();
+    let topics = request.topics.iter().map(|topic| QuorumTopic {
+        topic_name: topic.topic_name,
+        partitions: topic
+            .partitions
+            .iter()
+            .zip(&mut rest)
+            .map(|(asked, fault)| match (fault, &quorum) {
+                (None, Ok(quorum)) => partition(quorum, &ends, now),
+                (fault, _) => QuorumPartition {
+                    partition_index: asked.partition_index,
+                    error_code: fault.as_ref().map_or(ErrorCode::NONE, |f| f.code),
+                    error_message: fault.as_ref().and_then(|f| f.message.as_deref()),
+                    leader_id: -1,
+                    leader_epoch: -1,
+                    high_watermark: -1,
+                    ..Default::default()
+                },
+            })
+            .collect(),
+    });
+    let endpoints = call.context.registered();
+    let nodes = endpoints.iter().map(|endpoint| QuorumNode {
+        node_id: endpoint.node.0,
+        listeners: vec![QuorumListener {
+            name: LISTENER,
+            host: &endpoint.host,
+            port: endpoint.port,
+        }]
+        .into(),
+    });
+    Ok(call.reply(&DescribeQuorumResponse {
+        topics: topics.collect(),
+        nodes: nodes.collect(),
+        ..Default::default()
+    }))
+}
+
+/// `ends` says where the log ends on the nodes that have answered. Those without a vote are observers.
+fn partition(
+    quorum: &Quorum,
+    ends: &[(NodeId, i64)],
+    now: TimestampMs,
+) -> QuorumPartition<'static> {
+    let replica = |node: &NodeId| {
+        let told = ends.iter().find(|(other, _)| other == node);
+        let end = match *node == quorum.leader {
+            true => Some(quorum.log_end),
+            // It was asked later than the leader.
+            false => told.map(|(_, end)| quorum.log_end.min(*end)),
+        };
+        let now_if = |is_so: bool| if is_so { now.0 } else { -1 };
+        QuorumReplica {
+            replica_id: node.0,
+            log_end_offset: end.unwrap_or(-1),
+            last_fetch_timestamp: now_if(end.is_some()),
+            last_caught_up_timestamp: now_if(end >= Some(quorum.high_watermark)),
+            ..Default::default()
+        }
+    };
+    let nodes = ends.iter().map(|(node, _)| node);
+    let observers = nodes.filter(|node| !quorum.voters.contains(node));
+    QuorumPartition {
+        leader_id: quorum.leader.0,
+        leader_epoch: quorum.epoch.0,
+        high_watermark: quorum.high_watermark,
+        current_voters: quorum.voters.iter().map(replica).collect(),
+        observers: observers.map(replica).collect(),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::LeaderEpoch;
+
+    use super::*;
+
+    #[test]
+    fn followers_that_keep_up_lag_or_are_silent_look_different() {
+        let quorum = Quorum {
+            leader: NodeId(1),
+            epoch: LeaderEpoch(3),
+            high_watermark: 90,
+            log_end: 91,
+            voters: (1..=4).map(NodeId).collect(),
+        };
+        let ends = [(2, 95), (3, 40), (5, 90)].map(|(node, end)| (NodeId(node), end));
+        let found = partition(&quorum, &ends, TimestampMs(7));
+        let row = |r: QuorumReplica| {
+            let times = (r.last_fetch_timestamp, r.last_caught_up_timestamp);
+            (r.replica_id, r.log_end_offset, times)
+        };
+        let voters: Vec<_> = found.current_voters.iter().map(row).collect();
+        let expected = [
+            (1, 91, (7, 7)),
+            (2, 91, (7, 7)),
+            (3, 40, (7, -1)),
+            (4, -1, (-1, -1)),
+        ];
+        assert_eq!(voters, expected);
+        let observers: Vec<_> = found.observers.iter().map(row).collect();
+        assert_eq!(observers, [(5, 90, (7, 7))]);
+    }
+}

@@ -1,0 +1,34 @@
+//! The handlers of administrative APIs, one file per API: decode, ask the broker, encode.
+
+pub(super) mod acls;
+pub(super) mod alter_configs;
+pub(super) mod alter_mirror;
+pub(super) mod alter_replica_log_dirs;
+pub(super) mod client_quotas;
+pub(super) mod consumer_group_describe;
+pub(super) mod create_partitions;
+pub(super) mod create_topics;
+pub(super) mod delete_groups;
+pub(super) mod delete_records;
+pub(super) mod delete_topics;
+pub(super) mod describe_cluster;
+pub(super) mod describe_configs;
+pub(super) mod describe_groups;
+pub(super) mod describe_log_dirs;
+pub(super) mod describe_producers;
+pub(super) mod describe_quorum;
+pub(super) mod describe_topic_partitions;
+pub(super) mod elect_leaders;
+pub(super) mod list_config_resources;
+pub(super) mod list_groups;
+pub(super) mod list_transactions;
+mod logger;
+mod mutations;
+pub(super) mod offset_delete;
+mod policy;
+pub(super) mod reassignments;
+pub(super) mod share_offsets;
+pub(super) mod unregister_broker;
+pub(super) mod update_features;
+pub(super) mod users;
+pub(super) mod write_txn_markers;

@@ -1,0 +1,68 @@
+//! OffsetDelete.
+
+use corelog_front::kafka::{Call, Malformed};
+use corelog_front::kafka::handlers::groups::ask;
+use corelog_front::Reply;
+use corelog_front::operation::groups::codes;
+use corelog_coordinator::groups::{DeleteOffsets, Request};
+use corelog_wire::kafka::{
+    ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
+    OffsetDeleteResponseTopic,
+};
+
+
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+    let request = OffsetDeleteRequest::decode(call.version, call.body())?;
+    let rights = call.rights();
+    let allowed = request
+        .topics
+        .iter()
+        .map(|topic| rights.group(request.group_id).is_ok() && rights.topic(topic.name).is_ok());
+    let allowed: Vec<bool> = allowed.collect();
+    let topics = request.topics.iter().zip(&allowed);
+    let topics = topics.filter(|(_, allowed)| **allowed).map(|(topic, _)| {
+        let partitions = topic.partitions.iter().map(|p| p.partition_index);
+        (topic.name.to_owned(), partitions.collect())
+    });
+    let delete = DeleteOffsets {
+        group: request.group_id.to_owned(),
+        topics: topics.collect(),
+    };
+    let answer = ask(call, request.group_id, Request::DeleteOffsets(delete)).await;
+    if let Err(error_code) = answer {
+        return Ok(call.reply(&OffsetDeleteResponse {
+            error_code,
+            ..Default::default()
+        }));
+    }
+    let mut codes = codes(answer, 0).into_iter();
+    let topics = request.topics.iter().zip(allowed).map(|(topic, allowed)| {
+        let partitions = topic.partitions.iter();
+        let known = |index| {
+            let image = |image: &corelog_cluster::Image| {
+                let topic = image.topic_named(topic.name)?;
+                topic.partition(corelog_base::PartitionIndex(index))?;
+                Some(())
+            };
+            call.context.broker.image(image).is_some()
+        };
+        OffsetDeleteResponseTopic {
+            name: topic.name,
+            partitions: partitions
+                .map(|partition| OffsetDeleteResponsePartition {
+                    partition_index: partition.partition_index,
+                    error_code: match allowed.then(|| codes.next().unwrap_or_default()) {
+                        None => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                        Some(code) if known(partition.partition_index) => code,
+                        // What was kept for it is gone all the same.
+                        Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                    },
+                })
+                .collect(),
+        }
+    });
+    Ok(call.reply(&OffsetDeleteResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    }))
+}

@@ -1,0 +1,28 @@
+//! The node's status as an answer to DescribeCluster, which `corelog top` sends.
+
+use corelog_front::kafka::{Fault, StatusSource};
+use corelog_front::Viewer;
+use corelog_metrics::Detail;
+use corelog_rt::{BoxFuture, Runtime};
+use corelog_wire::kafka::ErrorCode;
+
+use crate::status::{Desk, Refusal};
+
+impl StatusSource for Desk {
+    fn status_json<'a>(
+        &'a self,
+        rt: &'a Runtime,
+        viewer: Viewer,
+        detail: Detail,
+    ) -> BoxFuture<'a, Result<String, Fault>> {
+        Box::pin(async move {
+            self.inquire(rt, viewer, detail).await.map_err(|refusal| {
+                let code = match refusal {
+                    Refusal::Forbidden(_) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+                    _ => ErrorCode::UNKNOWN_SERVER_ERROR,
+                };
+                Fault::new(code, refusal.why())
+            })
+        })
+    }
+}

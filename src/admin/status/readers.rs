@@ -1,0 +1,65 @@
+//! Which reads of records the audit log already has. A tail or a search makes several requests per second.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+
+use corelog_front::Viewer;
+use corelog_base::{Principal, TimestampMs};
+
+
+const MINUTE_MS: i64 = 60_000;
+/// In one minute. Each request of a further reader is a line.
+const READERS_MAX: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct Readers(Mutex<Minute>);
+
+#[derive(Default)]
+struct Minute {
+    number: i64,
+    logged: BTreeSet<(Principal, IpAddr, String)>,
+}
+
+impl Readers {
+    /// Notes a read, and says whether it is this viewer's first of the topic in this minute of the clock.
+    pub(super) fn is_first(&self, viewer: &Viewer, topic: &str, now: TimestampMs) -> bool {
+        let mut minute = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = now.0 / MINUTE_MS;
+        if std::mem::replace(&mut minute.number, number) != number {
+            minute.logged.clear();
+        }
+        let reader = (
+            viewer.principal.clone(),
+            viewer.address.ip(),
+            topic.to_owned(),
+        );
+        match minute.logged.len() < READERS_MAX {
+            true => minute.logged.insert(reader),
+            false => !minute.logged.contains(&reader),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reader_is_logged_once_per_minute_and_none_is_left_out() {
+        let readers = Readers::default();
+        let is_first = |user: &str, topic: &str, ms: i64| {
+            let viewer = Viewer {
+                principal: Principal::user(user),
+                address: ([127, 0, 0, 1], 1).into(),
+                is_node: false,
+            };
+            readers.is_first(&viewer, topic, TimestampMs(ms))
+        };
+        assert!(is_first("a", "t", 0) && is_first("b", "t", 0));
+        assert!((0..READERS_MAX).all(|n| is_first("a", &n.to_string(), 1)));
+        assert!(is_first("c", "t", 2) && is_first("c", "t", 3));
+        assert!(!is_first("a", "t", MINUTE_MS - 1));
+        assert!(is_first("a", "t", MINUTE_MS));
+    }
+}
