@@ -3,6 +3,8 @@
 use bytes::{BufMut, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
+use crate::cursor::Cursor;
+use crate::header::PRODUCER_AT;
 use crate::cursor::{put_varlong, varlong_bytes};
 use crate::header::{Attributes, LENGTH_AT, UNCOUNTED_BYTES};
 use crate::stamp::{put, stamp_crc};
@@ -26,6 +28,18 @@ impl ProducerState {
         epoch: ProducerEpoch(-1),
         base_sequence: -1,
     };
+
+    /// Reads the producer from a batch's header, without checking the batch. Returns `None` if the
+    /// header is cut short, or if it has no producer id.
+    pub fn of_batch(batch: &[u8]) -> Option<Self> {
+        let mut cursor = Cursor::new(batch.get(PRODUCER_AT..)?);
+        let producer = Self {
+            id: ProducerId(i64::from_be_bytes(cursor.array().ok()?)),
+            epoch: ProducerEpoch(i16::from_be_bytes(cursor.array().ok()?)),
+            base_sequence: i32::from_be_bytes(cursor.array().ok()?),
+        };
+        (producer.id.0 >= 0).then_some(producer)
+    }
 }
 
 /// A batch in the making. Its first record gets offset 0 until the broker stamps the batch.

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use corelog_broker::sample::Timed;
-use corelog_rt::Credit;
+use corelog_rt::{Credit, Shared};
 use corelog_wire::kafka::{Encoder, Message, RequestHeader};
 
 use super::api::{Api, Estimate};
 use super::context::Context;
 use super::quotas;
+use super::refused_batches::RefusedBatches;
 use crate::connection::{ApiId, Frame, Reply, Response, Session};
 pub use crate::operation::Fault;
 use crate::operation::{Origin, Rights};
@@ -32,6 +33,7 @@ pub struct Call {
     pub version: i16,
     pub(super) peer: SocketAddr,
     pub session: Session,
+    pub(super) refused_batches: Shared<RefusedBatches>,
     correlation_id: i32,
     pub(super) timed: Option<Box<Timed>>,
     frame: BytesMut,
@@ -44,6 +46,7 @@ impl Call {
     pub(super) fn new(
         context: Rc<Context>,
         session: Session,
+        refused_batches: Shared<RefusedBatches>,
         api: &'static Api,
         header: Head,
         frame: Frame,
@@ -54,6 +57,7 @@ impl Call {
             version: header.version,
             peer: session.peer(),
             session,
+            refused_batches,
             correlation_id: header.correlation_id,
             timed: frame.timed,
             frame: frame.bytes,
@@ -94,6 +98,7 @@ impl Call {
             version: self.version,
             peer: self.peer,
             session: self.session,
+            refused_batches: self.refused_batches,
             correlation_id: self.correlation_id,
         };
         (caller, body, self.credit)
@@ -157,6 +162,7 @@ pub(super) struct Caller {
     pub(super) version: i16,
     pub(super) peer: SocketAddr,
     pub(super) session: Session,
+    pub(super) refused_batches: Shared<RefusedBatches>,
     correlation_id: i32,
 }
 

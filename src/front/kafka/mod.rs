@@ -13,6 +13,7 @@ pub mod handlers;
 mod login;
 mod quotas;
 pub mod recovering;
+mod refused_batches;
 mod requests;
 mod sessions;
 pub mod share_sessions;

@@ -10,6 +10,7 @@ use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, Erro
 
 use super::call::{Call, Head};
 use super::context::Context;
+use super::refused_batches::RefusedBatches;
 use super::{handlers, quotas};
 use crate::connection::{Frame, Order, Reply, Response, Service, Session, Started, Task};
 use crate::operation::{Lookups, Throttle};
@@ -21,6 +22,7 @@ pub(super) struct Requests {
     session: Session,
     lookups: Shared<Lookups>,
     throttle: Throttle,
+    refused_batches: Shared<RefusedBatches>,
 }
 
 impl Requests {
@@ -31,6 +33,7 @@ impl Requests {
             peer: session.peer(),
             session,
             lookups: Shared::new(Lookups::default()),
+            refused_batches: Shared::new(RefusedBatches::default()),
         }
     }
 
@@ -168,7 +171,8 @@ impl Service for Requests {
             }
             Some((head, api)) => {
                 let context = Rc::clone(&self.context);
-                let call = Call::new(context, self.session.clone(), api, head, frame);
+                let refused = self.refused_batches.clone();
+ let call = Call::new(context, self.session.clone(), refused, api, head, frame);
                 self.throttle.timed(if self.context.access.is_enforced() {
                     start_if_allowed(call)
                 } else {

@@ -12,6 +12,7 @@ import connect
 import groups
 import moves
 import native
+import refusals
 import streams
 import transactions
 from clients import Skipped, java, run
@@ -273,6 +274,7 @@ ALL = [
     *groups.ALL,
     *native.ALL,
     *transactions.ALL,
+    *refusals.ALL,
     *admin.ALL,
     *moves.ALL,
     *streams.ALL,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use corelog_base::{PartitionIndex, TopicId};
 use corelog_broker::{Acks, Error, Leadership, PartitionKey, ProduceRequest, Produced};
 use corelog_coordinator::transactions::Protocol;
+use corelog_record::ProducerState;
 use corelog_rt::{Credit, Credits};
 use corelog_wire::kafka::{
     self, Array, BatchIndexAndErrorMessage, ErrorCode, LeaderIdAndEpoch, PartitionProduceResponse,
@@ -15,6 +16,7 @@ use smallvec::SmallVec;
 
 use super::super::call::{Call, Caller, Fault, Malformed};
 use super::super::context::Endpoint;
+use super::super::refused_batches::SequenceKey;
 use crate::connection::{ApiId, Reply, Started, Task};
 use crate::operation::{
     Batches, Checked, Place, Refusal, Rules, TopicRef, Turn, Zstd, lacks_leader, outlast,
@@ -36,6 +38,8 @@ pub(super) const REASONS_MAX: usize = 1000;
 /// What a client is told of one partition.
 struct Answer {
     index: i32,
+    /// None if the batch is not of an idempotent producer.
+    producer: Option<ProducerState>,
     outcome: Outcome,
 }
 
@@ -43,6 +47,18 @@ enum Outcome {
     /// Its place among the parts that were submitted.
     Submitted(usize),
     Refused(Box<Refusal>),
+}
+
+impl Answer {
+    fn code(&self, outcomes: &[Result<Produced, Error>]) -> ErrorCode {
+        match &self.outcome {
+            Outcome::Refused(refusal) => refusal.fault.code,
+            Outcome::Submitted(place) => match &outcomes[*place] {
+                Ok(_) => ErrorCode::NONE,
+                Err(error) => super::super::error::code(error),
+            },
+        }
+    }
 }
 
 /// What is left of a request once its batches are on their way.
@@ -88,7 +104,7 @@ pub(in super::super) fn start(mut call: Call) -> Task<Started> {
                 timed,
             )
             .await;
-        let pending = Pending {
+        let mut pending = Pending {
             caller,
             acks: plan.acks,
             timeout: plan.timeout,
@@ -100,6 +116,7 @@ pub(in super::super) fn start(mut call: Call) -> Task<Started> {
             if pending.acks != 0 && outcomes.iter().any(|o| o.as_ref().is_err_and(lacks_leader)) {
                 Box::pin(pending.name_leaders(&mut outcomes)).await;
             }
+            pending.replace_own_gaps(&outcomes);
             let reply = pending.reply(&outcomes);
             drop(credit);
             reply
@@ -146,6 +163,7 @@ impl Plan {
                 let refused = |refusal| Outcome::Refused(Box::new(self.shorten(refusal)));
                 answers.push(Answer {
                     index: partition.index,
+                    producer: partition.records.bytes().and_then(ProducerState::of_batch),
                     outcome: checked.map_or_else(refused, Outcome::Submitted),
                 });
             }
@@ -266,6 +284,30 @@ impl Pending {
         outlast(broker, outcomes, self.timeout, key_of, ask).await;
     }
 
+    /// Gives a batch the error of an earlier one, if the refusal of that one has made its gap.
+    ///
+    /// A connection finishes its requests in their order, so the earlier batch is already noted.
+    fn replace_own_gaps(&mut self, outcomes: &[Result<Produced, Error>]) {
+        let why = "an earlier batch of this producer was refused, and must be sent again first";
+        self.caller.refused_batches.with(|refused| {
+            for (name, id, answers) in &mut self.topics {
+                for answer in answers {
+                    let Some(producer) = answer.producer else {
+                        continue;
+                    };
+                    let code = answer.code(outcomes);
+                    if code.is_none() && refused.is_empty() {
+                        continue;
+                    }
+                    let key = SequenceKey::new(name, *id, answer.index, producer);
+                    if let Some(code) = refused.note(key, producer.base_sequence, code) {
+                        answer.outcome = Outcome::Refused(Box::new(Fault::new(code, why).into()));
+                    }
+                }
+            }
+        });
+    }
+
     fn reply(&self, outcomes: &[Result<Produced, Error>]) -> Reply {
         if self.acks == 0 {
             // The client hears of an error only by losing the connection.
@@ -307,7 +349,7 @@ impl Pending {
     /// The first error, if there is one.
     fn failure(&self, outcomes: &[Result<Produced, Error>]) -> Option<ErrorCode> {
         let answers = self.topics.iter().flat_map(|(_, _, answers)| answers);
-        let mut codes = answers.map(|answer| partition(answer, outcomes, &[]).error_code);
+        let mut codes = answers.map(|answer| answer.code(outcomes));
         codes.find(|code| !code.is_none())
     }
 }
@@ -421,6 +463,7 @@ mod tests {
     fn read(version: i16, error: Error, test: impl FnOnce(&ProduceResponse<'_>)) {
         let answer = Answer {
             index: 4,
+            producer: None,
             outcome: Outcome::Submitted(0),
         };
         let topics = [("t".to_owned(), TopicId::ZERO, [answer].into())];

@@ -1,5 +1,7 @@
 //! Idempotent producers.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_record::{BatchBuilder, Codec, ProducerState};
@@ -7,7 +9,9 @@ use corelog_wire::kafka::{
     ErrorCode, InitProducerIdRequest, InitProducerIdResponse, ProduceRequest,
 };
 
+use super::audit::set_configs;
 use crate::fixtures::node::{Client, check, produce_request, produced};
+use crate::fixtures::trio;
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
@@ -119,6 +123,77 @@ fn a_first_batch_that_was_refused_comes_before_the_next() {
             let bytes = sequenced(id, 0, base_sequence, count);
             assert_eq!(client.produce("t", 0, &bytes).await, expected);
         }
+    });
+}
+
+#[test]
+fn the_batches_behind_a_retriable_refusal_get_its_error() {
+    trio::check(async |trio| {
+        for topic in ["a", "b", "other"] {
+            trio.topic(topic, &[0, 1, 2]).await;
+        }
+        trio.kill(2, Duration::ZERO);
+        trio.rt.sleep(Duration::from_secs(5)).await;
+        let mut client = trio.client(0).await;
+        let id = producer_id(&mut client).await;
+        let other_id = producer_id(&mut client).await;
+        let refused = (ErrorCode::NOT_ENOUGH_REPLICAS, -1);
+        let gap = (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
+        for topic in ["a", "b"] {
+            set_configs(&mut client, topic, &[("min.insync.replicas", "3")]).await;
+            let first = sequenced(id, 0, 0, 1);
+            assert_eq!(client.produce(topic, 0, &first).await, refused);
+            set_configs(&mut client, topic, &[("min.insync.replicas", "2")]).await;
+        }
+
+        // Another connection, topic, producer or epoch has a gap of its own.
+        let second = sequenced(id, 0, 1, 1);
+        let mut elsewhere = trio.client(0).await;
+        assert_eq!(elsewhere.produce("a", 0, &second).await, gap);
+        assert_eq!(client.produce("other", 0, &second).await, gap);
+        for unrelated in [sequenced(other_id, 0, 1, 1), sequenced(id, 1, 1, 1)] {
+            assert_eq!(client.produce("a", 0, &unrelated).await, gap);
+        }
+
+        for (topic, sequence, expected) in [
+            // Four batches at most.
+            ("a", 1, refused),
+            ("a", 2, refused),
+            ("a", 3, refused),
+            ("a", 4, refused),
+            ("a", 5, gap),
+            // Until one is stored.
+            ("b", 1, refused),
+            ("b", 0, (ErrorCode::NONE, 0)),
+            ("b", 2, gap),
+            ("b", 1, (ErrorCode::NONE, 1)),
+        ] {
+            let batch = sequenced(id, 0, sequence, 1);
+            let answer = client.produce(topic, 0, &batch).await;
+            assert_eq!(answer, expected, "topic {topic}, sequence {sequence}");
+        }
+    });
+}
+
+/// The listener refuses the first batch itself, before the partition sees it.
+#[test]
+fn pipelined_batches_behind_a_corrupt_one_get_its_error() {
+    check(|node| async move {
+        node.topic("t", &[]).await;
+        let mut client = node.client(0).await;
+        let id = producer_id(&mut client).await;
+        let mut corrupt = sequenced(id, 0, 0, 1);
+        *corrupt.last_mut().unwrap() ^= 1;
+        for batch in [corrupt, sequenced(id, 0, 1, 1), sequenced(id, 0, 2, 1)] {
+            let request = produce_request("t", TopicId::ZERO, 0, &batch);
+            client.send(9, &request).await;
+        }
+        for _ in 0..3 {
+            let frame = client.frame().await.unwrap();
+            assert_eq!(produced(&frame[5..]), (ErrorCode::CORRUPT_MESSAGE, -1));
+        }
+        let elsewhere = client.produce("t", 1, &sequenced(id, 0, 1, 1)).await;
+        assert_eq!(elsewhere.0, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
     });
 }
 

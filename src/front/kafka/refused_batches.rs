@@ -1,0 +1,169 @@
+//! The batches of one connection that were refused with a retriable error.
+//!
+//! An idempotent producer has up to five batches of a partition in flight. If the first is refused
+//! and the cause passes, the others meet a gap in the sequence. On OUT_OF_ORDER_SEQUENCE_NUMBER,
+//! librdkafka takes a new epoch for all its partitions, and then stores a batch twice whose response
+//! was lost (its issue 4953). So these batches get the error of the first one instead, and the
+//! client sends all of them again in the same epoch.
+
+use std::collections::BTreeMap;
+
+use corelog_base::{ProducerEpoch, ProducerId, TopicId, crc32c};
+use corelog_record::ProducerState;
+use corelog_wire::kafka::ErrorCode;
+
+/// The batches that can be in flight behind a refused one. A later gap has another cause.
+const FOLLOWERS_MAX: u8 = 4;
+
+/// The refusals in one generation of [`RefusedBatches`]. Both generations take about 50 KiB when
+/// they are full. librdkafka has five requests of one partition each in flight.
+const GENERATION_MAX: usize = 256;
+
+/// The latest retriable refusal of each producer and partition on one connection.
+///
+/// A refusal stays until a batch is stored, which never happens if the partition has moved. So when
+/// `newer` is full, it replaces `older`.
+#[derive(Default)]
+pub(super) struct RefusedBatches {
+    newer: BTreeMap<SequenceKey, Refused>,
+    older: BTreeMap<SequenceKey, Refused>,
+}
+
+/// Identifies one producer's sequence in one partition, with the topic as the request names it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SequenceKey {
+    partition: i32,
+    producer: ProducerId,
+    epoch: ProducerEpoch,
+    topic_id: TopicId,
+    /// Names may be long. A collision only delays a true report of a gap by four batches.
+    topic_name_crc: u32,
+}
+
+struct Refused {
+    code: ErrorCode,
+    /// The base sequence of the earliest batch that was refused.
+    base_sequence: i32,
+    followers_left: u8,
+}
+
+impl SequenceKey {
+    pub(super) fn new(name: &str, id: TopicId, partition: i32, producer: ProducerState) -> Self {
+        Self {
+            partition,
+            producer: producer.id,
+            epoch: producer.epoch,
+            topic_id: id,
+            topic_name_crc: crc32c(name.as_bytes()),
+        }
+    }
+}
+
+impl RefusedBatches {
+    pub(super) fn is_empty(&self) -> bool {
+        self.newer.is_empty() && self.older.is_empty()
+    }
+
+    /// Notes the outcome of a batch. Call it in the order of the connection's requests.
+    ///
+    /// Returns the error to send instead, if the outcome is a gap that an earlier refusal has made.
+    pub(super) fn note(
+        &mut self,
+        key: SequenceKey,
+        base_sequence: i32,
+        code: ErrorCode,
+    ) -> Option<ErrorCode> {
+        let earlier = self.newer.remove(&key).or_else(|| self.older.remove(&key));
+        // The outcome of a batch that is sent again replaces its earlier one.
+        let earlier = earlier.filter(|earlier| follows(base_sequence, earlier.base_sequence));
+        if code.is_retriable() {
+            let refused = Refused {
+                code,
+                base_sequence: earlier.map_or(base_sequence, |earlier| earlier.base_sequence),
+                followers_left: FOLLOWERS_MAX,
+            };
+            self.keep(key, refused);
+            return None;
+        }
+        let mut earlier = earlier.filter(|_| !code.is_none())?;
+        let is_gap = code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+        let instead = is_gap.then_some(earlier.code);
+        earlier.followers_left -= 1;
+        if earlier.followers_left > 0 {
+            self.keep(key, earlier);
+        }
+        instead
+    }
+
+    fn keep(&mut self, key: SequenceKey, refused: Refused) {
+        if self.newer.len() >= GENERATION_MAX {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        self.newer.insert(key, refused);
+    }
+}
+
+/// Whether `sequence` is later than `earlier`. Sequences wrap to 0 after `i32::MAX`, so "later"
+/// means ahead by less than half of their range.
+fn follows(sequence: i32, earlier: i32) -> bool {
+    let distance = sequence.wrapping_sub(earlier) & i32::MAX;
+    (1..=i32::MAX / 2).contains(&distance)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GAP: i16 = 45;
+
+    fn key(partition: i32) -> SequenceKey {
+        SequenceKey::new("t", TopicId::ZERO, partition, ProducerState::NONE)
+    }
+
+    /// Each step has a base sequence, the batch's own error, and the error that the client gets.
+    fn check(steps: &[(i32, i16, i16)]) {
+        let mut refused = RefusedBatches::default();
+        for (step, &(sequence, own, expected)) in steps.iter().enumerate() {
+            let instead = refused.note(key(0), sequence, ErrorCode(own));
+            assert_eq!(instead.map_or(own, |code| code.0), expected, "step {step}");
+        }
+    }
+
+    #[test]
+    fn each_refusal_covers_four_batches_with_the_latest_error() {
+        let mut steps = vec![(0, 19, 19), (1, GAP, 19), (2, 6, 6), (1, GAP, 6)];
+        steps.extend([(2, GAP, 6), (3, GAP, 6), (4, GAP, 6), (5, GAP, GAP)]);
+        check(&steps);
+    }
+
+    #[test]
+    fn a_gap_before_the_refused_batch_is_reported() {
+        check(&[(7, 19, 19), (7, GAP, GAP), (8, GAP, GAP)]);
+        check(&[(7, 19, 19), (6, GAP, GAP)]);
+    }
+
+    #[test]
+    fn a_final_error_of_the_refused_batch_makes_the_gap_real() {
+        check(&[(0, 19, 19), (0, 10, 10), (1, GAP, GAP)]);
+        check(&[(0, 19, 19), (1, 10, 10), (2, GAP, 19)]);
+    }
+
+    #[test]
+    fn sequences_wrap() {
+        check(&[(i32::MAX - 1, 19, 19), (1, GAP, 19)]);
+        check(&[(1, 19, 19), (i32::MAX - 1, GAP, GAP)]);
+    }
+
+    #[test]
+    fn only_the_oldest_refusals_are_dropped() {
+        let mut refused = RefusedBatches::default();
+        let count = 10 * GENERATION_MAX as i32 + 1;
+        for partition in 0..count {
+            refused.note(key(partition), 0, ErrorCode(6));
+        }
+        assert!(refused.newer.len() + refused.older.len() <= 2 * GENERATION_MAX);
+        let recent = key(count - GENERATION_MAX as i32);
+        assert_eq!(refused.note(recent, 1, ErrorCode(GAP)), Some(ErrorCode(6)));
+        assert_eq!(refused.note(key(0), 1, ErrorCode(GAP)), None);
+    }
+}
