@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{GroupId, NodeId, PartitionIndex};
+use corelog_base::{ColdSort, CollectTree, GroupId, NodeId, PartitionIndex};
 use corelog_cluster::{Image, is_internal};
 
 /// As Apache Kafka calls the log of its metadata.
@@ -164,13 +164,13 @@ impl Findings {
 
     /// These groups were deleted.
     pub(crate) fn forget(&mut self, groups: &[GroupId]) {
-        let gone: BTreeSet<Subject> = groups.iter().copied().map(Subject::Group).collect();
+        let gone: BTreeSet<Subject> = groups.iter().copied().map(Subject::Group).collect_tree();
         self.0.retain(|(subject, _), _| !gone.contains(subject));
     }
 
     /// All findings but those about groups that the image doesn't have.
     pub(crate) fn report(&self, node: NodeId, image: &Image) -> Vec<Reported> {
-        let subjects: BTreeSet<Subject> = self.0.keys().map(|(subject, _)| *subject).collect();
+        let subjects: BTreeSet<Subject> = self.0.keys().map(|(subject, _)| *subject).collect_tree();
         if subjects.is_empty() {
             return Vec::new();
         }
@@ -189,7 +189,7 @@ impl Findings {
                 (Subject::Cluster, Scope::Cluster),
                 (Subject::Node, Scope::Node),
             ])
-            .collect();
+            .collect_tree();
         let reported = self.0.iter().filter_map(|((subject, kind), finding)| {
             Some(finding.reported(*kind, node, scopes.get(subject)?.clone()))
         });
@@ -231,7 +231,7 @@ pub(crate) fn merge(summaries: impl IntoIterator<Item = Summary>) -> Vec<Summary
         first.map(|(topic, partition)| rank(topic, *partition))
     }
     let mut summaries: Vec<Summary> = summaries.into_iter().collect();
-    summaries.sort_by(|one, other| first(one).cmp(&first(other)));
+    summaries.cold_sort_by(|one, other| first(one).cmp(&first(other)));
     let mut lines: BTreeMap<_, Summary> = BTreeMap::new();
     for summary in summaries {
         let own_line = summary.partitions.is_empty().then(|| summary.why.clone());
@@ -246,10 +246,10 @@ pub(crate) fn merge(summaries: impl IntoIterator<Item = Summary>) -> Vec<Summary
     let mut lines: Vec<Summary> = lines.into_values().collect();
     for line in &mut lines {
         let partitions = &mut line.partitions;
-        partitions.sort_by(|one, other| rank(&one.0, one.1).cmp(&rank(&other.0, other.1)));
+        partitions.cold_sort_by(|one, other| rank(&one.0, one.1).cmp(&rank(&other.0, other.1)));
         partitions.truncate(NAMED_MAX);
     }
-    lines.sort_by_key(|line| (line.severity, first(line).map(|(is_own, ..)| is_own)));
+    lines.cold_sort_by_key(|line| (line.severity, first(line).map(|(is_own, ..)| is_own)));
     lines.truncate(SUMMARIES_MAX);
     lines
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{GroupId, Monotonic, NodeId, PartitionIndex, TimestampMs};
+use corelog_base::{ColdSort, GroupId, Monotonic, NodeId, PartitionIndex, TimestampMs};
 use corelog_cluster::{Image, MoveReason, Moving, Node, Partition, Topic, is_internal};
 
 use crate::api::Leadership;
@@ -197,7 +197,7 @@ impl ClusterStatus {
         let (mut leads, mut holds) = (BTreeMap::new(), BTreeMap::new());
         let mut topics: Vec<&Topic> = image.topics().collect();
         // Users look for their own topics, and only the first partitions are named.
-        topics.sort_by_key(|topic| (is_internal(&topic.name), &topic.name));
+        topics.cold_sort_by_key(|topic| (is_internal(&topic.name), &topic.name));
         for topic in topics {
             for partition in topic.partitions() {
                 health.partitions += 1;

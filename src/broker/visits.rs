@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use corelog_base::Monotonic;
+use corelog_base::{CollectTree, Monotonic};
 
 use crate::message::ReplyTo;
 use crate::numbered::Numbered;
@@ -66,7 +66,7 @@ impl<T> Visits<T> {
     pub(crate) fn timed_out(&self, now: Monotonic) -> BTreeSet<u64> {
         let is_over = |visit: &Visit<T>| visit.wait.as_ref().is_some_and(|wait| wait.end <= now);
         let over = self.0.iter().filter(|(_, visit)| is_over(visit));
-        over.map(|(number, _)| number).collect()
+        over.map(|(number, _)| number).collect_tree()
     }
 
     /// When the oldest of the visits with a limit began.

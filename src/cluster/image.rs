@@ -49,6 +49,7 @@ impl Topic {
         &self.partitions
     }
 
+    #[inline]
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         self.partitions.get(usize::try_from(index.0).ok()?)
     }
@@ -178,6 +179,7 @@ impl Image {
         self.nodes.values()
     }
 
+    #[inline]
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.get(&id)
     }
@@ -209,6 +211,7 @@ impl Image {
 
     /// The level of records and of messages between nodes that the cluster has reached: every node knows
     /// it.
+    #[inline]
     pub fn level(&self) -> u16 {
         self.features.get(LEVEL_FEATURE).copied().unwrap_or(1)
     }
@@ -238,10 +241,12 @@ impl Image {
         self.names.values().filter_map(|id| self.topic(*id))
     }
 
+    #[inline]
     pub fn topic(&self, id: TopicId) -> Option<&Topic> {
         self.topics.get(&id).map(|topic| &**topic)
     }
 
+    #[inline]
     pub fn topic_named(&self, name: &str) -> Option<&Topic> {
         self.names.get(name).and_then(|id| self.topic(*id))
     }

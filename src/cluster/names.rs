@@ -50,6 +50,7 @@ pub(crate) const INTERNAL: [&str; 3] = [
     "__share_group_state",
 ];
 
+#[inline]
 pub fn is_internal(name: &str) -> bool {
     INTERNAL.contains(&name)
 }

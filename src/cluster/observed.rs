@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{GroupId, NodeId};
+use corelog_base::{CollectTree, GroupId, NodeId};
 
 /// The state of the cluster as the controller sees it now. The default is a cluster where all is well.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -75,7 +75,10 @@ impl DiskUsage {
         Self {
             capacity_bytes: replicas.iter().fold(free_bytes, sum),
             complete_bytes: complete.fold(0, sum),
-            replicas: replicas.iter().map(|size| (size.group, *size)).collect(),
+            replicas: replicas
+                .iter()
+                .map(|size| (size.group, *size))
+                .collect_tree(),
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{GroupId, NodeId};
+use corelog_base::{CollectTree, GroupId, NodeId};
 
 use crate::record::{NodeState, Partition};
 use crate::{Image, Observed};
@@ -98,7 +98,7 @@ impl<'a> Space<'a> {
         });
         Self {
             observed,
-            disks: disks.collect(),
+            disks: disks.collect_tree(),
             usage_mean: 0.0,
             replica_bytes_mean: 0,
         }

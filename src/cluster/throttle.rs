@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use corelog_base::{NodeId, PartitionIndex};
+use corelog_base::{CollectTree, NodeId, PartitionIndex};
 
 /// Which replicas of a topic a rate holds for: `leader.replication.throttled.replicas` and that of followers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -16,7 +16,7 @@ impl Throttled {
             let (partition, node) = element.trim().split_once(':')?;
             Some((partition.parse().ok()?, node.parse().ok()?))
         };
-        let named: BTreeSet<_> = text.split(',').filter_map(pair).collect();
+        let named: BTreeSet<_> = text.split(',').filter_map(pair).collect_tree();
         Self((!named.is_empty()).then(|| Arc::new(named)))
     }
 

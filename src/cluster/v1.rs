@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{CollectTree, GroupId, Member, NodeId, PartitionIndex, TopicId};
 
 use crate::policy::Policy;
 use crate::record::{ConfigScope, ConfigsChanged, Node, Partition, Snapshot, TopicCreated};
@@ -119,7 +119,10 @@ pub(crate) fn configs_out(configs: &Configs) -> Vec<ConfigV1> {
 }
 
 pub(crate) fn configs_in(configs: Vec<ConfigV1>) -> Configs {
-    configs.into_iter().map(|c| (c.name, c.value)).collect()
+    configs
+        .into_iter()
+        .map(|c| (c.name, c.value))
+        .collect_tree()
 }
 
 pub(crate) fn changes_out(changes: &Changes) -> Vec<ConfigChangeV1> {
@@ -131,7 +134,10 @@ pub(crate) fn changes_out(changes: &Changes) -> Vec<ConfigChangeV1> {
 }
 
 pub(crate) fn changes_in(changes: Vec<ConfigChangeV1>) -> Changes {
-    changes.into_iter().map(|c| (c.name, c.value)).collect()
+    changes
+        .into_iter()
+        .map(|c| (c.name, c.value))
+        .collect_tree()
 }
 
 pub(crate) fn members_out(members: &[Member]) -> Vec<ReplicaV1> {
@@ -281,7 +287,7 @@ impl From<SnapshotV1> for Snapshot {
             admitted: Vec::new(),
             topics: image.topics.into_iter().map(TopicCreated::from).collect(),
             brokers: configs_in(image.brokers),
-            broker: image.broker.into_iter().map(Into::into).collect(),
+            broker: image.broker.into_iter().map(Into::into).collect_tree(),
             groups: BTreeMap::new(),
             pinned: Vec::new(),
             mirrors: Vec::new(),
@@ -292,7 +298,7 @@ impl From<SnapshotV1> for Snapshot {
                 .features
                 .into_iter()
                 .map(|f| (f.name, f.level))
-                .collect(),
+                .collect_tree(),
             next_group: GroupId(image.next_group),
             next_replica: image.next_replica,
             next_node: 0,

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use corelog_base::{GroupId, Member, NodeId};
+use corelog_base::{CollectTree, GroupId, Member, NodeId};
 
 use crate::policy::Policy;
 use crate::record::{
@@ -244,14 +244,14 @@ impl TryFrom<SnapshotV2> for Snapshot {
             members_most: image.members_most,
             topics: image.topics.into_iter().map(TopicCreated::from).collect(),
             brokers: configs_in(image.brokers),
-            broker: image.broker.into_iter().map(Into::into).collect(),
-            groups: image.groups.into_iter().map(group).collect(),
+            broker: image.broker.into_iter().map(Into::into).collect_tree(),
+            groups: image.groups.into_iter().map(group).collect_tree(),
             pinned: Vec::new(),
             mirrors: Vec::new(),
             policy: Policy::default(),
             files: Vec::new(),
             cluster_settings: None,
-            features: features.collect(),
+            features: features.collect_tree(),
             next_group: GroupId(image.next_group),
             next_replica: image.next_replica,
             next_node: 0,

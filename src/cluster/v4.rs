@@ -2,7 +2,7 @@
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use corelog_base::{NodeId, TopicId};
+use corelog_base::{CollectTree, NodeId, TopicId};
 
 use crate::Error;
 use crate::config::Configs;
@@ -46,7 +46,7 @@ impl SettingsV1 {
     }
 
     pub(crate) fn into_configs(self) -> Configs {
-        self.values.into_iter().collect()
+        self.values.into_iter().collect_tree()
     }
 }
 
@@ -76,7 +76,7 @@ impl From<NodeFileV1> for NodeFile {
             node: NodeId(file.node),
             incarnation: file.incarnation,
             values: file.values.into_configs(),
-            proposes: file.proposes.into_iter().collect(),
+            proposes: file.proposes.into_iter().collect_tree(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{LogIndex, Member, Monotonic, NodeId};
+use corelog_base::{ColdSort, LogIndex, Member, Monotonic, NodeId};
 use raft::RawNode;
 
 use crate::api::Standing;
@@ -169,7 +169,7 @@ impl Members {
     pub(crate) fn prefer(&mut self, voters: &[Member]) {
         let place = |peer: &Peer| voters.iter().position(|m| *m == peer.member);
         self.all
-            .sort_by_key(|peer| (!peer.is_voter, place(peer).unwrap_or(usize::MAX)));
+            .cold_sort_by_key(|peer| (!peer.is_voter, place(peer).unwrap_or(usize::MAX)));
     }
 
     /// Agrees with nobody: it needs no clock.

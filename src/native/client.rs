@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use corelog_base::ColdSort;
 use corelog_wire::native::v1::MetadataRequest;
 use corelog_wire::native::{Api, Outbound, encode, v2};
 use tokio::runtime::Handle;
@@ -131,7 +132,7 @@ impl Client {
     pub async fn topics(&self) -> Result<Vec<Topic>, Error> {
         let all = self.retrying(|| self.ask_topics(Wanted::All)).await?;
         let mut all: Vec<Topic> = all.into_iter().map(|told| told.topic).collect();
-        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all.cold_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(all)
     }
 

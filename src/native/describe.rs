@@ -1,5 +1,6 @@
 //! What holds for a topic.
 
+use corelog_base::ColdSort;
 use corelog_wire::kafka::ConfigSource;
 use corelog_wire::native::Api;
 use corelog_wire::native::v1::{DescribeTopicRequest, DescribeTopicResponse};
@@ -58,7 +59,7 @@ impl Client {
                 source: ConfigSource::from_number(config.source),
             });
             let mut configs: Vec<TopicConfig> = configs.collect();
-            configs.sort_by(|a, b| a.name.cmp(&b.name));
+            configs.cold_sort_by(|a, b| a.name.cmp(&b.name));
             Ok(TopicDescription {
                 replicas: response.replicas.to_native(),
                 configs,

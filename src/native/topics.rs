@@ -1,6 +1,6 @@
 //! What is known of topics.
 
-use corelog_base::{CoreId, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use corelog_base::{ColdSort, CoreId, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::ArchivedPartition;
 
@@ -55,7 +55,7 @@ impl Topic {
             core: CoreId(partition.core.to_native()),
         });
         let mut partitions: Vec<Partition> = partitions.collect();
-        partitions.sort_by_key(|partition| partition.index);
+        partitions.cold_sort_by_key(|partition| partition.index);
         Self {
             name: name.to_owned(),
             id: TopicId(id),

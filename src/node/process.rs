@@ -9,8 +9,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use corelog_base::{CoreId, entropy};
 use corelog_admin::http::{self, Board};
+use corelog_base::{CoreId, entropy};
 use corelog_log::JournalId;
 use corelog_rt::backend::Boxed;
 use corelog_rt::{

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
+use corelog_admin::http::Board;
 use corelog_broker::Subject;
 use corelog_cluster::{Endpoint, Image, ListenerAddress, Node};
-use corelog_admin::http::Board;
 use corelog_front::kafka::Listener;
 use corelog_front::native::Address;
 use corelog_peers::Introduction;

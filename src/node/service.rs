@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use corelog_broker::{Finding, FindingKind, Subject};
 use corelog_admin::http::Board;
+use corelog_broker::{Finding, FindingKind, Subject};
 use corelog_metrics::{Figures, HintChange, Monitor};
 use corelog_rt::{Runtime, timeout};
 use futures_lite::future::{or, pending};

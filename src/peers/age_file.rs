@@ -10,7 +10,7 @@
 //! | 23 per peer | node id (4), incarnation (8), the highest counter that was heard (8), process (3) |
 
 use bytes::{Buf, BufMut};
-use corelog_base::{NodeId, crc32c};
+use corelog_base::{CollectTree, NodeId, crc32c};
 
 use crate::age::{Stamp, Stored};
 
@@ -54,7 +54,7 @@ pub(crate) fn decode(cluster: [u8; 16], bytes: &[u8]) -> Option<Stored> {
     Some(Stored {
         counter: own.get_u64_le(),
         is_outdated: own.get_u8() != 0,
-        heard: peers.chunks_exact(PEER_BYTES).map(peer).collect(),
+        heard: peers.chunks_exact(PEER_BYTES).map(peer).collect_tree(),
     })
 }
 

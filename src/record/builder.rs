@@ -4,8 +4,8 @@ use bytes::{BufMut, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::cursor::Cursor;
-use crate::header::PRODUCER_AT;
 use crate::cursor::{put_varlong, varlong_bytes};
+use crate::header::PRODUCER_AT;
 use crate::header::{Attributes, LENGTH_AT, UNCOUNTED_BYTES};
 use crate::stamp::{put, stamp_crc};
 use crate::{BatchHeader, Codec, Error, Header, Kind, compress};

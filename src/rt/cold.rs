@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use corelog_base::ColdSort;
+
 use crate::{DirEntry, OpenMode, Space, sys};
 
 /// The least alignment of positions and lengths in direct I/O, in bytes.
@@ -130,7 +132,7 @@ pub(crate) fn read_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
             bytes: meta.len(),
         });
     }
-    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries.cold_sort_by(|a, b| a.name.cmp(&b.name));
     Ok(entries)
 }
 

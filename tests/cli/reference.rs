@@ -1,13 +1,13 @@
 //! The pages under `docs/reference` are made from the code's tables, and must be current. To write them again:
 //! `CORELOG_REWRITE=1 cargo test --test cli reference::`.
 
+use corelog_admin::KAFKA_APIS;
 use corelog_base::NodeId;
 use corelog_client::{Client, Options};
 use corelog_cluster::{
     Access, Check, ConfigType, Definition, Local, ResourceType, broker_definitions,
     group_definitions, topic_definitions,
 };
-use corelog_admin::KAFKA_APIS;
 use corelog_node::KEYS;
 use corelog_wire::kafka::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 

@@ -8,11 +8,11 @@ use std::path::Path;
 use std::rc::Rc;
 
 use clap::Parser;
+use corelog_admin::http::Board;
 use corelog_base::{CoreId, Monotonic};
 use corelog_broker::Broker;
 use corelog_front::Door;
 use corelog_front::audit::{Audit, Reader};
-use corelog_admin::http::Board;
 use corelog_log::{JournalId, Scan};
 use corelog_node::{
     CoreChoice, CoreMain, End, Flags, Machine, Remains, Resources, Server, Settings,

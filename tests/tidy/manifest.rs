@@ -58,7 +58,24 @@ const FLOORS: &[(&str, &[&str])] = &[
             "coordinator",
         ],
     ),
-    ("admin", &["tls", "tls-stream", "auth", "metrics", "base", "record", "logging", "rt", "wire", "broker", "cluster", "coordinator", "front"]),
+    (
+        "admin",
+        &[
+            "tls",
+            "tls-stream",
+            "auth",
+            "metrics",
+            "base",
+            "record",
+            "logging",
+            "rt",
+            "wire",
+            "broker",
+            "cluster",
+            "coordinator",
+            "front",
+        ],
+    ),
     (
         "node",
         &[

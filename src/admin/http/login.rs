@@ -1,7 +1,7 @@
 //! Which requests need a login, on a node whose clients authenticate.
 
-use corelog_front::login::{HttpLogins, HttpRefusal};
 use bytes::Bytes;
+use corelog_front::login::{HttpLogins, HttpRefusal};
 use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use hyper::{Request, Response, StatusCode};

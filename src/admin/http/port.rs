@@ -7,11 +7,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use corelog_front::audit::Audit;
-use corelog_front::Housekeeping;
-use corelog_front::{Accepted, ListenerTls, note_unexpected_tls};
 use bytes::Bytes;
 use corelog_base::Principal;
+use corelog_front::Housekeeping;
+use corelog_front::audit::Audit;
+use corelog_front::{Accepted, ListenerTls, note_unexpected_tls};
 use corelog_rt::Stream;
 use corelog_rt::TokioSocket;
 use corelog_tls_stream::sniff;

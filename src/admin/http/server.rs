@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_front::Viewer;
-use corelog_front::login::HttpRefusal;
 use bytes::Bytes;
 use corelog_base::Principal;
+use corelog_front::Viewer;
+use corelog_front::login::HttpRefusal;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, HeaderValue};

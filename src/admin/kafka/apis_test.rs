@@ -85,7 +85,8 @@ fn the_table_is_sorted_known_and_what_was_promised() {
         let known = api.key.versions();
         assert!(known.contains(api.versions.start()) && known.contains(api.versions.end()));
     }
-    let served: Vec<(i16, i16, i16)> = KAFKA_APIS.advertised()
+    let served: Vec<(i16, i16, i16)> = KAFKA_APIS
+        .advertised()
         .iter()
         .map(|api| (api.api_key, api.min_version, api.max_version))
         .collect();

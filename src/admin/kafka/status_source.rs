@@ -1,7 +1,7 @@
 //! The node's status as an answer to DescribeCluster, which `corelog top` sends.
 
-use corelog_front::kafka::{Fault, StatusSource};
 use corelog_front::Viewer;
+use corelog_front::kafka::{Fault, StatusSource};
 use corelog_metrics::Detail;
 use corelog_rt::{BoxFuture, Runtime};
 use corelog_wire::kafka::ErrorCode;

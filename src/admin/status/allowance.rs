@@ -4,10 +4,10 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
-use corelog_front::Viewer;
-use corelog_front::Account;
 use corelog_base::Monotonic;
 use corelog_cluster::QuotaKind;
+use corelog_front::Account;
+use corelog_front::Viewer;
 use tokio::time::{Instant, sleep};
 
 use super::desk::Desk;

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_front::Viewer;
 use corelog_base::{NodeId, Offset, PartitionIndex, TimestampMs};
 use corelog_broker::{OffsetQuery, PartitionKey};
 use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, Partition, QuotaKind, Topic};
+use corelog_front::Viewer;
 use corelog_record::key_partition;
 use serde_json::{Value, json};
 use tokio::sync::SemaphorePermit;

@@ -4,11 +4,11 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use corelog_front::{Access, Viewer};
-use corelog_front::Ledger;
 use corelog_base::{NodeId, Principal};
 use corelog_broker::Broker;
 use corelog_cluster::{AclFilter, Image, Permission, ResourceType};
+use corelog_front::Ledger;
+use corelog_front::{Access, Viewer};
 use corelog_metrics::{ClusterFigures, Detail, Report, Status};
 use corelog_rt::Runtime;
 use tokio::runtime::Handle;

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_front::Viewer;
 use corelog_base::{NodeId, PartitionIndex};
+use corelog_front::Viewer;
 use corelog_metrics::{Group, Resource};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! What a viewer may see of the cluster.
 
-use corelog_front::{Access, Viewer};
 use corelog_cluster::{AclOperation, CLUSTER_RESOURCE, Image, ResourceType};
+use corelog_front::{Access, Viewer};
 use corelog_metrics::Resource;
 
 use super::readers::Readers;

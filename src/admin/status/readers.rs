@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
-use corelog_front::Viewer;
 use corelog_base::{Principal, TimestampMs};
-
+use corelog_front::Viewer;
 
 const MINUTE_MS: i64 = 60_000;
 /// In one minute. Each request of a further reader is a line.

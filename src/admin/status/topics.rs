@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use corelog_front::Viewer;
 use corelog_cluster::{ConfigSource, Image, LEVEL_OF_LOOKUPS, Partition, Topic};
+use corelog_front::Viewer;
 use corelog_metrics::{Node, Resource, Status};
 use serde::Serialize;
 use serde_json::{Value, json};

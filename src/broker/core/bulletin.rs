@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::NodeId;
+use corelog_base::{CollectTree, NodeId};
 use corelog_cluster::{LEVEL_OF_LOOKUPS, LEVEL_OF_SAFETY_RULES};
 
 use super::core::Core;
@@ -42,7 +42,7 @@ pub(crate) async fn of_others(here: &Core, lookup: Option<Bytes>) -> Vec<(NodeId
         return Vec::new();
     }
     let others = here.other_nodes().into_iter();
-    let others = others.map(|node| (node, METADATA_CORE)).collect();
+    let others = others.map(|node| (node, METADATA_CORE)).collect_tree();
     let question = |core, slot| match &lookup {
         Some(text) => Frame::Bulletin(Bulletin::Lookup(slot, core, text.clone())),
         None => Frame::Bulletin(Bulletin::Ask(slot, core)),

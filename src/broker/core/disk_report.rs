@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, Monotonic, NodeId};
+use corelog_base::{ColdSort, CoreId, GroupId, Monotonic, NodeId};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, ReplicaSize};
 
 use super::core::Core;
@@ -76,7 +76,7 @@ async fn measure(here: &Rc<Core>) -> Option<DiskReport> {
         false => space.free_bytes.saturating_sub(reserve_bytes),
     };
     sizes.retain(|size| size.bytes > 0);
-    sizes.sort_by_key(|size| Reverse(size.bytes));
+    sizes.cold_sort_by_key(|size| Reverse(size.bytes));
     sizes.truncate(REPLICAS_MAX);
     let replicas = here.view(|view| sizes.iter().filter_map(|s| replica(view, s)).collect());
     Some(DiskReport {

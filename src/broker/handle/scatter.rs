@@ -1,6 +1,6 @@
 //! Operations that ask every owning core once and put the answers in the order of the parts.
 
-use corelog_base::{CoreId, Offset};
+use corelog_base::{ColdSort, CoreId, Offset};
 
 use crate::api::{
     EpochFound, EpochPart, Isolation, OffsetFound, OffsetPart, OffsetQuery, PartitionKey,
@@ -106,7 +106,7 @@ impl Broker {
                 _ => unreachable!("a sizes request is answered by sizes"),
             }
         }
-        all.sort_by_key(|size| size.key);
+        all.cold_sort_by_key(|size| size.key);
         Ok(all)
     }
 }

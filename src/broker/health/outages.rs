@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corelog_base::NodeId;
+use corelog_base::{CollectTree, NodeId};
 
 use crate::view::View;
 
@@ -32,7 +32,7 @@ impl Outages {
             view.image.node(*node).is_some() && view.now().since(*since) >= LOST_AFTER
         });
         let voters: Vec<NodeId> = view.image.voters().iter().map(|v| v.node).collect();
-        for change in self.changes(lost.map(|(node, _)| node).collect(), &voters) {
+        for change in self.changes(lost.map(|(node, _)| node).collect_tree(), &voters) {
             self.log(change, &voters, view);
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, Member, NodeId};
+use corelog_base::{CollectTree, CoreId, GroupId, Member, NodeId};
 use corelog_cluster::core_of;
 
 use crate::replication::isr;
@@ -15,7 +15,7 @@ const LAG_MAX: Duration = Duration::from_secs(2);
 
 /// The groups that this core leads.
 pub(crate) fn led(view: &View<'_>) -> Vec<Led> {
-    let mut out_of_sync: BTreeMap<_, _> = isr::out_of_sync(view).into_iter().collect();
+    let mut out_of_sync: BTreeMap<_, _> = isr::out_of_sync(view).into_iter().collect_tree();
     let led = groups(view).filter(|(group, _)| view.leads(*group));
     let led = led.map(|(group, voters)| {
         let standings = view.consensus.standings(group, view.now(), LAG_MAX);
@@ -52,7 +52,7 @@ pub(crate) fn partners(view: &View<'_>) -> BTreeSet<(NodeId, CoreId)> {
         let cores = view.image.node(node)?.cores;
         Some((node, core_of(group, cores)))
     });
-    cores.collect()
+    cores.collect_tree()
 }
 
 /// The groups with a replica on this core, and the voters that the metadata names for them.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{GroupId, NodeId};
+use corelog_base::{ColdSort, GroupId, NodeId};
 use corelog_cluster::{Topic, is_internal};
 
 use super::verdict::Answers;
@@ -56,7 +56,7 @@ enum Harm {
 pub(crate) fn judge_stop(answers: &Answers<'_>, node: NodeId) -> StopVerdict {
     let mut obstacles: Vec<StopObstacle> = controller_obstacle(answers, node).into_iter().collect();
     let mut topics: Vec<&Topic> = answers.image.topics().collect();
-    topics.sort_by_key(|topic| is_internal(&topic.name));
+    topics.cold_sort_by_key(|topic| is_internal(&topic.name));
     let mut harmed: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
     for topic in topics {
         let minimum = topic.settings().min_insync_replicas as usize;

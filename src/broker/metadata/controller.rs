@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use corelog_base::{CoreId, Entry, EntryKind, GroupId, LogIndex, Member, Monotonic, NodeId};
+use corelog_base::{
+    CollectTree, CoreId, Entry, EntryKind, GroupId, LogIndex, Member, Monotonic, NodeId,
+};
 use corelog_base::{LogStart, Offset, Term};
 use corelog_cluster::{Image, Observed, Record, plan_steps};
 use corelog_consensus::{Consensus, In, Role};
@@ -416,7 +418,7 @@ impl Controller {
     fn publish(&mut self, fresh: Fresh, answers: Vec<(ReplyTo, AdminReply)>) -> Published {
         self.version += 1;
         let version = self.version;
-        let cores = (0..self.cores).map(CoreId).collect();
+        let cores = (0..self.cores).map(CoreId).collect_tree();
         let applying = Applying {
             cores,
             answers,

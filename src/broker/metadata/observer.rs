@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{Monotonic, NodeId};
+use corelog_base::{CollectTree, Monotonic, NodeId};
 use corelog_cluster::{DiskUsage, Image, Observed};
 
 /// A move that takes longer doesn't keep others waiting.
@@ -25,11 +25,11 @@ impl Observer {
     pub(super) fn update(&mut self, now: Monotonic, planned: &Image, known: Observed) {
         let moving = planned.moves().map(|(_, _, moving)| moving.epoch);
         let seen = moving.map(|epoch| (epoch, self.moves.get(&epoch).copied().unwrap_or(now)));
-        self.moves = seen.collect();
+        self.moves = seen.collect_tree();
         let all = self.moves.iter();
         let slow = all.filter(|(_, seen)| now.since(**seen) >= MOVES_WITHIN);
         self.observed = Observed {
-            slow_moves: slow.map(|(epoch, _)| *epoch).collect(),
+            slow_moves: slow.map(|(epoch, _)| *epoch).collect_tree(),
             disks: std::mem::take(&mut self.observed.disks),
             ..known
         };

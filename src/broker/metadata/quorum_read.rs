@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::{NodeId, TimestampMs};
+use corelog_base::{CollectTree, NodeId, TimestampMs};
 use corelog_cluster::Image;
 
 use crate::api::{Quorum, Told};
@@ -69,7 +69,11 @@ pub(crate) fn has_one_time(image: &Image, witnesses: &[Witness]) -> bool {
 /// A voter that has not registered yet is no node of the image.
 pub(crate) fn members(image: &Image) -> BTreeSet<NodeId> {
     let voters = image.voters().iter().map(|voter| voter.node);
-    image.nodes().map(|node| node.id).chain(voters).collect()
+    image
+        .nodes()
+        .map(|node| node.id)
+        .chain(voters)
+        .collect_tree()
 }
 
 /// A silent member may have any time. One whose version tells no time is not counted. None if no member has told one.

@@ -3,7 +3,7 @@
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use corelog_base::NodeId;
+use corelog_base::{CollectTree, NodeId};
 use corelog_cluster::FileReport;
 
 use super::Question;
@@ -36,7 +36,7 @@ impl From<FileReportV1> for Question {
         Self::Admin(AdminRequest::ReportFile(FileReport {
             node: NodeId(report.node),
             incarnation: report.incarnation,
-            values: report.values.into_iter().collect(),
+            values: report.values.into_iter().collect_tree(),
         }))
     }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use corelog_base::{Entry, GroupId, NodeId};
+use corelog_base::{ColdSort, Entry, GroupId, NodeId};
 use corelog_log::{CorruptBatch, Position, RestoredGroup};
 
 use super::blocks::{RETRY, TRIES_MAX, ask};
@@ -151,7 +151,7 @@ fn restore(cx: &mut Cx<'_>, job: &RepairBatchesJob, entries: Vec<Entry>) {
         tracing::info!(partition, "offsets {from} to {upto} are repaired");
     }
     found.entries.extend(entries);
-    found.entries.sort_by_key(|entry| entry.index);
+    found.entries.cold_sort_by_key(|entry| entry.index);
     cx.news.push(News::Repaired(Box::new(found)));
 }
 

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{GroupId, Member, NodeId, Offset};
+use corelog_base::{ColdSort, GroupId, Member, NodeId, Offset};
 use corelog_consensus::In;
 use corelog_log::{Hole, Kind};
 
@@ -268,7 +268,7 @@ fn others(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
     let nodes = members.into_iter().flatten().map(|member| member.node);
     let mut nodes: Vec<NodeId> = nodes.filter(|node| *node != view.node).collect();
     let leader = view.leadership(group).leader;
-    nodes.sort_by_key(|node| Some(*node) != leader);
+    nodes.cold_sort_by_key(|node| Some(*node) != leader);
     nodes
 }
 

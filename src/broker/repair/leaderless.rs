@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use corelog_base::{Member, NodeId};
+use corelog_base::{ColdSort, Member, NodeId};
 use corelog_consensus::StateLoss;
 
 use crate::api::{Inspected, RemainingReplica};
@@ -57,7 +57,7 @@ impl Leaderless {
 
     /// Takes the replicas that have answered.
     pub(crate) fn weigh(&mut self, mut found: Vec<(RemainingReplica, Inspected)>) {
-        found.sort_by_key(|(copy, told)| {
+        found.cold_sort_by_key(|(copy, told)| {
             // A new disk is sound only because it has nothing.
             let is_empty = copy.last.1.0 == 0;
             let most = Reverse((copy.last, told.has_state));

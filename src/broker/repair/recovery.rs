@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use corelog_base::{
-    Entry, EntryKind, GroupId, HardState, LogIndex, Member, NodeId, Offset, PartitionIndex,
-    ProducerId, Term, TimestampMs, TopicId,
+    CollectTree, Entry, EntryKind, GroupId, HardState, LogIndex, Member, NodeId, Offset,
+    PartitionIndex, ProducerId, Term, TimestampMs, TopicId,
 };
 use corelog_cluster::{ClusterId, Image, Partition, Record, core_of};
 use corelog_consensus::Configuration;
@@ -87,7 +87,7 @@ impl Remains {
             Ok(Self {
                 node,
                 image,
-                groups: groups.into_iter().map(without_data).collect(),
+                groups: groups.into_iter().map(without_data).collect_tree(),
                 is_incomplete,
                 unsettled_bytes,
                 is_forked,
@@ -136,7 +136,11 @@ impl Remains {
             let mut logs = Vec::new();
             for share in shares {
                 let known = Known {
-                    groups: share.groups().iter().map(|g| (g.group, whole(g))).collect(),
+                    groups: share
+                        .groups()
+                        .iter()
+                        .map(|g| (g.group, whole(g)))
+                        .collect_tree(),
                     now: rt.wall(),
                 };
                 let log = Log::open(rt.clone(), options.clone(), share, Box::new(known)).await;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corelog_base::{Member, Monotonic, NodeId};
+use corelog_base::{CollectTree, Member, Monotonic, NodeId};
 
 use crate::testimony::Testimony;
 
@@ -31,7 +31,10 @@ impl ControllerMove {
         voters: &[Member],
         answers: &[(NodeId, Testimony)],
     ) -> Option<Member> {
-        let up: BTreeSet<&NodeId> = answers.iter().flat_map(|(_, told)| &told.reached).collect();
+        let up: BTreeSet<&NodeId> = answers
+            .iter()
+            .flat_map(|(_, told)| &told.reached)
+            .collect_tree();
         let reaches_all = |told: &Testimony| up.iter().all(|node| told.reached.contains(node));
         let mut able = answers
             .iter()

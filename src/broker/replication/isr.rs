@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{GroupId, TimestampMs};
+use corelog_base::{CollectTree, GroupId, TimestampMs};
 use corelog_cluster::{MoveReason, Moving, Partition};
 
 use crate::replica::condition::Condition;
@@ -38,7 +38,7 @@ fn out_of_use(view: &View<'_>, now: TimestampMs) -> IsrNews {
         .status
         .all_behind()
         .map(|(group, _)| (group, Vec::new()));
-    let mut told: BTreeMap<GroupId, Vec<Behind>> = before.collect();
+    let mut told: BTreeMap<GroupId, Vec<Behind>> = before.collect_tree();
     for (group, condition) in view.conditions.all() {
         if condition == Condition::ReadOnly || condition.has_failed() {
             let behind = Behind {

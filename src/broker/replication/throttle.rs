@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, Member, NodeId};
+use corelog_base::{CollectTree, CoreId, GroupId, Member, NodeId};
 use corelog_cluster::core_of;
 use corelog_consensus::{Configuration, Standing};
 
@@ -214,7 +214,7 @@ fn count_senders(view: &View<'_>) -> BTreeMap<NodeId, u64> {
     }
     let count = |all: BTreeSet<_>| u64::try_from(all.len()).unwrap_or(u64::MAX);
     let senders = senders.into_iter();
-    senders.map(|(node, all)| (node, count(all))).collect()
+    senders.map(|(node, all)| (node, count(all))).collect_tree()
 }
 
 #[cfg(test)]

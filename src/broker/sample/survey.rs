@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use corelog_base::{GroupId, NodeId};
+use corelog_base::{CollectTree, GroupId, NodeId};
 use corelog_cluster::{Image, Partition, Topic};
 use corelog_consensus::Consensus;
 
@@ -28,7 +28,7 @@ pub(crate) fn nodes(view: &View<'_>, image: Arc<Image>) -> ClusterSample {
         controller: view.status.led_by(leadership, &voters),
         has_quorum: 2 * reached.count() > voters.len(),
         is_metadata_under_replicated: behind.iter().any(|one| voters.contains(&one.node)),
-        unreachable: lost.map(|(node, at)| (node, now.since(at))).collect(),
+        unreachable: lost.map(|(node, at)| (node, now.since(at))).collect_tree(),
         image,
         ..ClusterSample::default()
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, ProducerId};
+use corelog_base::{CollectTree, GroupId, ProducerId};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, Observed};
 use corelog_consensus::In;
 
@@ -197,7 +197,7 @@ pub(crate) fn look_after_cluster(shard: &mut Shard, fx: &mut Effects) {
             true => configuration.voters.clone(),
             false => configuration.members(),
         };
-        observed.needed_voters = needed.iter().map(|member| member.node).collect();
+        observed.needed_voters = needed.iter().map(|member| member.node).collect_tree();
     }
     let is_led = |group| {
         let leader = view.leadership(group).leader;
@@ -206,7 +206,7 @@ pub(crate) fn look_after_cluster(shard: &mut Shard, fx: &mut Effects) {
     if view.leads_metadata() {
         let partitions = view.image.topics().flat_map(|topic| topic.partitions());
         let groups = partitions.map(|partition| partition.group);
-        observed.leaderless = groups.filter(|group| !is_led(*group)).collect();
+        observed.leaderless = groups.filter(|group| !is_led(*group)).collect_tree();
     }
     if view.has_controller {
         for (group, replicas) in view.status.all_behind() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::NodeId;
+use corelog_base::{CollectTree, NodeId};
 
 use super::{Access, CORDONED, Layers, broker_definition, broker_definitions, is_shared, nearest};
 use crate::{Error, Kind};
@@ -41,7 +41,7 @@ impl Local {
     pub fn shared(&self) -> BTreeMap<String, String> {
         let shared = self.configs.iter().filter(|(name, _)| is_shared(name));
         let owned = shared.map(|(name, value)| ((*name).to_owned(), value.clone()));
-        owned.collect()
+        owned.collect_tree()
     }
 
     /// What a configuration file sets.

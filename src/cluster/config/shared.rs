@@ -1,5 +1,7 @@
 //! The broker configurations that belong to the cluster, because they decide what is kept or acknowledged.
 
+use corelog_base::CollectTree;
+
 use super::Configs;
 use super::layers::scale;
 use super::{Layers, broker_definition};
@@ -82,7 +84,7 @@ impl Shared {
     pub(crate) fn part(&self, configs: &Configs) -> Configs {
         let own = configs.iter().filter(|(name, _)| self.has(name));
         own.map(|(name, value)| (name.clone(), value.clone()))
-            .collect()
+            .collect_tree()
     }
 
     /// None if these configurations don't name it.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use corelog_base::CollectTree;
+
 use super::{Image, Topic};
 use crate::BrokerSettings;
 use crate::record::{Record, Snapshot, TopicCreated};
@@ -67,7 +69,7 @@ impl Image {
         image.broker = snapshot.broker.clone();
         image.groups.clone_from(&snapshot.groups);
         let files = snapshot.files.iter();
-        image.files = files.map(|file| (file.node, file.clone())).collect();
+        image.files = files.map(|file| (file.node, file.clone())).collect_tree();
         image
             .cluster_settings
             .clone_from(&snapshot.cluster_settings);

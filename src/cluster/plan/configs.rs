@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{NodeId, Unit};
+use corelog_base::{CollectTree, NodeId, Unit};
 
 use super::pins::unpin;
 use crate::config::{
@@ -251,7 +251,7 @@ fn difference(
 ) -> BTreeMap<String, Option<String>> {
     let gone = current.keys().filter(|name| !wanted.contains_key(*name));
     let mut changes: BTreeMap<String, Option<String>> =
-        gone.map(|name| (name.clone(), None)).collect();
+        gone.map(|name| (name.clone(), None)).collect_tree();
     let set = wanted
         .into_iter()
         .filter(|(name, value)| current.get(name) != Some(value));

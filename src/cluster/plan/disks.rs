@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use corelog_base::NodeId;
+use corelog_base::{ColdSort, CollectTree, NodeId};
 
 use super::layout::{Layout, replaced, without};
 use crate::Topic;
@@ -80,7 +80,7 @@ fn surplus<'a>(layout: &Layout<'a>, fill: Fill) -> Vec<Surplus<'a>> {
     let space = layout.space();
     let givers = layout.takers().map(|node| node.id);
     let givers = givers.filter(|node| space.fill_after_moves(*node) >= fill);
-    let givers: BTreeSet<NodeId> = givers.collect();
+    let givers: BTreeSet<NodeId> = givers.collect_tree();
     let mut all = Vec::new();
     if givers.is_empty() {
         return all;
@@ -100,6 +100,6 @@ fn surplus<'a>(layout: &Layout<'a>, fill: Fill) -> Vec<Surplus<'a>> {
         }
     }
     all.retain(|surplus| surplus.bytes > 0);
-    all.sort_by_key(|surplus| Reverse(surplus.bytes));
+    all.cold_sort_by_key(|surplus| Reverse(surplus.bytes));
     all
 }

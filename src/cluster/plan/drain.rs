@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::NodeId;
+use corelog_base::{ColdSort, CollectTree, NodeId};
 
 use super::layout::{Blocked, Layout, Origin, Role};
 use crate::record::{MoveReason, Record};
@@ -14,7 +14,7 @@ pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
     let (image, observed) = (layout.image(), layout.observed());
     let drained = image.nodes().map(|node| node.id);
     let drained = drained.filter(|id| image.is_drained(*id) && layout.tasks(*id).replicas > 0);
-    let drained: BTreeSet<NodeId> = drained.collect();
+    let drained: BTreeSet<NodeId> = drained.collect_tree();
     if drained.is_empty() {
         return;
     }
@@ -40,7 +40,7 @@ pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
                 }
             }
             // The sort is stable: the order of the others stays.
-            nodes.sort_by_key(|node| drained.contains(node));
+            nodes.cold_sort_by_key(|node| drained.contains(node));
             layout.try_move(topic.id, partition, &nodes, MoveReason::Drain);
         }
     }
@@ -88,7 +88,7 @@ pub(super) fn cancel_drain(image: &Image, observed: &Observed, node: NodeId) -> 
         };
         *spared = node;
         // The preferred leader is the one from before the drain.
-        nodes.sort_by_key(|id| present.iter().position(|p| p == id).unwrap_or(usize::MAX));
+        nodes.cold_sort_by_key(|id| present.iter().position(|p| p == id).unwrap_or(usize::MAX));
         layout.try_move(topic.id, partition, &nodes, MoveReason::Drain);
     }
     layout.into_records()

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::NodeId;
+use corelog_base::{CollectTree, NodeId};
 
 use crate::Image;
 use crate::config::Configs;
@@ -41,7 +41,7 @@ pub fn plan_file(image: &Image, report: &FileReport) -> Vec<Record> {
     let mut files: Files = image
         .files()
         .map(|file| (file.node, file.clone()))
-        .collect();
+        .collect_tree();
     let file = NodeFile {
         node: report.node,
         incarnation: report.incarnation,

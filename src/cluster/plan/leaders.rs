@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::NodeId;
+use corelog_base::{ColdSort, CollectTree, NodeId};
 
 use super::layout::Layout;
 use crate::record::{MoveReason, Node};
@@ -51,7 +51,7 @@ pub(super) fn even_out_leaders(layout: &mut Layout<'_>) {
     let topics = image.topics().filter(|topic| topic.is_balanced());
     let mut topics: Vec<&Topic> = topics.collect();
     // Coordinators load their state again when they move.
-    topics.sort_by_key(|topic| is_internal(&topic.name));
+    topics.cold_sort_by_key(|topic| is_internal(&topic.name));
     for topic in topics {
         takers.values_mut().for_each(|leads| leads.own = 0);
         for partition in topic.partitions() {
@@ -110,5 +110,5 @@ fn leads_of_takers(layout: &Layout<'_>) -> BTreeMap<NodeId, Leads> {
         };
         (node.id, leads)
     });
-    takers.collect()
+    takers.collect_tree()
 }

@@ -1,6 +1,6 @@
 //! Nodes are drained, come back and leave, and the members of the metadata's group follow.
 
-use corelog_base::{Member, NodeId};
+use corelog_base::{ColdSort, Member, NodeId};
 
 use super::cluster::check_level;
 use super::drain::cancel_drain;
@@ -19,7 +19,7 @@ pub(super) fn plan_members(image: &Image, observed: &Observed) -> Vec<Record> {
         .chain(image.learners())
         .copied()
         .collect();
-    all.sort_by_key(|member| member.node);
+    all.cold_sort_by_key(|member| member.node);
     all.dedup();
     let chosen = choose_voters(image, observed, &all);
     let gone: Vec<NodeId> = image

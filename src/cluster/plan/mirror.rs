@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{MirrorTarget, Role, TopicId};
+use corelog_base::{CollectTree, MirrorTarget, Role, TopicId};
 
 use super::cluster::require_level;
 use super::configs::keep_on_disk;
@@ -116,7 +116,7 @@ fn set(topic: &Topic, wanted: &MirrorTarget) -> Result<Vec<Record>, Error> {
     keep_on_disk(name, &mut own)?;
     let pin = Record::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Topic(topic.id),
-        changes: own.into_iter().map(|(k, v)| (k, Some(v))).collect(),
+        changes: own.into_iter().map(|(k, v)| (k, Some(v))).collect_tree(),
     });
     let pin = present.is_none().then_some(pin);
     Ok(pin

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use corelog_base::{GroupId, Member, NodeId};
+use corelog_base::{ColdSort, GroupId, Member, NodeId};
 
 use crate::record::NodeState;
 use crate::{Image, Observed};
@@ -91,6 +91,6 @@ fn pick(
         });
         chosen.push(*next.expect("there are as many candidates"));
     }
-    chosen.sort_by_key(|member| member.node);
+    chosen.cold_sort_by_key(|member| member.node);
     chosen
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{ColdSort, CollectTree, Member, NodeId, PartitionIndex, TopicId};
 
 use super::configs::{refuse, topic_config};
 use super::moves::record;
@@ -96,7 +96,7 @@ impl TopicSpec {
 /// What occurs more than once: Kafka refuses all of it in one request.
 pub fn repeated<T: Ord + Copy>(all: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
-    all.filter(|one| !seen.insert(*one)).collect()
+    all.filter(|one| !seen.insert(*one)).collect_tree()
 }
 
 /// The records that create a topic under a fresh random id.
@@ -269,7 +269,7 @@ fn assigned(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<
         return Err(Error::new(Kind::InvalidRequest, why));
     }
     let mut assignments = spec.assignments.clone();
-    assignments.sort_by_key(|(index, _)| *index);
+    assignments.cold_sort_by_key(|(index, _)| *index);
     for ((index, _), expected) in assignments.iter().zip(0..) {
         if index.0 != expected {
             let why = "assignments must name each partition once, from 0 on without a gap";

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use corelog_base::{ColdSort, CollectTree};
 use corelog_wire::kafka::{Array, KeyValue, StreamsSubtopology, StreamsTopicInfo, StreamsTopology};
 
 /// Topics that a topology names, and places in its copartition groups.
@@ -55,7 +56,7 @@ impl Topology {
             return Some("the topology names more than 10,000 topics");
         }
         let mut ids: Vec<&String> = self.parts.iter().map(|part| &part.id).collect();
-        ids.sort();
+        ids.cold_sort();
         ids.dedup();
         if ids.len() < self.parts.len() {
             return Some("two subtopologies have the same id");
@@ -118,7 +119,9 @@ impl Subtopology {
         let sources = sources.filter_map(|place| self.sources.get(at(place)?));
         let between = group.repartitions.iter();
         let between = between.filter_map(|place| self.repartitions.get(at(place)?));
-        sources.chain(between.map(|topic| &topic.name)).collect()
+        sources
+            .chain(between.map(|topic| &topic.name))
+            .collect_tree()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::TopicId;
+use corelog_base::{CollectTree, TopicId};
 
 use super::group::Members;
 use super::offsets::{Offset, Offsets};
@@ -163,7 +163,7 @@ impl Groups {
         match self.gone.back_mut().filter(|gone| gone.after.is_none()) {
             Some(gone) => gone.topics.extend(topics),
             None => self.gone.push_back(Gone {
-                topics: topics.into_iter().collect(),
+                topics: topics.into_iter().collect_tree(),
                 after: None,
             }),
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use corelog_base::{ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use corelog_base::{CollectTree, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 
 use super::records;
 use super::{Commit, Committed, Fetch, FetchedTopic};
@@ -285,7 +285,7 @@ impl Offsets {
             let gone = partitions.iter().filter(|(_, offset)| gone(topic, offset));
             gone.map(|(partition, _)| (topic.clone(), *partition))
         });
-        let dead: BTreeSet<(String, i32)> = each.collect();
+        let dead: BTreeSet<(String, i32)> = each.collect_tree();
         for (topic, partition) in dead {
             let is_gone = |offset: &Offset| gone(&topic, offset);
             let committed = get(&self.committed, &topic, partition);

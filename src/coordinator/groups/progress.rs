@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
-use corelog_base::{PartitionIndex, TopicId};
+use corelog_base::{CollectTree, PartitionIndex, TopicId};
 
 use super::group::{Group, Members};
 use super::state::Groups;
@@ -68,13 +68,13 @@ pub(super) fn page(groups: &Groups, from: &Bookmark, topics: &dyn Topics) -> Pro
 /// By assignments, whose size is that of the rows. Subscriptions repeat all topics for each member.
 fn read_topics(group: &Group, topics: &dyn Topics) -> BTreeSet<String> {
     match &group.members {
-        Members::Classic(classic) => classic.assigned_topics().map(str::to_owned).collect(),
+        Members::Classic(classic) => classic.assigned_topics().map(str::to_owned).collect_tree(),
         Members::Consumer(consumer) => {
             let ids = BTreeSet::from_iter(consumer.assigned_topics()).into_iter();
             ids.filter_map(|id| Some(topics.with_id(id)?.0.to_owned()))
-                .collect()
+                .collect_tree()
         }
-        Members::Streams(streams) => streams.read_topics().cloned().collect(),
+        Members::Streams(streams) => streams.read_topics().cloned().collect_tree(),
         // Another coordinator has its progress.
         Members::Share(_) => BTreeSet::new(),
     }

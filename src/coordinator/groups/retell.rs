@@ -1,5 +1,7 @@
 //! State back into records, for a partition that has lost some of them.
 
+use corelog_base::ColdSort;
+
 use super::Groups;
 use super::cx::Cx;
 use super::group::{Group, Members};
@@ -17,7 +19,7 @@ impl Groups {
             offsets.extend(told.expect("it was just found"));
         }
         // A transaction decides over older offsets only.
-        offsets.sort_by_key(|(place, ..)| *place);
+        offsets.cold_sort_by_key(|(place, ..)| *place);
         for (_, producer, record) in offsets {
             match out.last_mut() {
                 Some(Effect::Append {

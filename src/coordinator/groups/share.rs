@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{Monotonic, TopicId};
+use corelog_base::{CollectTree, Monotonic, TopicId};
 
 use super::consumer::Assignment;
 use super::cx::Cx;
@@ -75,7 +75,7 @@ impl Share {
             member.rack.clone_from(&beat.rack);
         }
         if let Some(topics) = &beat.topics {
-            member.topics = topics.iter().cloned().collect();
+            member.topics = topics.iter().cloned().collect_tree();
         }
         let wished = member.topics != before.topics;
         if is_new || member != before {
@@ -156,10 +156,11 @@ impl Share {
     /// the members of a topic in turn, as often as there are partitions or members.
     fn aim(&self, at: &At<'_>) -> BTreeMap<String, Assignment> {
         let ids = self.members.keys();
-        let mut target: BTreeMap<String, Assignment> =
-            ids.map(|id| (id.clone(), Assignment::default())).collect();
+        let mut target: BTreeMap<String, Assignment> = ids
+            .map(|id| (id.clone(), Assignment::default()))
+            .collect_tree();
         let members = self.members.values();
-        let topics: BTreeSet<&String> = members.flat_map(|member| &member.topics).collect();
+        let topics: BTreeSet<&String> = members.flat_map(|member| &member.topics).collect_tree();
         for name in topics {
             let Some((topic, count)) = at.topics.named(name) else {
                 continue;

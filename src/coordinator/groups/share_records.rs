@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corelog_base::TopicId;
+use corelog_base::{CollectTree, TopicId};
 use corelog_wire::kafka::Array;
 use corelog_wire::kafka::internal::{
     MemberTopicPartitions, OffsetsKey, ShareGroupCurrentMemberAssignmentKey,
@@ -188,7 +188,7 @@ impl Share {
                     host: value.client_host.to_owned(),
                 };
                 let topics = value.subscribed_topic_names.iter();
-                member.topics = topics.map(str::to_owned).collect();
+                member.topics = topics.map(str::to_owned).collect_tree();
             }
             (OffsetsKey::ShareGroupMemberMetadata(key), None) => {
                 self.members.remove(key.member_id);
@@ -213,10 +213,10 @@ impl Share {
                 let topics = value.initialized_topics.iter();
                 self.begun = topics
                     .map(|topic| {
-                        let partitions = topic.partitions.iter().collect();
+                        let partitions = topic.partitions.iter().collect_tree();
                         (topic.topic_id, (topic.topic_name.to_owned(), partitions))
                     })
-                    .collect();
+                    .collect_tree();
             }
             (OffsetsKey::ShareGroupStatePartitionMetadata(_), None) => self.begun.clear(),
             _ => {}

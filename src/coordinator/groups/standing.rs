@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use corelog_base::CollectTree;
+
 use crate::{Error, Result};
 
 /// The epoch of a static member that is away.
@@ -67,7 +69,7 @@ impl<H: Held> Standing<H> {
         let known = std::mem::take(&mut self.since);
         let held = self.assigned.dated().chain(self.revoking.dated());
         let since = |one: &H::One| known.get(one).copied().unwrap_or(epoch);
-        self.since = held.map(|one| (one.clone(), since(&one))).collect();
+        self.since = held.map(|one| (one.clone(), since(&one))).collect_tree();
         self
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::{ProducerEpoch, ProducerId, TimestampMs};
+use corelog_base::{CollectTree, ProducerEpoch, ProducerId, TimestampMs};
 use corelog_wire::kafka::internal::{
     TransactionLogKey, TransactionLogPartitions, TransactionLogValue,
 };
@@ -82,7 +82,7 @@ pub(super) fn restored(value: &TransactionLogValue<'_>) -> Option<Transaction> {
         _ => Protocol::Classic,
     };
     for topic in value.transaction_partitions.iter().flat_map(|t| t.iter()) {
-        let indexes: BTreeSet<i32> = topic.partition_ids.iter().collect();
+        let indexes: BTreeSet<i32> = topic.partition_ids.iter().collect_tree();
         transaction
             .partitions
             .insert(topic.topic.to_owned(), indexes);

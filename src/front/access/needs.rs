@@ -31,8 +31,7 @@ impl Needs {
     };
 
     /// To create a topic, whatever the API.
-    pub const CREATE: Self =
-        Self::on_topic(AclOperation::Create).or_cluster(AclOperation::Create);
+    pub const CREATE: Self = Self::on_topic(AclOperation::Create).or_cluster(AclOperation::Create);
 
     pub const fn on_topic(operation: AclOperation) -> Self {
         Self::NOTHING.and_topic(operation)

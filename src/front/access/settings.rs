@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use corelog_base::{Principal, TimestampMs};
+use corelog_base::{CollectTree, Principal, TimestampMs};
 use corelog_cluster::{AclOperation, Decision, Image, Requester, ResourceType};
 use corelog_metrics::tallies::REQUESTS_DENIED;
 
@@ -53,7 +53,7 @@ impl Access {
         Self {
             shared: Arc::new(Shared {
                 is_enforced: AtomicBool::new(true),
-                super_users: super_users.into_iter().collect(),
+                super_users: super_users.into_iter().collect_tree(),
                 late_audit: OnceLock::new(),
             }),
             audit: Audit::default(),

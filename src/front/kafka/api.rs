@@ -4,6 +4,7 @@
 
 use std::ops::RangeInclusive;
 
+use corelog_base::ColdSort;
 use corelog_cluster::AclOperation::{ClusterAction, Describe, IdempotentWrite, Read, Write};
 use corelog_wire::kafka::{ApiKey, ApiVersion};
 
@@ -54,7 +55,7 @@ impl ApiTable {
     /// If an API has two rows.
     pub fn with(more: &'static [Api]) -> Self {
         let mut rows: Vec<&Api> = CLIENT_APIS.iter().chain(more).collect();
-        rows.sort_by_key(|api| api.key.number());
+        rows.cold_sort_by_key(|api| api.key.number());
         assert!(rows.is_sorted_by(|one, next| one.key != next.key));
         Self(rows)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::NodeId;
+use corelog_base::{CollectTree, NodeId};
 use corelog_broker::Broker;
 use corelog_cluster::Node;
 use corelog_rt::Shared;
@@ -96,7 +96,7 @@ impl Context {
 
     /// The brokers among `nodes`, each once.
     pub(super) fn endpoints_of(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<Endpoint> {
-        let wanted: BTreeSet<NodeId> = nodes.collect();
+        let wanted: BTreeSet<NodeId> = nodes.collect_tree();
         if wanted.is_empty() {
             return Vec::new();
         }

@@ -9,9 +9,9 @@ use corelog_rt::{BoxFuture, Shared};
 use corelog_wire::kafka::{ApiKey, RequestHeader};
 
 use super::api::ApiTable;
-use super::requests::Requests;
 use super::context::Context;
 use super::login::KafkaLogin;
+use super::requests::Requests;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use super::status_source::StatusSource;

@@ -48,7 +48,11 @@ impl Dialect for KafkaLogin {
             _ => return Route::Handler(frame),
         }
         let head = Head::of(&frame.bytes).ok();
-        let api_of = |head: Head| CLIENT_APIS.iter().find(|api| api.serves(head.key, head.version));
+        let api_of = |head: Head| {
+            CLIENT_APIS
+                .iter()
+                .find(|api| api.serves(head.key, head.version))
+        };
         let Some((head, api)) = head.and_then(|head| Some((head, api_of(head)?))) else {
             return out_of_turn(Rc::clone(login));
         };

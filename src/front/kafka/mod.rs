@@ -21,8 +21,8 @@ mod status_source;
 
 pub use api::{Api, ApiTable, Estimate, RefuseRequest};
 pub use call::{Call, Fault, Malformed};
-pub use quotas::excess;
-pub use status_source::StatusSource;
 #[cfg(test)]
 pub(crate) use door::FRAMING;
 pub use door::{Listener, open};
+pub use quotas::excess;
+pub use status_source::StatusSource;

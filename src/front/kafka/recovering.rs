@@ -17,9 +17,9 @@ use corelog_wire::kafka::{
 };
 
 use super::api::ApiTable;
-use super::requests::unsupported;
 use super::call::Head;
 use super::handlers::api_versions;
+use super::requests::unsupported;
 use crate::connection::Reply;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
 use crate::tls::ListenerTls;

@@ -172,7 +172,7 @@ impl Service for Requests {
             Some((head, api)) => {
                 let context = Rc::clone(&self.context);
                 let refused = self.refused_batches.clone();
- let call = Call::new(context, self.session.clone(), refused, api, head, frame);
+                let call = Call::new(context, self.session.clone(), refused, api, head, frame);
                 self.throttle.timed(if self.context.access.is_enforced() {
                     start_if_allowed(call)
                 } else {

@@ -7,7 +7,9 @@ use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{LeaderEpoch, Monotonic, Offset, PartitionIndex, Principal, TopicId};
+use corelog_base::{
+    CollectTree, LeaderEpoch, Monotonic, Offset, PartitionIndex, Principal, TopicId,
+};
 
 /// Kafka's `max.incremental.fetch.session.cache.slots`.
 const SESSIONS_MAX: usize = 1000;
@@ -194,7 +196,7 @@ impl Sessions {
         let partitions: BTreeMap<Key, Cached> = wanted
             .iter()
             .map(|(key, wanted)| (key.clone(), cached(*wanted)))
-            .collect();
+            .collect_tree();
         self.partitions += partitions.len();
         let session = Session {
             owner: asked.owner.clone(),

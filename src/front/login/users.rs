@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use corelog_auth::{
     Credential, ExposeSecret, Hash, ITERATIONS_MIN, Identity, SALT_BYTES, SecretString, Users,
 };
+use corelog_base::CollectTree;
 use corelog_cluster::{Credential as Stored, Image, ScramMechanism, StoredLogin, TWIN_SALT_BYTES};
 
 const _: () = assert!(SALT_BYTES == TWIN_SALT_BYTES);
@@ -78,7 +79,7 @@ impl UsersSnapshot {
         Self {
             by_name: users
                 .map(|(name, stored)| (name.to_owned(), stored.to_vec()))
-                .collect(),
+                .collect_tree(),
             decoy_key: ImageUsers(image).decoy_key(),
             are_known: image.are_users_known(),
         }

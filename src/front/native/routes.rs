@@ -1,6 +1,6 @@
 //! Where native clients are sent: the address of each node, and the node and core that lead each partition.
 
-use corelog_base::TopicId;
+use corelog_base::{ColdSort, TopicId};
 use corelog_broker::{Broker, Leadership, PartitionKey};
 use corelog_cluster::{Image, core_of};
 use corelog_wire::kafka::ErrorCode;
@@ -35,7 +35,7 @@ pub(super) fn nodes(broker: &Broker, own: &Address) -> Vec<Node> {
         cores: broker.cores(),
         is_up: true,
     });
-    nodes.sort_by_key(|node| node.id);
+    nodes.cold_sort_by_key(|node| node.id);
     nodes
 }
 

@@ -75,13 +75,7 @@ impl Account {
     }
 
     /// Finds the quotas that apply, if they or the client's names have changed.
-    pub fn update(
-        &self,
-        now: Monotonic,
-        quotas: &Quotas,
-        ledger: &Ledger,
-        principal: Principal,
-    ) {
+    pub fn update(&self, now: Monotonic, quotas: &Quotas, ledger: &Ledger, principal: Principal) {
         let state = &mut *self.0.borrow_mut();
         let current = (quotas.revision(), principal);
         if state.found_for.as_ref() == Some(&current) {

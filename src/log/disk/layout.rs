@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{Offset, PartitionIndex, TopicId};
+use corelog_base::{CollectTree, Offset, PartitionIndex, TopicId};
 use corelog_rt::DirEntry;
 
 use crate::JournalId;
@@ -90,5 +90,5 @@ pub(crate) fn generations(entries: &[DirEntry]) -> impl Iterator<Item = (Offset,
 pub(crate) fn newest(entries: &[DirEntry]) -> BTreeMap<Offset, u32> {
     let plain = numbers(entries, ".log").map(|(base, _)| (base, 0));
     // Ascending: the last one of each counts.
-    plain.chain(generations(entries)).collect()
+    plain.chain(generations(entries)).collect_tree()
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use corelog_base::{ColdSort, CollectTree};
 use corelog_rt::{File, OpenMode, Runtime};
 
 use super::journal_scan::FoundFile;
@@ -179,11 +180,11 @@ pub(crate) async fn reflush_journal(
 fn without_surplus(found: &ScannedJournal, files_max: u32) -> (Vec<FoundFile>, Vec<FoundFile>) {
     let (mut unused, used): (Vec<_>, Vec<_>) =
         (found.files.iter().cloned()).partition(|f| f.last_sequence == 0);
-    unused.sort_by_key(|f| (std::cmp::Reverse(f.bytes), f.number));
+    unused.cold_sort_by_key(|f| (std::cmp::Reverse(f.bytes), f.number));
     let places = (files_max as usize).saturating_sub(used.len());
     let surplus = unused.split_off(places.max(1).min(unused.len()));
     unused.extend(used);
-    unused.sort_by_key(|f| (f.last_sequence, f.number));
+    unused.cold_sort_by_key(|f| (f.last_sequence, f.number));
     (unused, surplus)
 }
 
@@ -205,7 +206,8 @@ impl Scan {
     pub(crate) async fn reflush(&self, rt: &Runtime, dir: &Path) -> Result<(), Error> {
         let groups = self.groups.iter().zip(&self.kept);
         let replacing = groups.filter(|(_, kept)| kept.are_beside);
-        let journals: BTreeSet<JournalId> = replacing.map(|(group, _)| group.journal).collect();
+        let journals: BTreeSet<JournalId> =
+            replacing.map(|(group, _)| group.journal).collect_tree();
         for id in journals {
             if let Some(found) = self.journals.get(&id) {
                 reflush_journal(rt, &journal_folder(dir, id), found).await?;

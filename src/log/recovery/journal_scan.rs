@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use corelog_base::CollectTree;
 use corelog_rt::Runtime;
 
 use super::corrupt_frames::find_corrupt;
@@ -145,7 +146,7 @@ type Good = BTreeMap<u64, (u64, Vec<JournalEntry>)>;
 /// sequences again.
 fn drop_superseded(files: &mut [FoundFile], good: &mut Good) {
     let frames = files.iter().flat_map(|file| &file.frames);
-    let starts: BTreeSet<u64> = frames.map(|(_, h)| h.generation_first).collect();
+    let starts: BTreeSet<u64> = frames.map(|(_, h)| h.generation_first).collect_tree();
     let counts = |sequence: u64, generation_first: u64| {
         let last = starts.range(..=sequence).next_back();
         last.is_none_or(|last| *last <= generation_first)

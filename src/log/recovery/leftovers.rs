@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{LogStart, Offset};
+use corelog_base::{ColdSort, CollectTree, LogStart, Offset};
 use corelog_rt::{AlignedBuf, DirEntry, OpenMode, Runtime};
 
 use super::segment_scan::FoundSegments;
@@ -43,7 +43,7 @@ pub(crate) async fn look_at_compacted(
     entries: &[DirEntry],
 ) -> Result<Compacted, Error> {
     let files: Vec<(Offset, u32)> = generations(entries).collect();
-    let bases: BTreeSet<Offset> = files.iter().map(|(base, _)| *base).collect();
+    let bases: BTreeSet<Offset> = files.iter().map(|(base, _)| *base).collect_tree();
     let mut found = Compacted {
         list: Vec::new(),
         gone: Vec::new(),
@@ -102,7 +102,7 @@ pub(crate) async fn look_at_compacted(
         }
         found.list.push(SegmentMeta::of(&map));
     }
-    found.gone.sort();
+    found.gone.cold_sort();
     found.gone.dedup();
     Ok(found)
 }

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
-use corelog_base::{LogIndex, Offset, TimestampMs};
+use corelog_base::{ColdSort, LogIndex, Offset, TimestampMs};
 use corelog_rt::{AlignedBuf, DirEntry, File, OpenMode, Runtime};
 
 use super::scan::ScannedGroup;
@@ -54,7 +54,7 @@ pub(crate) async fn remap(
         .filter(|e| !replaced.contains(&e.name.as_os_str()));
     let bases: BTreeSet<Offset> = files.filter_map(segment_base).collect();
     // The last one first: each ends where the next file begins, and only that one's map says where that is.
-    unmapped.sort_by_key(|(base, generation)| (Reverse(*base), *generation));
+    unmapped.cold_sort_by_key(|(base, generation)| (Reverse(*base), *generation));
     for (base, generation) in unmapped {
         let at = kept.segments.partition_point(|s| s.base_offset < base);
         let behind = kept.segments.get(at).map(|next| next.base_offset);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corelog_base::{Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term, crc32c};
+use corelog_base::{ColdSort, Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term, crc32c};
 
 use super::losses::all_after;
 use crate::journal::frame::{EntryHead, MetadataBefore, Payload, Row};
@@ -425,7 +425,7 @@ impl Finished {
 
 /// Joins what the record knew already and what this scan found; bounded.
 pub(crate) fn join_ranges(mut all: Vec<CorruptRange>) -> Vec<CorruptRange> {
-    all.sort_by_key(|d| (d.first, d.last));
+    all.cold_sort_by_key(|d| (d.first, d.last));
     let mut joined: Vec<CorruptRange> = Vec::new();
     for range in all {
         let full = joined.len() == CORRUPT_RANGES_MAX;

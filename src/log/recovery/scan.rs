@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use corelog_base::{CoreId, Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset};
+use corelog_base::{
+    ColdSort, CollectTree, CoreId, Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset,
+};
 use corelog_rt::{BoxFuture, Runtime};
 
 use super::corrupt_batches::take_corrupt_batches;
@@ -164,7 +166,7 @@ fn combine(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
         .values()
         .filter_map(|f| f.newest.as_ref())
         .map(|map| (map.group, map.settled))
-        .collect();
+        .collect_tree();
     for journal in journals {
         scan.take_journal(journal, &settled, &mut by_group);
     }
@@ -219,7 +221,7 @@ impl Scan {
     ) {
         let frames = journal.files.iter().flat_map(|file| &file.frames);
         let before = frames.map(|(_, header)| (header.sequence, header.metadata_before));
-        let mut replay = Replay::new(before.collect());
+        let mut replay = Replay::new(before.collect_tree());
         for sequence in &journal.verdict.corrupt {
             if !journal.contents.contains_key(sequence) {
                 replay.lost(*sequence);
@@ -377,7 +379,7 @@ impl Scan {
         let groups = std::mem::take(&mut self.groups);
         let kept = std::mem::take(&mut self.kept);
         let mut both: Vec<_> = groups.into_iter().zip(kept).collect();
-        both.sort_by_key(|(g, _)| g.group);
+        both.cold_sort_by_key(|(g, _)| g.group);
         (self.groups, self.kept) = both.into_iter().unzip();
     }
 

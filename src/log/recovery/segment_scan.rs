@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{Offset, PartitionIndex, TopicId};
+use corelog_base::{ColdSort, Offset, PartitionIndex, TopicId};
 use corelog_rt::{DirEntry, Runtime};
 
 use super::leftovers::look_at_compacted;
@@ -102,7 +102,7 @@ async fn read_partition(
         clean: compacted.clean,
     };
     add_plain(rt, &entries, &mut found).await?;
-    found.list.sort_by_key(|s| s.base_offset);
+    found.list.cold_sort_by_key(|s| s.base_offset);
     while let Some(last) = found.list.last_mut() {
         if let Some(map) = find_map(rt, path, last.base_offset).await? {
             if last.end.is_none() && last.bytes < map.bytes {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use corelog_base::Entry;
+use corelog_base::{ColdSort, CollectTree, Entry};
 use corelog_rt::{BoxFuture, Runtime, oneshot};
 
 use super::journal_opening::open_journal;
@@ -203,7 +203,7 @@ fn unsettled(
         .into_iter()
         .map(|(entry, sequence, place)| (entry, (sequence, Some(place))));
     let mut all: Vec<_> = entries.into_iter().zip(places).chain(corrupt).collect();
-    all.sort_by_key(|(entry, _)| entry.index);
+    all.cold_sort_by_key(|(entry, _)| entry.index);
     all
 }
 
@@ -242,7 +242,7 @@ async fn remove_orphans(rt: &Runtime, orphans: Vec<PathBuf>) -> Result<(), Error
 
 /// What a compaction left that was cut short. The name of what replaces it may not be durable yet.
 async fn remove_replaced(rt: &Runtime, replaced: Vec<PathBuf>) -> Result<(), Error> {
-    let folders: BTreeSet<&Path> = replaced.iter().filter_map(|p| p.parent()).collect();
+    let folders: BTreeSet<&Path> = replaced.iter().filter_map(|p| p.parent()).collect_tree();
     for folder in folders {
         rt.sync_dir(folder)
             .await

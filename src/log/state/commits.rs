@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::{EntryKind, GroupId};
+use corelog_base::{CollectTree, EntryKind, GroupId};
 
 use super::core::Core;
 use super::handle::Log;
@@ -53,7 +53,7 @@ impl Log {
     pub fn journal_commits(&self) {
         let has_work = self.with(|c| {
             c.moved_commits
-                .get_or_insert_with(|| c.groups.keys().copied().collect());
+                .get_or_insert_with(|| c.groups.keys().copied().collect_tree());
             c.journal_commits();
             c.journal.has_carried()
         });

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{Entry, EntryKind, GroupId, Offset, PartitionIndex, TopicId};
+use corelog_base::{ColdSort, Entry, EntryKind, GroupId, Offset, PartitionIndex, TopicId};
 use corelog_record::BatchHeader;
 use corelog_rt::{AlignedBuf, BoxFuture, File, OpenMode, Runtime};
 
@@ -99,7 +99,7 @@ pub fn salvage<'a>(
             saved.may_lack_end = restored.unknown.iter().any(|log| log.path == from);
             all.push(saved);
         }
-        all.sort_by_key(|s| (s.topic, s.partition));
+        all.cold_sort_by_key(|s| (s.topic, s.partition));
         Ok(all)
     })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{GroupId, Offset};
+use corelog_base::{CollectTree, GroupId, Offset};
 use corelog_rt::{AlignedBuf, BoxFuture, OpenMode, Runtime};
 
 use super::aside_check::check_named;
@@ -93,7 +93,7 @@ pub fn verify_with<'a>(
         }
         findings.extend(check_named(rt, dir, &restored, named).await?);
         let starts = restored.groups().iter().map(|g| (g.group, g.start.offset));
-        let starts: BTreeMap<GroupId, Offset> = starts.collect();
+        let starts: BTreeMap<GroupId, Offset> = starts.collect_tree();
         for finding in &mut findings {
             let start = finding.group.and_then(|group| starts.get(&group));
             finding.leave_out_below(start.copied().unwrap_or_default());

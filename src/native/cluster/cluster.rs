@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use corelog_base::{CoreId, NodeId, entropy};
+use corelog_base::{ColdSort, CoreId, NodeId, entropy};
 use corelog_wire::native::Api;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -119,7 +119,7 @@ impl Cluster {
     pub(super) fn sources(&self) -> Vec<Target> {
         let known = self.known();
         let mut nodes = shuffled(known.nodes.usable());
-        nodes.sort_by_key(|node| known.home.is_none_or(|home| home.node != *node));
+        nodes.cold_sort_by_key(|node| known.home.is_none_or(|home| home.node != *node));
         let is_told = known.nodes.are_listed() || known.home.is_some_and(|home| home.lists_nodes);
         let has_more = !is_told && self.options.bootstrap.len() > 1;
         let bootstrap = self.bootstrap().filter(|_| has_more);

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use corelog_base::ColdSort;
+
 use super::builder::Commit;
 use super::handle::{Event, GroupConsumer};
 use crate::group_offsets::given_up;
@@ -143,6 +145,6 @@ fn revoke(membership: &mut Membership) -> Vec<TopicPartition> {
 
 /// None if there are none.
 fn sorted(mut partitions: Vec<TopicPartition>) -> Option<Vec<TopicPartition>> {
-    partitions.sort();
+    partitions.cold_sort();
     (!partitions.is_empty()).then_some(partitions)
 }

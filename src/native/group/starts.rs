@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::Offset;
+use corelog_base::{ColdSort, Offset};
 use corelog_wire::kafka::ErrorCode;
 use tokio::time::sleep;
 
@@ -141,7 +141,7 @@ impl<'a> Round<'a> {
         }
         let outcomes = concurrently(&self.session.client, works).await?;
         let mut found = self.successes(outcomes);
-        found.sort_by_key(|(ticket, _)| ticket.key());
+        found.cold_sort_by_key(|(ticket, _)| ticket.key());
         Ok(found)
     }
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use corelog_admin::KAFKA_APIS;
 use corelog_base::CoreId;
 use corelog_broker::{Broker, Lanes, NoPeers, Opened, Setup};
-use corelog_admin::KAFKA_APIS;
 use corelog_front::{Budget, Counters, Door, kafka, native};
 use corelog_log::{JournalId, Scan, Share};
 use corelog_rt::{Runtime, Shared, join_all};
@@ -137,7 +137,14 @@ impl Listeners {
         for listener in &plan.listeners {
             let options = options(ListenerKind::Kafka, &listener.name);
             let status = plan.status.clone().map(|desk| Box::new(desk) as _);
-            let door = kafka::open(broker.clone(), &KAFKA_APIS, status, listener.clone(), options, budget.clone());
+            let door = kafka::open(
+                broker.clone(),
+                &KAFKA_APIS,
+                status,
+                listener.clone(),
+                options,
+                budget.clone(),
+            );
             let door = door.await;
             let door = door.map_err(|e| format!("listen on {}: {e}", listener.at))?;
             listeners.kafka.push(door);

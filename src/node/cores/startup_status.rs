@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use corelog_cluster::Node;
 use corelog_admin::KAFKA_APIS;
 use corelog_admin::http::Board;
+use corelog_cluster::Node;
 use corelog_front::{kafka, native};
 use corelog_rt::{BoxFuture, Runtime, join_all};
 use futures_lite::future::zip;

@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use corelog_admin::{Backlog, PartitionLag};
 use corelog_base::{Offset, TimestampMs, TopicId};
 use corelog_broker::PartitionKey;
 use corelog_broker::sample::{GroupsSample, Progress};
 use corelog_cluster::Image;
-use corelog_admin::{Backlog, PartitionLag};
 use corelog_metrics::{Arrivals, Group, NAMED_MAX, REST, Ranked, Ranking, lag_records};
 
 use super::sampling::Interval;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use corelog_admin::Breakdown;
 use corelog_base::{CoreId, NodeId};
 use corelog_broker::sample::{ClusterSample, CoreSample};
-use corelog_admin::Breakdown;
 use corelog_metrics::{CoreFigures, Disk, Figures, Mirror, Recorder};
 
 use super::clients::Clients;

@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
+use corelog_admin::Breakdown;
 use corelog_base::TopicId;
 use corelog_broker::PartitionKey;
 use corelog_broker::sample::{ClusterSample, ReplicaSample};
 use corelog_cluster::Image;
-use corelog_admin::Breakdown;
 use corelog_metrics::{
     HOT_PARTITIONS_MAX, NAMED_MAX, PartitionFigures, REST, Ranked, Ranking, TopicFigures,
     TopicShare, Traffic,

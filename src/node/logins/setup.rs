@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corelog_admin::http::Board;
 use corelog_auth::Verifiers;
 use corelog_broker::Broker;
 use corelog_cluster::Image;
 use corelog_front::Sasl;
 use corelog_front::audit::Audit;
-use corelog_admin::http::Board;
 use corelog_front::login::HttpLogins;
 
 use super::first_admin::FirstAdmin;

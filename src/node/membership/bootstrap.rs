@@ -3,8 +3,8 @@
 
 use std::net::SocketAddr;
 
-use corelog_cluster::LEVELS;
 use corelog_admin::http::Board;
+use corelog_cluster::LEVELS;
 use corelog_peers::{ClusterView, Directories, Introduction, Relays};
 use corelog_rt::{Runtime, Task};
 

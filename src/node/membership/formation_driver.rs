@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use corelog_admin::http::Board;
 use corelog_base::{Monotonic, successor};
 use corelog_cluster::{ClusterId, LEVELS};
-use corelog_admin::http::Board;
 use corelog_peers::{Credentials, Introduction};
 use corelog_rt::{Runtime, Task, timeout};
 use tokio::sync::{mpsc, watch};

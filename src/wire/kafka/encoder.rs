@@ -135,7 +135,7 @@ impl Encoder {
         }
     }
 
-    #[inline]
+    #[inline(never)]
     pub(crate) fn put_varint(&mut self, value: u32) {
         if value < 0x80 {
             return self.put(&[value as u8]);

@@ -29,6 +29,9 @@ pub trait Value<'a>: Sized {
 
     /// Writes one value. What can't be written is remembered by the encoder, whose
     /// [`finish`](Encoder::finish) then refuses.
+    ///
+    /// The primitives are never inlined: messages have thousands of fields, and each would get its
+    /// own code to grow the buffer.
     fn write(&self, encoder: &mut Encoder, version: Version);
 }
 
@@ -79,7 +82,7 @@ macro_rules! integer {
                 decoder.array().map($type::from_be_bytes)
             }
 
-            #[inline]
+            #[inline(never)]
             fn write(&self, encoder: &mut Encoder, _: Version) {
                 encoder.put(&self.to_be_bytes());
             }
@@ -103,7 +106,7 @@ impl<'a> Value<'a> for f64 {
         decoder.array().map(f64::from_be_bytes)
     }
 
-    #[inline]
+    #[inline(never)]
     fn write(&self, encoder: &mut Encoder, _: Version) {
         encoder.put(&self.to_be_bytes());
     }
@@ -117,7 +120,7 @@ impl<'a> Value<'a> for bool {
         Ok(decoder.i8()? != 0)
     }
 
-    #[inline]
+    #[inline(never)]
     fn write(&self, encoder: &mut Encoder, _: Version) {
         encoder.put(&[u8::from(*self)]);
     }
@@ -131,7 +134,7 @@ impl<'a> Value<'a> for ErrorCode {
         decoder.i16().map(ErrorCode)
     }
 
-    #[inline]
+    #[inline(never)]
     fn write(&self, encoder: &mut Encoder, _: Version) {
         encoder.put_code(*self);
     }
@@ -145,7 +148,7 @@ impl<'a> Value<'a> for TopicId {
         decoder.array().map(TopicId)
     }
 
-    #[inline]
+    #[inline(never)]
     fn write(&self, encoder: &mut Encoder, _: Version) {
         encoder.put(&self.0);
     }

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use corelog_front::Viewer;
 use bytes::Bytes;
 use corelog_base::Principal;
+use corelog_front::Viewer;
 use corelog_metrics::Detail;
 use http_body_util::Full;
 use hyper::header::HeaderValue;

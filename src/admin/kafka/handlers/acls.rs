@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::Reply;
-use corelog_front::operation::Turn;
 use corelog_broker::Error;
 use corelog_cluster::{
     Acl, AclFilter, AclOperation, Acls, POLICY_PARTS_MAX, PatternFilter, PatternType, Permission,
     PolicyRequest, ResourceType,
 };
+use corelog_front::Reply;
+use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::operation::Turn;
 use corelog_wire::kafka::{
     AclCreation, AclCreationResult, AclDescription, CreateAclsRequest, CreateAclsResponse,
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,

@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::admin::{admin, done};
-use corelog_front::kafka::handlers::parts::{good, merge};
-use corelog_front::Needs;
-use corelog_front::Reply;
-use corelog_front::operation::{Changes, Checked};
 use corelog_broker::AdminRequest;
 use corelog_cluster::{AclOperation, ConfigChange, ConfigOperation, ConfigResource, repeated};
+use corelog_front::Needs;
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::admin::{admin, done};
+use corelog_front::kafka::handlers::parts::{good, merge};
+use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::operation::{Changes, Checked};
 use corelog_wire::kafka::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, Array, ErrorCode,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,

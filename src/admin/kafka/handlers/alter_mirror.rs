@@ -1,14 +1,14 @@
 //! AlterMirror: creates mirrored topics, changes their roles, lists them, and describes their partitions.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::parts::{good, key_of, merge};
-use corelog_front::Needs;
-use corelog_front::Reply;
 use corelog_base::{MirrorStanding, MirrorTarget, TopicId};
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::AclOperation::{Alter, ClusterAction};
 use corelog_cluster::{MirrorRequest, ResourceType};
+use corelog_front::Needs;
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::admin::{admin, done, limit};
+use corelog_front::kafka::handlers::parts::{good, key_of, merge};
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     AlterMirrorRequest, AlterMirrorResponse, ErrorCode, ListedMirror, MirrorChange,
     MirrorChangeResult, MirrorCreation, MirrorCreationResult, MirrorPartitionResult,

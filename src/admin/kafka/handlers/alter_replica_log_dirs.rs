@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::Reply;
 use corelog_base::PartitionIndex;
+use corelog_front::Reply;
+use corelog_front::kafka::{Call, Malformed};
 use corelog_wire::kafka::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse, ErrorCode,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::Reply;
 use corelog_cluster::{PolicyRequest, QuotaChange, QuotaEntity, QuotaKind, QuotaLimits, QuotaName};
+use corelog_front::Reply;
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     AlterClientQuotasEntry, AlterClientQuotasRequest, AlterClientQuotasResponse,
     AlterClientQuotasResult, ClientQuotaEntity, ClientQuotaEntry, ClientQuotaValue,

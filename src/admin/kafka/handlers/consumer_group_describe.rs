@@ -1,18 +1,17 @@
 //! ConsumerGroupDescribe (KIP-848).
 
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::kafka::handlers::groups::ask;
-use corelog_front::kafka::handlers::operations;
-use corelog_front::Reply;
 use corelog_coordinator::groups::{
     DescribedConsumer, DescribedConsumerMember, Reply as Answer, Request, TopicPartitions,
 };
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::groups::ask;
+use corelog_front::kafka::handlers::operations;
+use corelog_front::kafka::{Call, Malformed};
 use corelog_wire::kafka::{
     ConsumerGroupDescribeAssignment, ConsumerGroupDescribeMember, ConsumerGroupDescribeRequest,
     ConsumerGroupDescribeResponse, ConsumerGroupDescribeTopicPartitions, DescribedConsumerGroup,
     ErrorCode,
 };
-
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ConsumerGroupDescribeRequest::decode(call.version, call.body())?;

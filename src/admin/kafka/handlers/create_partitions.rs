@@ -1,12 +1,12 @@
 //! CreatePartitions: a topic gets more.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::parts::{good, merge};
-use corelog_front::Reply;
 use corelog_base::NodeId;
 use corelog_broker::AdminRequest;
 use corelog_cluster::{NewPartitions, repeated};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::admin::{admin, done, limit};
+use corelog_front::kafka::handlers::parts::{good, merge};
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult, ErrorCode,

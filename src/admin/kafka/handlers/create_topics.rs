@@ -1,14 +1,14 @@
 //! CreateTopics.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::admin::{admin, limit};
-use corelog_front::kafka::handlers::parts::{good, merge};
-use corelog_front::Needs;
-use corelog_front::Reply;
-use corelog_front::operation::source_number;
 use corelog_base::{NodeId, PartitionIndex};
 use corelog_broker::{AdminReply, AdminRequest, CreatedTopic};
 use corelog_cluster::{AclOperation, DescribedConfig, ResourceType, TopicSpec, repeated};
+use corelog_front::Needs;
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::admin::{admin, limit};
+use corelog_front::kafka::handlers::parts::{good, merge};
+use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::operation::source_number;
 use corelog_wire::kafka::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreatableTopicConfigs,
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse, ErrorCode,

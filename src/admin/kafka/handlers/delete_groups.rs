@@ -1,10 +1,10 @@
 //! DeleteGroups: groups without members, and all their offsets.
 
-use corelog_front::kafka::{Call, Malformed};
+use corelog_coordinator::groups::Request;
+use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::{ask, code};
 use corelog_front::kafka::handlers::share_group::described;
-use corelog_front::Reply;
-use corelog_coordinator::groups::Request;
+use corelog_front::kafka::{Call, Malformed};
 use corelog_wire::kafka::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode,
 };

@@ -1,16 +1,15 @@
 //! DeleteRecords: the start of partitions moves forward.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::parts::{good, key_of, merge};
-use corelog_front::Reply;
 use corelog_base::Offset;
 use corelog_broker::{Error, TrimPart};
 use corelog_cluster::is_internal;
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::parts::{good, key_of, merge};
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult, ErrorCode,
 };
-
 
 /// Kafka's name for everything up to the high watermark.
 const HIGH_WATERMARK: i64 = -1;

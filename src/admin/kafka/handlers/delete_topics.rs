@@ -1,12 +1,12 @@
 //! DeleteTopics, by name or by id.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::parts::{good, merge};
-use corelog_front::Reply;
 use corelog_base::TopicId;
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::repeated;
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::admin::{admin, done, limit};
+use corelog_front::kafka::handlers::parts::{good, merge};
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
 };

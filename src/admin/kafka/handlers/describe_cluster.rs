@@ -1,11 +1,11 @@
 //! DescribeCluster.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::operations;
-use corelog_front::Reply;
 use corelog_base::NodeId;
 use corelog_broker::{Behind, HealthVerdict, Severity, StopVerdict, Summary};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, NodeState};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::operations;
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_metrics::Detail;
 use corelog_wire::kafka::{
     ClusterFinding, ClusterFindingPartition, ClusterHealth, ClusterHealthCopy, ClusterHealthNode,

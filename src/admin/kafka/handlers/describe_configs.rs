@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::Reply;
-use corelog_front::operation::{Checked, source_number};
 use corelog_base::NodeId;
 use corelog_cluster::{ConfigType, DescribedConfig, Image};
+use corelog_front::Reply;
+use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::operation::{Checked, source_number};
 use corelog_wire::kafka::{
     Array, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym, ErrorCode,

@@ -1,14 +1,13 @@
 //! DescribeGroups: classic groups.
 
-use corelog_front::kafka::{Call, Malformed};
+use corelog_coordinator::groups::{Described, Reply as Answer, Request};
+use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::ask;
 use corelog_front::kafka::handlers::operations;
-use corelog_front::Reply;
-use corelog_coordinator::groups::{Described, Reply as Answer, Request};
+use corelog_front::kafka::{Call, Malformed};
 use corelog_wire::kafka::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ErrorCode,
 };
-
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeGroupsRequest::decode(call.version, call.body())?;

@@ -3,16 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::operation::code;
-use corelog_front::Reply;
 use corelog_base::TopicId;
 use corelog_broker::PartitionSize;
+use corelog_front::Reply;
+use corelog_front::kafka::{Call, Malformed};
+use corelog_front::operation::code;
 use corelog_wire::kafka::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic, ErrorCode,
 };
-
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeLogDirsRequest::decode(call.version, call.body())?;

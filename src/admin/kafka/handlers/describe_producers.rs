@@ -1,14 +1,13 @@
 //! DescribeProducers: which producers partitions remember.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::parts::{good, key_of, merge};
-use corelog_front::Reply;
 use corelog_broker::ProducerInfo;
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::parts::{good, key_of, merge};
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     DescribeProducersPartitionResponse, DescribeProducersRequest, DescribeProducersResponse,
     DescribeProducersTopicResponse, ProducerState,
 };
-
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeProducersRequest::decode(call.version, call.body())?;

@@ -1,14 +1,13 @@
 //! DescribeQuorum: the replicas of the cluster's metadata.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::Reply;
 use corelog_base::{NodeId, TimestampMs};
 use corelog_broker::Quorum;
+use corelog_front::Reply;
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode, QuorumListener, QuorumNode,
     QuorumPartition, QuorumReplica, QuorumTopic,
 };
-
 
 /// Kafka's name of the metadata's log.
 const METADATA: &str = "__cluster_metadata";

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::kafka::handlers::{operations, replicas};
-use corelog_front::Reply;
 use corelog_base::PartitionIndex;
 use corelog_broker::{PartitionKey, Route};
 use corelog_cluster::{ResourceType, Topic, check_topic_name, is_internal};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::{operations, replicas};
+use corelog_front::kafka::{Call, Malformed};
 use corelog_wire::kafka::{
     Array, Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, ErrorCode,
 };
-
 
 /// Kafka's `max.request.partition.size.limit`.
 const PARTITIONS_MAX: usize = 2000;

@@ -3,18 +3,17 @@
 
 use std::time::Duration;
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::parts::key_of;
-use corelog_front::Reply;
-use corelog_front::operation::Changes;
 use corelog_base::{Monotonic, NodeId, PartitionIndex, TopicId};
 use corelog_broker::{Error, Leaderless, PartitionKey, RemainingReplica};
 use corelog_cluster::Kind;
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::parts::key_of;
+use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::operation::Changes;
 use corelog_wire::kafka::{
     ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ErrorCode, Prospect,
     ReplicaElectionResult,
 };
-
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;

@@ -1,7 +1,7 @@
 //! ListConfigResources: what DescribeConfigs can be asked about.
 
-use corelog_front::kafka::{Call, Malformed};
 use corelog_front::Reply;
+use corelog_front::kafka::{Call, Malformed};
 use corelog_wire::kafka::{
     ErrorCode, ListConfigResourcesRequest, ListConfigResourcesResponse, ListedConfigResource,
 };

@@ -1,13 +1,12 @@
 //! ListGroups: the groups that this broker coordinates.
 
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::kafka::handlers::groups::ask_all;
-use corelog_front::Reply;
 use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::{List, Listed, Reply as Answer, Request};
 use corelog_coordinator::{Kind, Reply as AnyAnswer, Request as Asked};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::groups::ask_all;
+use corelog_front::kafka::{Call, Malformed};
 use corelog_wire::kafka::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
-
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ListGroupsRequest::decode(call.version, call.body())?;

@@ -1,22 +1,21 @@
 //! ListTransactions and DescribeTransactions: transactions as their coordinators see them.
 
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::operation::coordinator_code;
-use corelog_front::kafka::handlers::groups::ask_all;
-use corelog_front::Reply;
-use corelog_front::operation::transactions::ask;
 use corelog_base::ProducerId;
 use corelog_cluster::ResourceType;
 use corelog_coordinator::transactions::{
     Describe, Described, List, Listed, Reply as Answer, Request, STATES,
 };
 use corelog_coordinator::{Kind, Reply as AnyAnswer, Request as Asked};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::groups::ask_all;
+use corelog_front::kafka::{Call, Malformed};
+use corelog_front::operation::coordinator_code;
+use corelog_front::operation::transactions::ask;
 use corelog_wire::kafka::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeTransactionsTopicData,
     DescribeTransactionsTransactionState, ErrorCode, ListTransactionsRequest,
     ListTransactionsResponse, ListTransactionsTransactionState,
 };
-
 
 pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
     let request = ListTransactionsRequest::decode(call.version, call.body())?;

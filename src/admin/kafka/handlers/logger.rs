@@ -1,11 +1,10 @@
 //! The log level as Kafka's tools know it: the logger `root` of the resource BROKER_LOGGER.
 
-use corelog_front::kafka::Fault;
 use corelog_base::NodeId;
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigSource, ConfigType, DescribedConfig};
+use corelog_front::kafka::Fault;
 use corelog_logging::Level;
 use corelog_wire::kafka::ErrorCode;
-
 
 const ROOT: &str = "root";
 

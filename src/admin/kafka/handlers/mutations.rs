@@ -1,8 +1,7 @@
 //! The quota of the requests that create and delete partitions.
 
-
-use corelog_front::kafka::{Call, Fault};
 use corelog_front::kafka::excess;
+use corelog_front::kafka::{Call, Fault};
 use corelog_front::operation::{Excess, Mutation, Mutations};
 
 /// [`Mutations::admit`], of a call. A request that only validates passes `is_trial`.

@@ -1,15 +1,14 @@
 //! OffsetDelete.
 
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::kafka::handlers::groups::ask;
-use corelog_front::Reply;
-use corelog_front::operation::groups::codes;
 use corelog_coordinator::groups::{DeleteOffsets, Request};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::groups::ask;
+use corelog_front::kafka::{Call, Malformed};
+use corelog_front::operation::groups::codes;
 use corelog_wire::kafka::{
     ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 };
-
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetDeleteRequest::decode(call.version, call.body())?;

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use corelog_front::kafka::{Call, Fault};
-use corelog_front::kafka::handlers::admin::{admin, done};
-use corelog_front::kafka::handlers::parts::{good, merge};
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::{POLICY_PARTS_MAX, PolicyRequest};
+use corelog_front::kafka::handlers::admin::{admin, done};
+use corelog_front::kafka::handlers::parts::{good, merge};
+use corelog_front::kafka::{Call, Fault};
 use corelog_wire::kafka::ErrorCode;
-
 
 /// These requests name no timeout. Clients wait 30 seconds.
 const WAIT_MAX: Duration = Duration::from_secs(25);

@@ -3,20 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::replicas;
-use corelog_front::Reply;
 use corelog_base::{NodeId, PartitionIndex};
 use corelog_broker::AdminRequest;
 use corelog_cluster::{MoveReason, Moving, NodeState, Partition, Reassignment};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::admin::{admin, done, limit};
+use corelog_front::kafka::handlers::replicas;
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ErrorCode,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment, ReassignableNode,
     ReassignableNodeResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-
 
 pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
     let request = ListPartitionReassignmentsRequest::decode(call.version, call.body())?;

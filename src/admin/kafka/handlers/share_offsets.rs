@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::kafka::share_sessions::Place;
-use corelog_front::kafka::handlers::groups::ask as ask_group;
-use corelog_front::kafka::handlers::share_group::described;
-use corelog_front::kafka::handlers::shares::{ask, check, end, key, patience};
-use corelog_front::Reply;
-use corelog_front::operation::offsets::confirm_names;
 use corelog_base::{Offset, TopicId};
 use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::Request as GroupRequest;
 use corelog_coordinator::shares::{Reply as Answer, Request};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::groups::ask as ask_group;
+use corelog_front::kafka::handlers::share_group::described;
+use corelog_front::kafka::handlers::shares::{ask, check, end, key, patience};
+use corelog_front::kafka::share_sessions::Place;
+use corelog_front::kafka::{Call, Malformed};
+use corelog_front::operation::offsets::confirm_names;
 use corelog_wire::kafka::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
@@ -22,7 +22,6 @@ use corelog_wire::kafka::{
     DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic, ErrorCode,
 };
-
 
 /// A group's place in a partition, and how far behind that is.
 type Told = Result<(Offset, i64), ErrorCode>;

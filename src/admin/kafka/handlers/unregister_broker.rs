@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::admin::{admin, done};
-use corelog_front::Reply;
 use corelog_base::NodeId;
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::NodeState;
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::admin::{admin, done};
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{ErrorCode, UnregisterBrokerRequest, UnregisterBrokerResponse};
-
 
 /// The request has no timeout of its own. Kafka's admin client waits 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(25);

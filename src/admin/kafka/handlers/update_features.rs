@@ -1,16 +1,15 @@
 //! UpdateFeatures: the cluster's level is finalized, or the scope of ACLs is set. No other feature of this broker changes.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::api_versions::finalized;
-use corelog_front::Reply;
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::{ACL_SCOPE_FEATURE, AclScope, Kind, LEVEL_FEATURE};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::admin::{admin, done, limit};
+use corelog_front::kafka::handlers::api_versions::finalized;
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     ErrorCode, FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 };
-
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = UpdateFeaturesRequest::decode(call.version, call.body())?;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::Reply;
 use corelog_auth::Hash;
 use corelog_cluster::{Credential, PolicyRequest, ScramMechanism, UserChange, repeated};
+use corelog_front::Reply;
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult, DescribeUserScramCredentialsRequest,

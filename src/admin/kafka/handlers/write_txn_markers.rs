@@ -1,16 +1,15 @@
 //! WriteTxnMarkers: ends of transactions, of other brokers' coordinators and of tools that end a
 //! hanging transaction.
 
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::kafka::handlers::parts::{good, key_of, merge};
-use corelog_front::Reply;
 use corelog_base::{ProducerEpoch, ProducerId};
 use corelog_broker::{EndMarker, MarkerEpoch, MarkerPart};
+use corelog_front::Reply;
+use corelog_front::kafka::handlers::parts::{good, key_of, merge};
+use corelog_front::kafka::{Call, Fault, Malformed};
 use corelog_wire::kafka::{
     ErrorCode, WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-
 
 /// From this transaction version on, each transaction has an epoch of its own (KIP-890).
 const EPOCHS_VERSION_MIN: i8 = 2;

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use corelog_base::{Monotonic, TimestampMs};
+use corelog_base::{ColdSort, Monotonic, TimestampMs};
 
 use super::{Classic, Member, State};
 use crate::groups::cx::Cx;
@@ -48,7 +48,7 @@ impl Classic {
             .map(|(id, member)| {
                 let mut protocols = member.protocols.clone();
                 // A stable sort: the chosen one comes first, the others as they were.
-                protocols.sort_by_key(|(name, _)| Some(name.as_str()) != chosen);
+                protocols.cold_sort_by_key(|(name, _)| Some(name.as_str()) != chosen);
                 Part {
                     id: id.clone(),
                     instance: member.instance.clone(),

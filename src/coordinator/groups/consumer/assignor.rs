@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::TopicId;
+use corelog_base::{CollectTree, TopicId};
 
 use super::Assignment;
 
@@ -69,7 +69,7 @@ fn nothing(input: &Input<'_>) -> BTreeMap<String, Assignment> {
     let members = input.members.keys();
     members
         .map(|id| (id.clone(), Assignment::default()))
-        .collect()
+        .collect_tree()
 }
 
 /// Evenly, and as few partitions as possible change their place.
@@ -85,7 +85,7 @@ fn uniform(input: &Input<'_>) -> BTreeMap<String, Assignment> {
             }
         }
     }
-    let mut loads: BTreeMap<&String, usize> = input.members.keys().map(|id| (id, 0)).collect();
+    let mut loads: BTreeMap<&String, usize> = input.members.keys().map(|id| (id, 0)).collect_tree();
     for owner in owners.values() {
         *loads.entry(owner).or_default() += 1;
     }
@@ -111,7 +111,8 @@ fn level<'a>(
     owners: &mut BTreeMap<(TopicId, i32), &'a String>,
     loads: &BTreeMap<&'a String, usize>,
 ) {
-    let mut by_load: BTreeSet<(usize, &String)> = loads.iter().map(|(id, n)| (*n, *id)).collect();
+    let mut by_load: BTreeSet<(usize, &String)> =
+        loads.iter().map(|(id, n)| (*n, *id)).collect_tree();
     let read = input.members.values().next();
     for (topic, count) in input.partitions {
         if !read.is_some_and(|topics| topics.contains(topic)) {

@@ -2,6 +2,7 @@
 //! other while they work: with the first member of the new protocol, and with its last.
 
 use bytes::Bytes;
+use corelog_base::CollectTree;
 use corelog_wire::kafka::internal::{
     ConsumerProtocolAssignment, ConsumerProtocolPartitions, ConsumerProtocolSubscription,
 };
@@ -61,7 +62,7 @@ fn wishes(part: &Part) -> Option<Wishes> {
         instance: part.instance.clone(),
         rack: subscription.rack_id.map(str::to_owned),
         client: part.client.clone(),
-        topics: subscription.topics.iter().map(str::to_owned).collect(),
+        topics: subscription.topics.iter().map(str::to_owned).collect_tree(),
         pattern: None,
         rebalance_ms: part.rebalance_ms,
         assignor: None,

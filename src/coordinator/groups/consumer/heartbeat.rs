@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use corelog_base::CollectTree;
+
 use super::group::Consumer;
 use super::member::Wishes;
 use super::places::Entry;
@@ -144,7 +146,7 @@ impl Consumer {
         let before = known.map(|member| member.wishes.clone());
         let before = before.unwrap_or_default();
         let topics = beat.topics.as_ref();
-        let topics = topics.map(|topics| topics.iter().cloned().collect::<BTreeSet<_>>());
+        let topics = topics.map(|topics| topics.iter().cloned().collect_tree::<BTreeSet<_>>());
         Wishes {
             instance: beat.instance.clone().or(before.instance),
             rack: beat.rack.clone().or(before.rack),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use corelog_base::TopicId;
+use corelog_base::{CollectTree, TopicId};
 use corelog_wire::kafka::Array;
 use corelog_wire::kafka::internal::{
     ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue,
@@ -103,7 +103,7 @@ impl Consumer {
             OffsetsKey::ConsumerGroupRegularExpression(key) => match value {
                 Some(value) => {
                     let value = ConsumerGroupRegularExpressionValue::decode(value)?;
-                    let topics = value.topics.iter().map(str::to_owned).collect();
+                    let topics = value.topics.iter().map(str::to_owned).collect_tree();
                     let pattern = key.regular_expression.to_owned();
                     self.patterns.insert(pattern, topics);
                 }
@@ -132,7 +132,7 @@ impl Consumer {
                 .subscribed_topic_names
                 .iter()
                 .map(str::to_owned)
-                .collect(),
+                .collect_tree(),
             pattern: value.subscribed_topic_regex.map(str::to_owned),
             rebalance_ms: value.rebalance_timeout_ms,
             assignor: value.server_assignor.map(str::to_owned),

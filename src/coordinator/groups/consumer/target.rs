@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::TopicId;
+use corelog_base::{CollectTree, TopicId};
 
 use super::assignor::{self, Input};
 use super::group::Consumer;
@@ -27,7 +27,7 @@ impl Consumer {
             .members
             .values()
             .filter_map(|member| member.wishes.pattern.clone())
-            .collect();
+            .collect_tree();
         let gone = self
             .patterns
             .keys()
@@ -70,7 +70,7 @@ impl Consumer {
         for id in self.members.keys() {
             let found = self.wanted(id).filter_map(|name| cx.at.topics.named(name));
             let found: Vec<(TopicId, u32)> = found.collect();
-            members.insert(id.clone(), found.iter().map(|(id, _)| *id).collect());
+            members.insert(id.clone(), found.iter().map(|(id, _)| *id).collect_tree());
             partitions.extend(found);
         }
         let input = Input {

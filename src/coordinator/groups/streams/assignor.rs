@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use corelog_base::CollectTree;
+
 use super::plan::Part;
 use super::{Task, Tasks};
 
@@ -60,13 +62,13 @@ pub(super) fn assign(input: &Input<'_>) -> BTreeMap<String, Tasks> {
     let members = assignor.members.into_iter();
     members
         .map(|member| (member.id.to_owned(), member.tasks))
-        .collect()
+        .collect_tree()
 }
 
 impl<'a> Assignor<'a> {
     fn new(input: &Input<'a>) -> Self {
-        let names: BTreeSet<&str> = input.members.values().copied().collect();
-        let places: BTreeMap<&str, usize> = names.into_iter().zip(0..).collect();
+        let names: BTreeSet<&str> = input.members.values().copied().collect_tree();
+        let places: BTreeMap<&str, usize> = names.into_iter().zip(0..).collect_tree();
         let mut processes: Vec<Process> = Vec::new();
         processes.resize_with(places.len(), Process::default);
         let mut members = Vec::new();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::Monotonic;
+use corelog_base::{CollectTree, Monotonic};
 
 use super::assignor::{self, Input};
 use super::group::Streams;
@@ -50,7 +50,7 @@ impl Streams {
             return false;
         };
         self.plan = Some(Plan::of(topology, cx.at.topics));
-        let hash = hash_of_topics(&topology.topics().collect(), cx.at.topics);
+        let hash = hash_of_topics(&topology.topics().collect_tree(), cx.at.topics);
         std::mem::replace(&mut self.hash, hash) != hash
     }
 
@@ -65,7 +65,7 @@ impl Streams {
         let target = assignor::assign(&Input {
             members: members
                 .map(|(id, member)| (id.as_str(), member.wishes.process.as_str()))
-                .collect(),
+                .collect_tree(),
             parts: &plan.unwrap_or(&nothing).parts,
             before: &self.target,
             standbys: self.standbys,
@@ -97,12 +97,12 @@ impl Streams {
             |task: &Task| state_is_free(task) && !others().any(|(_, other)| other.processes(task));
         let idle = |tasks: &BTreeSet<Task>| {
             let free = tasks.iter().filter(|task| state_is_free(task));
-            free.cloned().collect()
+            free.cloned().collect_tree()
         };
         let free = |wanted: &Tasks| Tasks {
             active: {
                 let free = wanted.active.iter().filter(|task| active_is_free(task));
-                free.cloned().collect()
+                free.cloned().collect_tree()
             },
             standby: idle(&wanted.standby),
             warmup: idle(&wanted.warmup),

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use corelog_base::CollectTree;
+
 use super::{InternalTopic, Status, Subtopology, Topology};
 use crate::Topics;
 
@@ -91,7 +93,7 @@ fn decide(topology: &Topology, topics: &dyn Topics) -> Result<Decided, Flaw> {
             counts.check(topic, wanted, &mut missing)?;
         }
         // A table may be restored from the topic that it is read from.
-        let inputs: BTreeSet<&String> = part.inputs().collect();
+        let inputs: BTreeSet<&String> = part.inputs().collect_tree();
         let own = |topic: &&InternalTopic| !inputs.contains(&topic.name);
         for topic in part.changelogs.iter().filter(own) {
             counts.check(topic, Some(tasks), &mut missing)?;
@@ -117,7 +119,7 @@ impl<'a> Counts<'a> {
 
     fn find_sources(&self, topology: &Topology) -> Result<(), Flaw> {
         let between = topology.parts.iter().flat_map(|part| &part.repartitions);
-        let between: BTreeSet<&String> = between.map(|topic| &topic.name).collect();
+        let between: BTreeSet<&String> = between.map(|topic| &topic.name).collect_tree();
         let sources = topology.parts.iter().flat_map(|part| &part.sources);
         let lost = sources.filter(|name| self.of(name).is_none() && !between.contains(name));
         let mut lost: Vec<&str> = lost.map(String::as_str).collect();
@@ -176,7 +178,7 @@ impl<'a> Counts<'a> {
     /// Gives topics that are joined the same number. Those that can't follow must agree already.
     fn copartition(&mut self, part: &'a Subtopology) -> Result<(), Flaw> {
         let follow = part.repartitions.iter().filter(|t| t.partitions == 0);
-        let follow: BTreeSet<&String> = follow.map(|topic| &topic.name).collect();
+        let follow: BTreeSet<&String> = follow.map(|topic| &topic.name).collect_tree();
         for group in &part.copartitioned {
             let names = part.together(group);
             let (free, fixed): (Vec<&String>, Vec<&String>) =

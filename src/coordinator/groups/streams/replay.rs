@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use corelog_base::CollectTree;
 use corelog_wire::kafka::internal::{
     HeldStreamsTaskIds, OffsetsKey, StreamsGroupCurrentMemberAssignmentValue,
     StreamsGroupMemberMetadataValue, StreamsGroupMetadataValue,
@@ -163,7 +164,7 @@ impl Streams {
             endpoint: endpoint.map(|endpoint| (endpoint.host.to_owned(), endpoint.port)),
             tags: tags
                 .map(|tag| (tag.key.to_owned(), tag.value.to_owned()))
-                .collect(),
+                .collect_tree(),
         };
         self.note(id, wishes);
         if let Some(standing) = self.nameless.remove(id)

@@ -195,7 +195,6 @@ fn result<'a>(
     }
 }
 
-
 /// Answers a request that lacks the ACL on the cluster.
 pub(in super::super) fn refuse(call: &Call, why: &str) -> Result<Reply, Malformed> {
     MirrorAppendRequest::decode(call.version, call.body())?;

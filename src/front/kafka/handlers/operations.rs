@@ -49,12 +49,7 @@ pub fn of_group(call: &Call, asked: bool, name: &str) -> i32 {
 }
 
 /// Kafka tells nothing of a group whose members have a topic that the client may not describe.
-pub fn of_described<T>(
-    call: &Call,
-    asked: bool,
-    name: &str,
-    found: &Result<T, ErrorCode>,
-) -> i32 {
+pub fn of_described<T>(call: &Call, asked: bool, name: &str, found: &Result<T, ErrorCode>) -> i32 {
     let is_hidden = found.as_ref().err() == Some(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     of_group(call, asked && !is_hidden, name)
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corelog_base::CollectTree;
 use corelog_broker::{AdminReply, AdminRequest};
 use corelog_cluster::{Image, StreamsSettings, TopicSpec};
 use corelog_coordinator::Error;
@@ -141,7 +142,7 @@ fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
                 .into_iter()
                 .map(|partition| (id.to_owned(), partition))
         });
-        Some(each.collect())
+        Some(each.collect_tree())
     };
     let offsets = |offsets: &Option<Array<'_, StreamsTaskOffset<'_>>>| {
         let offsets = offsets.as_ref()?.iter();
@@ -149,7 +150,7 @@ fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
         Some(
             offsets
                 .map(|offset| (task(&offset), offset.offset))
-                .collect(),
+                .collect_tree(),
         )
     };
     let roles = [
@@ -178,7 +179,7 @@ fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
         tags: tags.map(|tags| {
             let tags = tags.iter();
             tags.map(|tag| (tag.key.to_owned(), tag.value.to_owned()))
-                .collect()
+                .collect_tree()
         }),
         offsets: offsets(&request.task_offsets),
         end_offsets: offsets(&request.task_end_offsets),

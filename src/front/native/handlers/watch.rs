@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use corelog_base::Monotonic;
+use corelog_base::{CollectTree, Monotonic};
 use corelog_broker::RouteChanges;
 use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
@@ -63,7 +63,7 @@ pub(in super::super) fn begin(
         Ok(None) => return Err(Malformed::REPEATED),
         Err(code) => return refuse(code, "this connection subscribes to too much"),
     };
-    let names: BTreeSet<&str> = names.iter().map(|name| name.as_str()).collect();
+    let names: BTreeSet<&str> = names.iter().map(|name| name.as_str()).collect_tree();
     let topics = names.into_iter().map(|name| Watched {
         hold: call.context.board.hold(name),
         is_allowed: true,

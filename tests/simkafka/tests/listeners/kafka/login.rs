@@ -1,8 +1,8 @@
 //! Logins in Kafka's protocol. Codes and closes are those of a running Kafka 4.4, unless the manual lists a difference.
 
 use bytes::Bytes;
-use corelog_auth::{ClientLogin, ClientStep, Credentials, ExposeSecret, Hash};
 use corelog_admin::KAFKA_APIS;
+use corelog_auth::{ClientLogin, ClientStep, Credentials, ExposeSecret, Hash};
 use corelog_rt::timeout;
 use corelog_wire::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlterableConfig, ApiKey,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{Random, TopicId};
 use corelog_admin::KAFKA_APIS;
+use corelog_base::{Random, TopicId};
 use corelog_rt::timeout;
 use corelog_wire::kafka::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FetchPartition, FetchRequest,

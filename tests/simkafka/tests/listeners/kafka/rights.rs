@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corelog_cluster::{AclOperation, ResourceType};
 use corelog_admin::KAFKA_APIS;
+use corelog_cluster::{AclOperation, ResourceType};
 use corelog_wire::kafka::{ApiKey, ErrorCode, InitProducerIdResponse, ResponseHeader};
 
 use super::rights_cases::{Case, Topics, all, of, one};
