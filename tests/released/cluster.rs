@@ -86,7 +86,7 @@ fn start(facts: &Value, variant: &str, dir: &Path, node: u16) -> Process {
 }
 
 /// Repeats a command at a node until it succeeds, and gives what it has printed.
-async fn until(node: u16, line: &str) -> String {
+pub(crate) async fn until(node: u16, line: &str) -> String {
     until_done(&mut command_at(node, line)).await
 }
 

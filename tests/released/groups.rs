@@ -53,7 +53,7 @@ pub(crate) async fn check(name: &str, node: &Node, expected: &Value) {
     }
 }
 
-async fn offsets(node: &Node, group: &str) -> Vec<Committed> {
+pub(crate) async fn offsets(node: &Node, group: &str) -> Vec<Committed> {
     let asked = OffsetFetchRequestGroup {
         group_id: group,
         topics: None,

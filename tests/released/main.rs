@@ -2,6 +2,7 @@
 
 mod cluster;
 mod groups;
+mod mirror;
 mod node;
 mod records;
 mod secure;
@@ -35,12 +36,16 @@ cluster_tests! {
     cluster_23bcccd_stopped: "23bcccd-cluster" "stopped",
     cluster_23bcccd_killed: "23bcccd-cluster" "killed",
     secure_23bcccd_stopped: "23bcccd-secure" "stopped",
+    mirror_3d94421_stopped: "3d94421-mirror" "stopped",
+    mirror_3d94421_killed: "3d94421-mirror" "killed",
 }
 
 async fn check_archive(archive: &str, variant: &str) {
     let facts = facts_of(archive);
     if facts.get("secure").is_some() {
         secure::check(&facts, variant).await;
+    } else if facts.get("mirror").is_some() {
+        mirror::check(&facts, variant).await;
     } else {
         cluster::together(&facts, variant).await;
         cluster::alone(&facts, variant).await;
@@ -87,7 +92,8 @@ fn archives() -> (Vec<Value>, Vec<Value>) {
     // This archive has no JSON: `tests/cli/upgrade.rs` opens it.
     let files = files.filter(|file| file != "e170bba.tar.gz");
     let facts = files.filter_map(|file| file.strip_suffix(".tar.gz").map(facts_of));
-    facts.partition(|facts| facts.get("nodes").is_some() || facts.get("secure").is_some())
+    let of_clusters = ["nodes", "secure", "mirror"];
+    facts.partition(|facts| of_clusters.iter().any(|key| facts.get(key).is_some()))
 }
 
 /// Topics, records, producers, groups and transactions.

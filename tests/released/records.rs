@@ -115,6 +115,11 @@ async fn offset_at(
     found.unwrap().offset.unwrap().0
 }
 
+/// The offset behind the last record.
+pub(crate) async fn end(node: &Node, partition: &TopicPartition) -> i64 {
+    offset_at(node, partition, OffsetAt::Latest, Isolation::Uncommitted).await
+}
+
 pub(crate) async fn check(name: &str, node: &Node, expected: &Value) {
     for (topic, expected) in expected["topics"].as_object().unwrap() {
         let partitions = expected["partitions"].as_array().unwrap();
@@ -134,7 +139,7 @@ async fn check_partition(name: &str, node: &Node, partition: &TopicPartition, ex
     let uncommitted = Isolation::Uncommitted;
     let found_first = offset_at(node, partition, OffsetAt::Earliest, uncommitted).await;
     assert_eq!(found_first, first, "first of {name}");
-    let found_end = offset_at(node, partition, OffsetAt::Latest, uncommitted).await;
+    let found_end = self::end(node, partition).await;
     let stable = offset_at(node, partition, OffsetAt::Latest, Isolation::Committed).await;
     // Not acknowledged, or the marker of a transaction that has run out of time since.
     if expected["more"] == true || partition.topic == "open" {
@@ -250,10 +255,11 @@ async fn write(node: &Node, topic: &str, partition: i32, batch: Bytes) -> (Outco
     answer(&reply.await)
 }
 
-/// Writes one record to partition 0.
+/// Writes one record to partition 0. It has a key, because a compacted topic requires one.
 pub(crate) async fn write_value(node: &Node, topic: &str, value: &[u8]) -> Outcome {
     let mut batch = BatchBuilder::new(Codec::None);
-    batch.push(TimestampMs(0), None, Some(value), &[]).unwrap();
+    let key = Some(&b"key"[..]);
+    batch.push(TimestampMs(0), key, Some(value), &[]).unwrap();
     write(node, topic, 0, batch.finish().freeze()).await.0
 }
 
@@ -263,13 +269,12 @@ pub(crate) async fn check_producers(name: &str, node: &Node, expected: &Value) {
         let topic = sent["topic"].as_str().unwrap();
         let index = i32::try_from(sent["partition"].as_i64().unwrap()).unwrap();
         let partition = TopicPartition::new(topic, PartitionIndex(index));
-        let end = || offset_at(node, &partition, OffsetAt::Latest, Isolation::Uncommitted);
-        let before = end().await;
+        let before = end(node, &partition).await;
         let batch = STANDARD.decode(sent["batch"].as_str().unwrap()).unwrap();
         let (outcome, offset) = write(node, topic, index, batch.into()).await;
         let expected = (ErrorCode::NONE, sent["offset"].as_i64().unwrap());
         assert_eq!((outcome.code, offset), expected, "{name} {partition}");
-        assert_eq!(end().await, before, "{name} {partition}");
+        assert_eq!(end(node, &partition).await, before, "{name} {partition}");
     }
 }
 

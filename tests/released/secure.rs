@@ -158,7 +158,8 @@ async fn stages(keys: &Path) -> Value {
     nodes.map(|node| node["stage"].clone()).collect()
 }
 
-async fn users(admin: &Node) -> Value {
+/// The mechanism and the iterations of each credential, by user.
+pub(crate) async fn users(admin: &Node) -> Value {
     let mut found = BTreeMap::new();
     for user in admin.client.users().await.unwrap() {
         let rows = user.credentials.into_iter();
