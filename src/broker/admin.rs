@@ -13,7 +13,7 @@ use corelog_cluster::{
 use crate::Result;
 
 /// A request to the metadata's leader. Each part succeeds or fails on its own.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub enum AdminRequest {
     CreateTopics {
         topics: Vec<TopicSpec>,

@@ -26,7 +26,7 @@ pub(crate) struct ProduceItem {
     pub(crate) batch: BytesMut,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct MarkerItem {
     pub(crate) group: GroupId,
     pub(crate) producer: ProducerId,

@@ -63,6 +63,8 @@ mod reconfiguration;
 #[cfg(test)]
 mod reconfiguration_test;
 #[cfg(test)]
+mod recorded_test;
+#[cfg(test)]
 mod scenario_test;
 #[cfg(test)]
 mod simulated_node_test;

@@ -420,6 +420,6 @@ pub(crate) fn report_lost_state(group: GroupId, forgot: StateLoss, out: &mut Vec
     out.push(Out::StateLost { group, forgot, why });
 }
 
-fn round_of(context: &[u8]) -> Option<u64> {
+pub(crate) fn round_of(context: &[u8]) -> Option<u64> {
     context.try_into().ok().map(u64::from_le_bytes)
 }

@@ -205,7 +205,8 @@ impl Engine {
     }
 }
 
-fn read(message: &Message) -> Option<LogSnapshot> {
+/// The snapshot in a message of [`Engine::send_snapshot`]. None if it is malformed.
+pub(crate) fn read(message: &Message) -> Option<LogSnapshot> {
     let mut state: Bytes = message.context.clone();
     if state.len() < 16 {
         return None;

@@ -291,7 +291,8 @@ pub(crate) fn context(kind: EntryKind, base: Offset) -> Bytes {
     Bytes::copy_from_slice(&context)
 }
 
-fn from_raft(raft: RaftEntry, end: Offset) -> Result<Entry, String> {
+/// The reverse of [`to_raft`], for an entry that follows the offset `end`.
+pub(crate) fn from_raft(raft: RaftEntry, end: Offset) -> Result<Entry, String> {
     let (kind, base_offset, next_offset) = describe(&raft, end)?;
     if base_offset != end {
         return Err(format!(

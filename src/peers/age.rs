@@ -40,9 +40,9 @@ pub(crate) struct Stamp {
 /// What a node says about ages in a greeting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Claim {
-    counter: u64,
-    heard: Stamp,
-    voters: u8,
+    pub(crate) counter: u64,
+    pub(crate) heard: Stamp,
+    pub(crate) voters: u8,
 }
 
 /// What outlives a process.

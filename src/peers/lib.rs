@@ -35,6 +35,8 @@ mod place;
 mod pulse;
 mod question;
 mod receiver;
+#[cfg(test)]
+mod recorded_test;
 mod refusal;
 mod relay;
 mod request;

@@ -59,7 +59,7 @@ pub(crate) async fn reply<S: Stream>(
     Ok(reply.map(|reply| encode(&reply)).ok_or(Refusal::Starting))
 }
 
-fn encode(content: &[u8]) -> Vec<u8> {
+pub(crate) fn encode(content: &[u8]) -> Vec<u8> {
     let mut head = Kind::Request.head();
     let length = u32::try_from(content.len()).unwrap_or(u32::MAX);
     head[8..12].copy_from_slice(&length.to_le_bytes());
@@ -71,14 +71,20 @@ async fn read<S: Stream>(
     head: &[u8; HEAD_BYTES],
     bytes_max: usize,
 ) -> io::Result<Result<Vec<u8>, Refusal>> {
+    let mut content = match content_bytes(head, bytes_max) {
+        Ok(length) => vec![0; length],
+        Err(refusal) => return Ok(Err(refusal)),
+    };
+    fill(stream, &mut content).await?;
+    Ok(Ok(content))
+}
+
+/// How many bytes follow the head of a request or a reply; at most `bytes_max`.
+pub(crate) fn content_bytes(head: &[u8; HEAD_BYTES], bytes_max: usize) -> Result<usize, Refusal> {
     let length = usize::try_from(u32::from_le_bytes(field(head, 8))).ok();
     match (Kind::of(head), length.filter(|bytes| *bytes <= bytes_max)) {
-        (Some(Kind::Request), Some(length)) => {
-            let mut content = vec![0; length];
-            fill(stream, &mut content).await?;
-            Ok(Ok(content))
-        }
-        (Some(Kind::Refusal), _) => Ok(Err(Refusal::decode(head))),
-        _ => Ok(Err(Refusal::Stranger)),
+        (Some(Kind::Request), Some(length)) => Ok(length),
+        (Some(Kind::Refusal), _) => Err(Refusal::decode(head)),
+        _ => Err(Refusal::Stranger),
     }
 }

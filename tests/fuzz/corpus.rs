@@ -28,7 +28,7 @@ pub fn read_corpus(path: &Path) -> Vec<Seed> {
         .collect()
 }
 
-fn parse(line: &str) -> Option<Seed> {
+pub(crate) fn parse(line: &str) -> Option<Seed> {
     // An empty input is a label with nothing behind it.
     let (label, digits) = line
         .trim_end()

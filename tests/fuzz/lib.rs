@@ -1,5 +1,5 @@
-//! Fuzzing of decoders inside ordinary tests, an allocator that counts, and a timer for `cargo bench`. The product never
-//! uses it.
+//! Fuzzing of decoders inside ordinary tests, the comparison with frames that releases wrote, an
+//! allocator that counts, and a timer for `cargo bench`. The product never uses it.
 //!
 //! A room that reads bytes from outside keeps a folder of small seeds beside its code and a test
 //! that hands each decoder to [`Fuzz::run`]: seeds as they are first, then a number of mutations,
@@ -18,11 +18,13 @@
 mod allocator;
 mod corpus;
 mod mutate;
+mod recorded;
 mod run;
 mod timing;
 
 pub use allocator::{Counting, Usage, held_bytes, measure};
 pub use corpus::{Seed, hex, read_corpus};
 pub use mutate::mutate;
+pub use recorded::{Sample, check_recorded};
 pub use run::Fuzz;
 pub use timing::time;

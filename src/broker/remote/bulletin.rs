@@ -5,12 +5,12 @@ use corelog_base::CoreId;
 
 use super::frame::{Frame, FrameError, header};
 
-const ASK: u8 = 60;
-const TELL: u8 = 61;
-const LOOKUP: u8 = 62;
+pub(super) const ASK: u8 = 60;
+pub(super) const TELL: u8 = 61;
+pub(super) const LOOKUP: u8 = 62;
 
 /// Each has the slot of the question at its asker.
-#[derive(Debug)]
+#[derive(PartialEq, Debug)]
 pub(crate) enum Bulletin {
     /// The answer goes to this core.
     Ask(u64, CoreId),
@@ -53,26 +53,5 @@ impl Bulletin {
             ))),
             _ => Err(FrameError),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_bytes_are_frozen() {
-        let check = |bulletin: Bulletin, expected: &[u8]| {
-            let frame = Frame::Bulletin(bulletin);
-            assert_eq!(frame.encode().concat(), expected);
-            let came = Frame::decode(Bytes::copy_from_slice(expected)).unwrap();
-            assert_eq!(format!("{came:?}"), format!("{frame:?}"));
-        };
-        let ask = Bulletin::Ask(7, CoreId(2));
-        check(ask, b"\x01\x3c\x02\0\0\0\0\0\x07\0\0\0\0\0\0\0");
-        let lookup = Bulletin::Lookup(7, CoreId(2), Bytes::from_static(b"{}"));
-        check(lookup, b"\x01\x3e\x02\0\0\0\0\0\x07\0\0\0\0\0\0\0{}");
-        let tell = Bulletin::Tell(7, Bytes::from_static(b"{}"));
-        check(tell, b"\x01\x3d\0\0\0\0\0\0\x07\0\0\0\0\0\0\0{}");
     }
 }

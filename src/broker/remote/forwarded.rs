@@ -13,7 +13,7 @@ use super::{Answer, Question};
 use crate::Error;
 use crate::api::OffsetQuery;
 
-#[derive(Debug)]
+#[derive(PartialEq, Debug)]
 pub(crate) enum Forwarded {
     /// Batches from an offset on. The answer is `Records`.
     Read(GroupId, Offset),
@@ -113,46 +113,5 @@ impl TryFrom<RecordsV1> for Answer {
             Ok(batches) => Ok(batches.into()),
             Err(error) => Err(Error::try_from(error)?),
         }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use corelog_base::CoreId;
-    use corelog_record::{BatchBuilder, Codec};
-
-    use super::*;
-    use crate::remote::Frame;
-
-    #[test]
-    fn reads_and_appends_arrive() {
-        let mut builder = BatchBuilder::new(Codec::None);
-        builder.push(TimestampMs(1), None, Some(b"v"), &[]).unwrap();
-        let batch = builder.finish();
-        let header = corelog_record::verify(&batch).unwrap();
-        let (group, start, end) = (GroupId(4), Offset(3), Offset(9));
-        let asks = |forwarded| Frame::Question {
-            core: CoreId(1),
-            slot: 7,
-            question: Question::Forwarded(forwarded),
-        };
-        let answers = |read| Frame::Answer {
-            slot: 7,
-            answer: Answer::Records(read),
-        };
-        for frame in [
-            asks(Forwarded::Read(group, start)),
-            asks(Forwarded::Offset(group, OffsetQuery::Earliest)),
-            asks(Forwarded::Offset(
-                group,
-                OffsetQuery::AtTime(TimestampMs(5)),
-            )),
-            asks(Forwarded::Append(group, header, batch.clone())),
-            answers(Ok(batch.freeze())),
-            answers(Err(Error::OffsetOutOfRange { start, end })),
-        ] {
-            let came = Frame::decode(frame.encode().concat().into()).unwrap();
-            assert_eq!(format!("{came:?}"), format!("{frame:?}"));
-        }
     }
 }

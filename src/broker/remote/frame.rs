@@ -28,7 +28,7 @@ use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
-use super::bulletin::Bulletin;
+use super::bulletin::{self, Bulletin};
 use super::file::FileReportV1;
 use super::forwarded::{Forwarded, ForwardedV1, RecordsV1};
 use super::inspect::{InspectV1, InspectedV1};
@@ -77,9 +77,37 @@ const INSPECT: u8 = 30;
 const INSPECTED: u8 = 31;
 const FORWARDED: u8 = 50;
 const RECORDS: u8 = 51;
+/// Only these kinds are decoded. A test requires a recorded frame of each.
+const KINDS: &[u8] = &[
+    RAFT,
+    QUESTION,
+    ANSWER,
+    LEADERS,
+    COPIES,
+    QUESTION_2,
+    ADMITTED,
+    QUESTION_3,
+    ANSWER_3,
+    ASK_REPORT,
+    REPORT,
+    DISK,
+    FILE_REPORT,
+    POLICY,
+    ENVELOPE,
+    MIRROR,
+    INSPECT,
+    INSPECTED,
+    WITNESS,
+    TESTIMONY,
+    FORWARDED,
+    RECORDS,
+    bulletin::ASK,
+    bulletin::TELL,
+    bulletin::LOOKUP,
+];
 
 /// One message between two brokers.
-#[derive(Debug)]
+#[derive(PartialEq, Debug)]
 pub(crate) enum Frame {
     Raft(PeerMessage),
     Question {
@@ -112,7 +140,7 @@ pub(crate) enum Frame {
 }
 
 /// What a broker asks of another one.
-#[derive(Debug)]
+#[derive(PartialEq, Debug)]
 pub(crate) enum Question {
     Admin(AdminRequest),
     Quorum,
@@ -279,7 +307,7 @@ impl Frame {
         if bytes.len() < HEADER_BYTES || bytes.get_u8() != VERSION {
             return Err(FrameError);
         }
-        let kind = bytes.get_u8();
+        let kind = known_kind(bytes.get_u8())?;
         let (low, high) = (bytes.get_u16_le(), bytes.get_u32_le());
         let (core, clock) = (CoreId(low), i64::from(high) << 16 | i64::from(low));
         let slot = bytes.get_u64_le();
@@ -345,6 +373,10 @@ impl Frame {
             _ => Bulletin::decode(kind, core, slot, &bytes),
         }
     }
+}
+
+fn known_kind(kind: u8) -> std::result::Result<u8, FrameError> {
+    KINDS.contains(&kind).then_some(kind).ok_or(FrameError)
 }
 
 fn told_time(steady: TimestampMs, body: &[u8]) -> Told {

@@ -1,500 +1,422 @@
-use std::collections::BTreeMap;
+//! Compares frames with those that releases wrote, and checks that each variant has a sample.
 
-use corelog_base::{
-    LeaderEpoch, Member, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Random, Term,
-    TimestampMs, TopicId,
-};
+use corelog_base::{Random, Role};
 use corelog_cluster::{
-    Admission, ClusterId, ConfigChange, ConfigOperation, ConfigResource, FileReport, Kind,
-    MetadataReplica, NewPartitions, Node, NodeState, PolicyRequest, Reassignment, Survivor,
-    TopicSpec,
+    AclOperation, ConfigOperation, ConfigResource, Kind, MirrorRequest, NodeState, PatternType,
+    Permission, PolicyRequest, QuotaKind, ResourceType, ScramMechanism,
 };
-
-use corelog_consensus::Configuration;
-use corelog_coordinator::transactions::{Add, Protocol, Reply, Request, Verify};
-use corelog_log::{Position, SegmentFile};
+use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
 
 use super::*;
 use crate::Error;
-use crate::admin::CreatedTopic;
-use crate::api::{EndMarker, MarkerEpoch};
+use crate::api::{MarkerEpoch, OffsetQuery};
+use crate::findings::Severity;
+use crate::remote::samples::parts::Named;
+use crate::remote::samples::{errors, level_4, level_4_answers, level_5, level_6};
 
-const MEMBER: Member = Member {
-    node: NodeId(4),
-    id: 12,
-};
-
-fn sent(frame: &Frame) -> Frame {
-    let bytes = Bytes::from(frame.encode().concat());
-    for cut in 0..bytes.len() {
-        // What is cut short is refused, or ends at a border between two fields of a Raft message.
-        drop(Frame::decode(bytes.slice(..cut)));
-    }
-    Frame::decode(bytes).expect("what was encoded is decoded")
+/// Collects a part of each value that matches a pattern.
+macro_rules! pick {
+    ($values:expr, $pattern:pat => $part:expr) => {{
+        let mut parts = Vec::new();
+        for value in $values {
+            if let $pattern = value {
+                parts.push($part);
+            }
+        }
+        parts
+    }};
 }
 
-fn check_question(question: Question) {
-    let shown = format!("{question:?}");
-    match sent(&Frame::Question {
-        core: CoreId(3),
-        slot: 7,
-        question,
-    }) {
-        Frame::Question {
-            core: CoreId(3),
-            slot: 7,
-            question,
-        } => assert_eq!(format!("{question:?}"), shown),
-        other => panic!("{other:?}"),
-    }
-}
-
-fn check_answer(answer: Answer) {
-    let frame = Frame::Answer {
-        slot: u64::MAX,
-        answer: answer.clone(),
-    };
-    match sent(&frame) {
-        Frame::Answer { slot, answer: came } => assert_eq!((slot, came), (u64::MAX, answer)),
-        other => panic!("{other:?}"),
-    }
-}
-
-fn changes_of_every_kind() -> Vec<AdminRequest> {
-    let change = |operation, value: Option<&str>| ConfigChange {
-        name: "retention.ms".into(),
-        operation,
-        value: value.map(str::to_owned),
-    };
-    vec![
-        AdminRequest::CreateTopics {
-            topics: vec![TopicSpec {
-                name: "orders".into(),
-                partitions: -1,
-                replication: 3,
-                assignments: vec![(PartitionIndex(0), vec![NodeId(3), NodeId(1)])],
-                configs: vec![("a".into(), Some("b".into())), ("c".into(), None)],
-            }],
-            validate_only: true,
-        },
-        AdminRequest::DeleteTopics(vec![TopicId([7; 16]), TopicId([9; 16])]),
-        AdminRequest::AddPartitions {
-            topics: vec![NewPartitions {
-                topic: "orders".into(),
-                total: 12,
-                assignments: vec![vec![NodeId(1)], vec![NodeId(2)]],
-            }],
-            validate_only: false,
-        },
-        AdminRequest::AlterConfigs {
-            resources: vec![
-                (
-                    ConfigResource::Topic("orders".into()),
-                    vec![
-                        change(ConfigOperation::Set, Some("1")),
-                        change(ConfigOperation::Delete, None),
-                        change(ConfigOperation::Append, Some("x")),
-                        change(ConfigOperation::Subtract, Some("y")),
-                    ],
-                ),
-                (ConfigResource::Brokers, Vec::new()),
-                (ConfigResource::Broker(NodeId(4)), Vec::new()),
-                (ConfigResource::Group("billing".into()), Vec::new()),
-            ],
-            replace: true,
-            validate_only: false,
-        },
-        AdminRequest::RegisterNode {
-            cluster: ClusterId([5; 16]),
-            node: Node {
-                id: NodeId(2),
-                host: "b".into(),
-                port: 9092,
-                cores: 8,
-                rack: Some("r2".into()),
-                ..Node::default()
-            },
-        },
-        AdminRequest::ReserveProducerIds,
-    ]
-}
-
-fn changes_of_members() -> Vec<AdminRequest> {
-    vec![
-        AdminRequest::Reassign {
-            partitions: [None, Some(vec![NodeId(2), NodeId(1)])]
-                .map(|nodes| Reassignment {
-                    topic: "orders".into(),
-                    partition: PartitionIndex(3),
-                    nodes,
-                })
-                .to_vec(),
-            keeps_count: true,
-        },
-        AdminRequest::SetCopies(vec![("orders".into(), 3)]),
-        AdminRequest::SetNodeState {
-            node: NodeId(3),
-            state: NodeState::Leaving,
-        },
-        AdminRequest::Moved {
-            topic: TopicId([7; 16]),
-            partition: PartitionIndex(3),
-            replicas: vec![MEMBER],
-            epoch: 8,
-        },
-        AdminRequest::Admit(Admission {
-            name: "d:9292".into(),
-            incarnation: u64::MAX,
-            node: Some(NodeId(4)),
-        }),
-        AdminRequest::Force(Survivor {
-            topic: TopicId([7; 16]),
-            partition: PartitionIndex(3),
-            replica: MEMBER,
-        }),
-        AdminRequest::ReportFile(FileReport {
-            node: NodeId(2),
-            incarnation: 77,
-            values: [("log.retention.ms".into(), "-1".into())].into(),
-        }),
-        AdminRequest::Policy(PolicyRequest::set_entry("stage", None, Some(vec![1]))),
-        AdminRequest::Finalize {
-            level: 4,
-            validate_only: true,
-        },
-    ]
-}
-
-fn of_share_groups() -> Vec<shares::Request> {
-    let key = shares::Key {
-        group: "g".into(),
-        topic: TopicId([7; 16]),
-        partition: 3,
-    };
-    let member = "m".to_owned();
-    let mode = |mode| {
-        shares::Request::Acquire(shares::Acquire {
-            key: key.clone(),
-            member: member.clone(),
-            connection: shares::ConnectionId(u64::MAX),
-            from: Offset(4),
-            batches: vec![shares::Batch {
-                first: Offset(4),
-                last: Offset(6),
-                control: true,
-            }],
-            records_max: 9,
-            mode,
-        })
-    };
-    let release = |connection| shares::Request::Release {
-        key: key.clone(),
-        member: member.clone(),
-        connection,
-    };
-    vec![
-        shares::Request::Begin {
-            key: key.clone(),
-            start: Offset(1),
-        },
-        shares::Request::Next(shares::Next {
-            key: key.clone(),
-            log_start: Offset(2),
-        }),
-        shares::Request::Cut {
-            key: key.clone(),
-            read: Offset(3),
-            end: Offset(2),
-        },
-        mode(shares::Mode::Batches),
-        mode(shares::Mode::Records),
-        shares::Request::Acknowledge(shares::Acknowledge {
-            key: key.clone(),
-            member: member.clone(),
-            batches: vec![shares::Verdicts {
-                first: Offset(5),
-                last: Offset(6),
-                types: vec![1, -1],
-            }],
-        }),
-        release(None),
-        release(Some(shares::ConnectionId(8))),
-        shares::Request::Read(key.clone()),
-        shares::Request::Set {
-            key: key.clone(),
-            start: Offset(7),
-        },
-        shares::Request::Delete(key.clone()),
-    ]
-}
-
-#[test]
-fn questions_arrive_as_they_were_asked() {
-    let all = changes_of_every_kind().into_iter();
-    for question in all.chain(changes_of_members()) {
-        check_question(Question::Admin(question));
-    }
-    check_question(Question::Quorum);
-    check_question(Question::End(GroupId(8)));
-    for request in of_share_groups() {
-        check_question(Question::Share(GroupId(8), request));
-    }
-    let (group, producer, epoch) = (GroupId(8), ProducerId(1 << 40), ProducerEpoch(3));
-    let by = corelog_coordinator::Producer {
-        id: producer,
-        epoch,
-    };
-    let partitions = BTreeMap::from([("a".into(), [1, 7].into()), ("b".into(), [0].into())]);
-    for protocol in [Protocol::Classic, Protocol::Epochs] {
-        let add = Request::Add(Add {
-            id: "t".into(),
-            producer: by,
-            protocol,
-            partitions: partitions.clone(),
-        });
-        check_question(Question::Transaction(group, add));
-    }
-    let verify = Request::Verify(Verify {
-        id: "t".into(),
-        producer: by,
-        partitions: vec![("b".into(), 3), ("a".into(), 1)],
-    });
-    check_question(Question::Transaction(group, verify));
-    let item = |rule| MarkerItem {
-        group,
-        producer,
-        epoch,
-        marker: EndMarker {
-            committed: true,
-            coordinator_epoch: 12,
-        },
-        rule,
-    };
-    let rules = [MarkerEpoch::AtLeast, MarkerEpoch::Above];
-    check_question(Question::Markers(rules.map(item).to_vec()));
-}
-
-#[test]
-fn answers_about_share_groups_arrive() {
-    check_answer(Answer::End(Ok(Offset(9))));
-    let acquired = shares::Acquired {
-        first: Offset(3),
-        last: Offset(5),
-        count: 2,
-    };
-    let position = shares::Position {
-        start: Offset(3),
-        done: 1,
-    };
-    for reply in [
-        shares::Reply::Done,
-        shares::Reply::Unknown,
-        shares::Reply::Next(None),
-        shares::Reply::Next(Some(Offset(3))),
-        shares::Reply::Acquired(vec![acquired]),
-        shares::Reply::Position(position),
-    ] {
-        check_answer(Answer::Share(reply));
-    }
-}
-
-#[test]
-fn answers_arrive_with_every_error() {
-    let error = |text: &str| text.to_owned();
-    let errors = [
-        Error::UnknownPartition,
-        Error::Stopping,
-        Error::TimedOut,
-        Error::NotLeader {
-            leader: Some(NodeId(3)),
-            epoch: LeaderEpoch(-1),
-        },
-        Error::OffsetOutOfRange {
-            start: Offset(5),
-            end: Offset(i64::MAX),
-        },
-        Error::InvalidBatch(error("a")),
-        Error::Storage(error("b")),
-        Error::ReadOnly(error("c")),
-        Error::NotController { leader: None },
-        Error::Cluster(corelog_cluster::Error {
-            kind: Kind::Malformed,
-            message: error("d"),
-        }),
+fn named_frames() -> Named<Frame> {
+    let levels = [
+        level_4::frames(),
+        level_4_answers::frames(),
+        errors::frames(),
+        level_5::frames(),
+        level_6::frames(),
     ];
-    let done = errors.iter().cloned().map(Err).chain([Ok(())]).collect();
-    let applied = LogIndex(77);
-    check_answer(Answer::Admin {
-        applied,
-        reply: Ok(AdminReply::Done(done)),
+    levels.into_iter().flatten().collect()
+}
+
+fn frames() -> Vec<Frame> {
+    named_frames().into_iter().map(|(_, frame)| frame).collect()
+}
+
+fn questions() -> Vec<Question> {
+    pick!(frames(), Frame::Question { question, .. } => question)
+}
+
+fn admin_requests() -> Vec<AdminRequest> {
+    pick!(questions(), Question::Admin(request) => request)
+}
+
+fn answers() -> Vec<Answer> {
+    pick!(frames(), Frame::Answer { answer, .. } => answer)
+}
+
+fn encode(frame: &Frame) -> Vec<u8> {
+    frame.encode().concat()
+}
+
+fn decode(bytes: &[u8]) -> Option<Frame> {
+    Frame::decode(Bytes::copy_from_slice(bytes)).ok()
+}
+
+#[test]
+fn frames_are_as_recorded() {
+    let sample = |(name, frame)| {
+        let sample = Sample::new(name, frame, encode, decode);
+        if name == "answer/quorum/clock" {
+            sample.extended(adds_wall_clock)
+        } else {
+            sample
+        }
+    };
+    let samples: Vec<_> = named_frames().into_iter().map(sample).collect();
+    check_recorded("broker.txt", &samples);
+}
+
+/// Since 3d94421, a mark and the wall clock stand between the header and the archive. Earlier
+/// releases skip these 16 bytes: they read an archive from its end, and its alignment stays.
+fn adds_wall_clock(released: &[u8], today: &[u8]) -> bool {
+    released == [&today[..HEADER_BYTES], &today[HEADER_BYTES + 16..]].concat()
+}
+
+#[test]
+fn each_kind_has_a_sample() {
+    assert_contains_all(frames().iter().map(|frame| encode(frame)[1]), KINDS);
+}
+
+#[test]
+fn each_frame_has_a_sample() {
+    assert_each_variant!(
+        frames(),
+        [
+            Frame::Raft(_),
+            Frame::Question { .. },
+            Frame::Answer { .. },
+            Frame::Leaders(_),
+            Frame::Isr(_),
+            Frame::AskReport { .. },
+            Frame::Report { .. },
+            Frame::Disk(_),
+            Frame::AskWitness(..),
+            Frame::Testimony(..),
+            Frame::Bulletin(Bulletin::Ask(..)),
+            Frame::Bulletin(Bulletin::Tell(..)),
+            Frame::Bulletin(Bulletin::Lookup(..)),
+        ]
+    );
+    let findings = pick!(frames(), Frame::Report { report, .. } => report.findings).concat();
+    let severities = findings.iter().map(|finding| finding.severity);
+    assert_each_variant!(severities, [Severity::Problem, Severity::Warning]);
+}
+
+#[test]
+fn each_question_has_a_sample() {
+    assert_each_variant!(
+        questions(),
+        [
+            Question::Admin(_),
+            Question::Quorum,
+            Question::Markers(_),
+            Question::Transaction(..),
+            Question::Share(..),
+            Question::End(_),
+            Question::Remains(_),
+            Question::Inspect(_, Inspection::State),
+            Question::Inspect(_, Inspection::Read),
+            Question::Inspect(_, Inspection::Holds(_)),
+            Question::Forwarded(Forwarded::Read(..)),
+            Question::Forwarded(Forwarded::Append(..)),
+            Question::Forwarded(Forwarded::Offset(..)),
+            Question::Segment(_, SegmentPart::List),
+            Question::Segment(_, SegmentPart::Map(_)),
+            Question::Segment(_, SegmentPart::Bytes(..)),
+            Question::Segment(_, SegmentPart::Aside(_)),
+            Question::Segment(_, SegmentPart::Records { .. }),
+        ]
+    );
+    let queries = pick!(questions(), Question::Forwarded(Forwarded::Offset(_, query)) => query);
+    assert_each_variant!(
+        queries,
+        [
+            OffsetQuery::Latest,
+            OffsetQuery::Earliest,
+            OffsetQuery::AtTime(_),
+            OffsetQuery::MaxTimestamp,
+            OffsetQuery::EarliestLocal,
+            OffsetQuery::LatestTiered,
+        ]
+    );
+    let markers = pick!(questions(), Question::Markers(markers) => markers).concat();
+    let rules = markers.iter().map(|marker| marker.rule);
+    assert_each_variant!(rules, [MarkerEpoch::AtLeast, MarkerEpoch::Above]);
+}
+
+#[test]
+fn each_question_for_a_coordinator_has_a_sample() {
+    use shares::Mode;
+    use transactions::Protocol;
+    use transactions::Request::{Add, Describe, End, Init, List, Verify};
+    let requests = pick!(questions(), Question::Transaction(_, request) => request);
+    assert_each_variant!(&requests, [Add(_), Verify(_)], never_sent: Init(_) | End(_) | List(_) | Describe(_));
+    let protocols = pick!(requests, Add(add) => add.protocol);
+    assert_each_variant!(protocols, [Protocol::Classic, Protocol::Epochs]);
+    let requests = pick!(questions(), Question::Share(_, request) => request);
+    assert_each_variant!(
+        &requests,
+        [
+            shares::Request::Begin { .. },
+            shares::Request::Next(_),
+            shares::Request::Cut { .. },
+            shares::Request::Acquire(_),
+            shares::Request::Acknowledge(_),
+            shares::Request::Release { .. },
+            shares::Request::Read(_),
+            shares::Request::Set { .. },
+            shares::Request::Delete(_),
+        ]
+    );
+    let modes = pick!(requests, shares::Request::Acquire(acquire) => acquire.mode);
+    assert_each_variant!(modes, [Mode::Batches, Mode::Records]);
+}
+
+#[test]
+fn each_admin_request_has_a_sample() {
+    use AdminRequest::*;
+    assert_each_variant!(
+        admin_requests(),
+        [
+            CreateTopics { .. },
+            DeleteTopics(_),
+            AddPartitions { .. },
+            AlterConfigs { .. },
+            RegisterNode { .. },
+            ReportFile(_),
+            ReserveProducerIds,
+            Reassign { .. },
+            SetCopies(_),
+            SetNodeState { .. },
+            Moved { .. },
+            Force(_),
+            Admit(_),
+            Finalize { .. },
+            Policy(_),
+            Mirror(_),
+            Envelope(..),
+        ]
+    );
+    let states = pick!(admin_requests(), SetNodeState { state, .. } => state);
+    assert_each_variant!(
+        states,
+        [NodeState::Active, NodeState::Draining, NodeState::Leaving]
+    );
+    let resources = pick!(admin_requests(), AlterConfigs { resources, .. } => resources).concat();
+    assert_each_variant!(
+        resources.iter().map(|(resource, _)| resource),
+        [
+            ConfigResource::Topic(_),
+            ConfigResource::Brokers,
+            ConfigResource::Broker(_),
+            ConfigResource::Group(_),
+        ]
+    );
+    let changes = resources.iter().flat_map(|(_, changes)| changes);
+    assert_each_variant!(
+        changes.map(|change| change.operation),
+        [
+            ConfigOperation::Set,
+            ConfigOperation::Delete,
+            ConfigOperation::Append,
+            ConfigOperation::Subtract,
+        ]
+    );
+    let mirrors = pick!(admin_requests(), Mirror(requests) => requests).concat();
+    assert_each_variant!(
+        &mirrors,
+        [MirrorRequest::Create(..), MirrorRequest::Set(..)]
+    );
+    let roles = mirrors.iter().map(|request| match request {
+        MirrorRequest::Create(_, target) | MirrorRequest::Set(_, target) => target.role,
     });
-    for error in errors {
-        check_answer(Answer::End(Err(error.clone())));
-        let reply = Err(error.clone());
-        check_answer(Answer::Admin { applied, reply });
-        check_answer(Answer::Quorum(Err(error), None));
-    }
+    assert_each_variant!(
+        roles,
+        [Role::Writable, Role::Fenced, Role::Mirror, Role::Promoting]
+    );
+}
+
+fn assert_contains_all<T: PartialEq + std::fmt::Debug>(found: impl Iterator<Item = T>, all: &[T]) {
+    let found: Vec<T> = found.collect();
+    let missing: Vec<_> = all.iter().filter(|one| !found.contains(one)).collect();
+    assert!(missing.is_empty(), "no sample of {missing:?}");
 }
 
 #[test]
-fn answers_of_each_kind_arrive() {
-    let applied = LogIndex(77);
-
-    let reply = Ok(AdminReply::ProducerIds(1_000..2_000));
-    check_answer(Answer::Admin { applied, reply });
-    let created = CreatedTopic {
-        id: TopicId([1; 16]),
-        partitions: PartitionIndex(12),
-        replication: 3,
-        configs: BTreeMap::from([("a".into(), "b".into())]),
-    };
-    check_answer(Answer::Admin {
-        applied,
-        reply: Ok(AdminReply::Created(vec![Ok(created)])),
-    });
-    let quorum = Quorum {
-        leader: NodeId(1),
-        epoch: LeaderEpoch(4),
-        high_watermark: 90,
-        log_end: 91,
-        voters: vec![NodeId(1), NodeId(2)],
-    };
-    let clock = crate::api::Told {
-        steady: TimestampMs(1_700_000_000_123),
-        wall: TimestampMs(1_800_000_000_456),
-    };
-    check_answer(Answer::Quorum(Ok(quorum), Some(clock)));
-    check_answer(Answer::Produced(vec![Ok(Produced {
-        base: Offset(9),
-        log_start: Offset(1),
-        append_time: TimestampMs(-1),
-    })]));
-    let each = corelog_coordinator::Error::ALL.iter().copied();
-    let each = each.map(Err).chain([Ok(())]).collect();
-    check_answer(Answer::Transaction(Ok(Reply::Partitions(each))));
-    check_answer(Answer::Transaction(Ok(Reply::Done)));
-    let refused = corelog_coordinator::Error::Loading;
-    check_answer(Answer::Transaction(Err(refused)));
+fn each_policy_request_has_a_sample() {
+    use PolicyRequest::*;
+    let requests = pick!(admin_requests(), AdminRequest::Policy(request) => request);
+    assert_each_variant!(
+        &requests,
+        [
+            AlterUsers(_),
+            FirstUser { .. },
+            CreateAcls(_),
+            DeleteAcls(_),
+            AlterQuotas { .. },
+            SetEntry { .. },
+        ]
+    );
+    let acls = pick!(&requests, CreateAcls(acls) => acls.clone()).concat();
+    assert_contains_all(acls.iter().map(|acl| acl.resource_type), ResourceType::ALL);
+    assert_contains_all(acls.iter().map(|acl| acl.pattern_type), PatternType::ALL);
+    assert_contains_all(acls.iter().map(|acl| acl.operation), AclOperation::ALL);
+    assert_contains_all(acls.iter().map(|acl| acl.permission), Permission::ALL);
+    let quotas = pick!(&requests, AlterQuotas { changes, .. } => changes.clone()).concat();
+    let values = quotas.iter().flat_map(|change| &change.values);
+    assert_contains_all(values.map(|(kind, _)| *kind), &QuotaKind::ALL);
+    let users = pick!(requests, AlterUsers(changes) => changes).concat();
+    let set = users.iter().flat_map(|user| &user.set);
+    let deleted = users.iter().flat_map(|user| user.delete.iter().copied());
+    let mechanisms = set
+        .map(corelog_cluster::Credential::mechanism)
+        .chain(deleted);
+    assert_each_variant!(mechanisms, [ScramMechanism::Sha256, ScramMechanism::Sha512]);
 }
 
 #[test]
-fn files_of_a_partition_arrive() {
-    let segment = SegmentFile {
-        base_offset: Offset(1),
-        last: Position {
-            index: LogIndex(2),
-            term: Term(3),
-            next_offset: Offset(4),
-        },
-        bytes: 5,
-        generation: 6,
-        begun: TimestampMs(7),
-    };
-    let parts = [
-        SegmentPart::List,
-        SegmentPart::Map(segment),
-        SegmentPart::Bytes(segment, 1 << 33),
-        SegmentPart::Aside(Offset(12)),
-        SegmentPart::Records {
-            from: Offset(12),
-            skip: 1 << 33,
-            bytes: 1 << 20,
-        },
-    ];
-    for part in parts {
-        check_question(Question::Segment(GroupId(8), part));
-    }
-    let list = SegmentPiece::List {
-        segments: vec![segment; 2],
-        aside: vec![Offset(3), Offset(9)],
-    };
-    let data = SegmentPiece::Data(Bytes::from_static(b"records"));
-    for told in [Ok(list), Ok(data), Err(Error::Stopping)] {
-        check_answer(Answer::Segment(told));
-    }
+fn each_answer_has_a_sample() {
+    use transactions::Reply::{Described, Done, Listed, Partitions, Producer};
+    assert_each_variant!(
+        answers(),
+        [
+            Answer::Admin { reply: Ok(_), .. },
+            Answer::Admin { reply: Err(_), .. },
+            Answer::Quorum(Ok(_), _),
+            Answer::Quorum(Err(_), _),
+            Answer::Produced(_),
+            Answer::Transaction(Ok(_)),
+            Answer::Transaction(Err(_)),
+            Answer::Share(shares::Reply::Done),
+            Answer::Share(shares::Reply::Unknown),
+            Answer::Share(shares::Reply::Next(_)),
+            Answer::Share(shares::Reply::Acquired(_)),
+            Answer::Share(shares::Reply::Position(_)),
+            Answer::End(Ok(_)),
+            Answer::End(Err(_)),
+            Answer::Remains(Ok(_)),
+            Answer::Remains(Err(_)),
+            Answer::Inspected(_),
+            Answer::Records(Ok(_)),
+            Answer::Records(Err(_)),
+            Answer::Segment(Ok(SegmentPiece::List { .. })),
+            Answer::Segment(Ok(SegmentPiece::Data(_))),
+            Answer::Segment(Err(_)),
+        ]
+    );
+    let replies = pick!(answers(), Answer::Admin { reply: Ok(reply), .. } => reply);
+    assert_each_variant!(
+        replies,
+        [
+            AdminReply::Created(_),
+            AdminReply::Done(_),
+            AdminReply::ProducerIds(_),
+            AdminReply::Admitted { .. },
+        ]
+    );
+    let replies = pick!(answers(), Answer::Transaction(Ok(reply)) => reply);
+    assert_each_variant!(replies, [Done, Partitions(_)], never_sent: Producer(_) | Listed(_) | Described(_));
+}
+
+fn broker_errors() -> Vec<Error> {
+    pick!(answers(), Answer::Admin { reply: Err(error), .. } => error)
 }
 
 #[test]
-fn a_node_is_told_that_it_may_join() {
-    let applied = LogIndex(77);
-    check_answer(Answer::Admin {
-        applied,
-        reply: Ok(AdminReply::Admitted {
-            replica: MEMBER,
-            cluster: ClusterId([5; 16]),
-            members: vec![MetadataReplica {
-                replica: MEMBER,
-                name: "d:9292".into(),
-                incarnation: 7,
-            }],
-        }),
-    });
+fn each_error_has_a_sample() {
+    assert_each_variant!(
+        broker_errors(),
+        [
+            Error::UnknownPartition,
+            Error::UnknownTopicId,
+            Error::EpochFenced,
+            Error::EpochUnknown,
+            Error::OffsetNotAvailable,
+            Error::NotEnoughReplicas,
+            Error::NotEnoughReplicasAfterAppend,
+            Error::TimedOut,
+            Error::ProducerFenced,
+            Error::SequenceGap,
+            Error::SequenceForgotten,
+            Error::NotInTransaction,
+            Error::OutsideTransaction,
+            Error::TransactionsFull,
+            Error::CoordinatorFenced,
+            Error::TooLarge,
+            Error::DiskFull,
+            Error::Stalled,
+            Error::Stopping,
+            Error::NotLeader { .. },
+            Error::OffsetOutOfRange { .. },
+            Error::InvalidBatch(_),
+            Error::Storage(_),
+            Error::ReadOnly(_),
+            Error::NotController { .. },
+            Error::Cluster(_),
+        ],
+        // These only answer a client of the node itself.
+        never_sent: Error::TopicForbidden | Error::Mirror(_)
+    );
+    let errors = pick!(answers(), Answer::Transaction(Err(error)) => error);
+    assert_contains_all(errors.into_iter(), corelog_coordinator::Error::ALL);
 }
 
 #[test]
-fn a_node_says_what_it_has_of_a_partition() {
-    check_question(Question::Remains(GroupId(8)));
-    let copy = RemainingReplica {
-        replica: MEMBER,
-        last: (Term(3), LogIndex(1 << 40)),
-        offsets: Offset(5)..Offset(9),
-        is_whole: true,
-        configuration: Configuration {
-            voters: vec![MEMBER],
-            epoch: 7,
-            ..Configuration::default()
-        },
-    };
-    check_answer(Answer::Remains(Ok(None)));
-    check_answer(Answer::Remains(Ok(Some(copy))));
-    check_answer(Answer::Remains(Err(Error::TimedOut)));
-}
-
-#[test]
-fn leaders_are_told() {
-    let news = vec![LeaderNews {
-        group: GroupId(12),
-        leadership: Leadership {
-            leader: Some(NodeId(3)),
-            epoch: LeaderEpoch(9),
-        },
-    }];
-    match sent(&Frame::Leaders(news.clone())) {
-        Frame::Leaders(came) => assert_eq!(came, news),
-        other => panic!("{other:?}"),
-    }
-}
-
-#[test]
-fn copies_that_are_behind_are_told() {
-    let behind = crate::Behind {
-        node: NodeId(2),
-        since: TimestampMs(77),
-        has_forgotten: true,
-    };
-    let news = vec![(GroupId(12), vec![behind]), (GroupId(13), Vec::new())];
-    match sent(&Frame::Isr(news.clone())) {
-        Frame::Isr(came) => assert_eq!(came, news),
-        other => panic!("{other:?}"),
-    }
+fn each_refusal_of_the_controller_has_a_sample() {
+    use ResourceType::{Cluster, DelegationToken, Group, Topic, TransactionalId, User};
+    assert_each_variant!(
+        pick!(broker_errors(), Error::Cluster(refusal) => refusal.kind),
+        [
+            Kind::InvalidTopic,
+            Kind::TopicExists,
+            Kind::UnknownTopic,
+            Kind::UnknownTopicId,
+            Kind::InvalidPartitions,
+            Kind::InvalidReplicationFactor,
+            Kind::InvalidReplicaAssignment,
+            Kind::InvalidConfig,
+            Kind::InvalidRequest,
+            Kind::PolicyViolation,
+            Kind::DeletionDisabled,
+            Kind::Malformed,
+            Kind::NothingMoves,
+            Kind::LevelTooLow,
+            Kind::UnacceptableCredential,
+            Kind::UnknownCredential,
+            Kind::Conflict,
+            Kind::Forbidden(Topic),
+            Kind::Forbidden(Group),
+            Kind::Forbidden(Cluster),
+        ],
+        never_sent: Kind::Forbidden(TransactionalId | DelegationToken | User)
+    );
 }
 
 /// A stranger's bytes are refused or mean something; they never end the process.
 #[test]
 fn no_bytes_end_the_process() {
     let mut random = Random::new(3);
-    let frame = Frame::Question {
-        core: CoreId(0),
-        slot: 1,
-        question: Question::Admin(AdminRequest::DeleteTopics(vec![TopicId([7; 16]); 3])),
-    };
-    let bytes = frame.encode().concat();
-    for _ in 0..20_000 {
-        let mut mutant = bytes.clone();
-        for _ in 0..1 + random.next_u64() % 4 {
-            let at = random.next_u64() as usize % mutant.len();
-            mutant[at] = random.next_u64() as u8;
+    for bytes in frames().iter().map(encode) {
+        for cut in 0..bytes.len() {
+            drop(decode(&bytes[..cut]));
         }
-        drop(Frame::decode(Bytes::from(mutant)));
+        for _ in 0..200 {
+            let mut mutant = bytes.clone();
+            for _ in 0..1 + random.next_u64() % 4 {
+                let at = random.next_u64() as usize % mutant.len();
+                mutant[at] = random.next_u64() as u8;
+            }
+            drop(decode(&mutant));
+        }
     }
 }

@@ -4,6 +4,8 @@
 //! The transport belongs to whoever implements [`Peers`]; here is only what the frames mean. A frame
 //! may be lost at any time: Raft repeats its messages, a request ends with its deadline or with the
 //! connection, and leaderships are told again once a node is reachable again.
+//!
+//! `tests/released/frames/broker.txt` has each frame as releases wrote it; `samples` has its value.
 
 mod bulletin;
 mod file;
@@ -12,6 +14,8 @@ mod frame;
 mod inspect;
 mod mirror;
 mod report;
+#[cfg(test)]
+mod samples;
 mod segments;
 mod v1;
 mod v2;

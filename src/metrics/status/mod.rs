@@ -12,6 +12,8 @@ mod merge;
 mod merge_test;
 mod outage;
 mod report;
+#[cfg(test)]
+mod report_test;
 
 pub use cluster::{Detail, Finding, Move, Node, Resource, Status, Topic};
 pub(crate) use history::History;

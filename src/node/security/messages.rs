@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// All but `Join` need the certificate of a node or an operator. It has no `Debug`, because of the token.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Request {
     Join {
@@ -31,6 +32,7 @@ pub(super) enum Request {
 
 /// Who shows a token.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq))]
 pub(super) struct Machine {
     /// The same in all its attempts to join.
     pub(super) secret: String,
@@ -42,6 +44,7 @@ pub(super) struct Machine {
 
 /// These need an operator's certificate, and feature level 6.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Manage {
     RecordToken {
@@ -57,6 +60,7 @@ pub(super) enum Manage {
 
 /// Of replacing the authority. `new` is a fingerprint.
 #[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Step {
     /// Its reply is the authority that the node has added, now or before.
@@ -73,6 +77,7 @@ pub(super) enum Step {
 
 /// It has no `Debug`, because of the key.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Reply {
     Authority {
@@ -145,3 +150,7 @@ impl Status {
         self.stage >= stage && (stage < Stage::Dial || self.plain_links == 0)
     }
 }
+
+#[cfg(test)]
+#[path = "messages_test.rs"]
+mod tests;

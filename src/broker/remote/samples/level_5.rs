@@ -1,0 +1,314 @@
+//! Samples of the frames that nodes send from feature level 5 on.
+
+use bytes::Bytes;
+use corelog_base::{
+    CoreId, GroupId, LeaderEpoch, NodeId, Offset, PartitionIndex, Term, TimestampMs,
+};
+use corelog_cluster::{
+    Acl, AclOperation, Credential, FileReport, Kind, PatternType, Permission, PolicyRequest,
+    QuotaChange, QuotaEntity, QuotaKind, QuotaName, ReplicaSize, ResourceType, ScramMechanism,
+    SecurityEntry, UserChange,
+};
+use corelog_log::LogEnd;
+use corelog_record::{BatchBuilder, Codec};
+
+use super::errors::refusal;
+use super::parts::{CORE, GROUP, Named, SLOT, answer, ask, ask_controller, framed, quorum};
+use crate::admin::AdminRequest;
+use crate::api::{Inspected, Inspection, Leadership, OffsetQuery, Told};
+use crate::findings::{Severity, Summary};
+use crate::remote::{Answer, Bulletin, Forwarded, Frame, Question};
+use crate::report::{DiskReport, Led, Link, Report};
+use crate::testimony::{LedThere, Testimony};
+use crate::{Behind, Error};
+
+pub(in crate::remote) fn frames() -> Named<Frame> {
+    let ask_report = Frame::AskReport {
+        core: CORE,
+        slot: SLOT,
+    };
+    let report = |report| Frame::Report {
+        slot: SLOT,
+        report: Box::new(report),
+    };
+    let lost = vec![NodeId(2), NodeId(1)];
+    let figures = Bulletin::Tell(SLOT, Bytes::from_static(b"figures"));
+    let mut frames = vec![
+        ("health/ask", ask_report),
+        ("health/report", report(health())),
+        ("health/report/empty", report(Report::default())),
+        ("disk", disk()),
+        ("witness/ask", Frame::AskWitness(SLOT, CORE, lost)),
+        ("witness/testimony", testimony()),
+        ("bulletin/ask", Frame::Bulletin(Bulletin::Ask(SLOT, CORE))),
+        ("bulletin/tell", Frame::Bulletin(figures)),
+        ("admin/report-file", ask_controller(file_report())),
+    ];
+    frames.extend(framed(policy(), |request| {
+        ask_controller(AdminRequest::Policy(request))
+    }));
+    frames.extend(framed(inspections(), |what| {
+        ask(Question::Inspect(GROUP, what))
+    }));
+    frames.extend(framed(forwarded(), |what| ask(Question::Forwarded(what))));
+    frames.extend(framed(answers(), answer));
+    frames.extend(framed(refused_changes(), refusal));
+    frames
+}
+
+fn health() -> Report {
+    let problem = Summary {
+        node: Some(NodeId(2)),
+        kind: "kind".into(),
+        severity: Severity::Problem,
+        partitions: vec![("orders".into(), PartitionIndex(3))],
+        partition_count: 4,
+        why: "the reason".into(),
+        command: Some("the command".into()),
+    };
+    let warning = Summary {
+        node: None,
+        severity: Severity::Warning,
+        command: None,
+        ..problem.clone()
+    };
+    let led = |group, epoch| Led {
+        group: GroupId(group),
+        epoch: LeaderEpoch(epoch),
+        out_of_sync: Vec::new(),
+        lagging: Vec::new(),
+        is_changing: false,
+    };
+    let lacking = Led {
+        out_of_sync: vec![Behind {
+            node: NodeId(9),
+            since: TimestampMs(10),
+            has_forgotten: true,
+        }],
+        lagging: vec![NodeId(11)],
+        ..led(7, 8)
+    };
+    let changing = Led {
+        is_changing: true,
+        ..led(12, 13)
+    };
+    Report {
+        findings: vec![problem, warning],
+        led: vec![led(5, 6), lacking, changing],
+        unfit: vec![GroupId(14)],
+        is_unfit: true,
+        broken: vec![Link {
+            from: CoreId(15),
+            node: NodeId(16),
+            core: CoreId(17),
+        }],
+    }
+}
+
+fn disk() -> Frame {
+    let replica = |group, bytes, is_complete| ReplicaSize {
+        group: GroupId(group),
+        bytes,
+        is_complete,
+    };
+    Frame::Disk(DiskReport {
+        free_bytes: 1 << 40,
+        replicas: vec![replica(2, 3, true), replica(4, 5, false)],
+    })
+}
+
+fn testimony() -> Frame {
+    let led = |group, leader, epoch, out_of_sync| LedThere {
+        group: GroupId(group),
+        leadership: Leadership {
+            leader,
+            epoch: LeaderEpoch(epoch),
+        },
+        out_of_sync,
+    };
+    let testimony = Testimony {
+        reached: vec![NodeId(2), NodeId(1)],
+        led: vec![
+            led(3, Some(NodeId(4)), 5, vec![NodeId(6)]),
+            led(7, None, 8, Vec::new()),
+        ],
+        metadata_end: 9,
+    };
+    Frame::Testimony(SLOT, testimony)
+}
+
+fn file_report() -> AdminRequest {
+    AdminRequest::ReportFile(FileReport {
+        node: NodeId(2),
+        incarnation: 77,
+        values: [("log.retention.ms".into(), "-1".into())].into(),
+    })
+}
+
+pub(super) fn credential(mechanism: ScramMechanism) -> Credential {
+    Credential::new(mechanism, 4096, b"salt", b"stored key", b"server key")
+}
+
+/// Each operation once, and each resource type, pattern type and permission at least once.
+fn acls() -> Vec<Acl> {
+    use AclOperation::*;
+    use PatternType::{Literal, Prefixed};
+    use Permission::{Allow, Deny};
+    use ResourceType::{Cluster, DelegationToken, Group, Topic, TransactionalId, User};
+    let rows = [
+        (User, Prefixed, All, Allow),
+        (Group, Prefixed, Read, Deny),
+        (Topic, Literal, Write, Allow),
+        (Topic, Literal, Create, Allow),
+        (Topic, Literal, Delete, Allow),
+        (Topic, Literal, Alter, Allow),
+        (Topic, Literal, Describe, Allow),
+        (Cluster, Literal, ClusterAction, Deny),
+        (Topic, Literal, DescribeConfigs, Allow),
+        (Topic, Literal, AlterConfigs, Allow),
+        (Cluster, Literal, IdempotentWrite, Allow),
+        (User, Literal, CreateTokens, Allow),
+        (DelegationToken, Literal, DescribeTokens, Allow),
+        (TransactionalId, Literal, TwoPhaseCommit, Allow),
+    ];
+    let acl = |(resource_type, pattern_type, operation, permission)| Acl {
+        resource_type,
+        pattern_type,
+        name: "name".into(),
+        principal: "User:ann".into(),
+        host: "*".into(),
+        operation,
+        permission,
+    };
+    rows.map(acl).to_vec()
+}
+
+fn policy() -> Named<PolicyRequest> {
+    let change = UserChange {
+        name: "ann".into(),
+        set: vec![credential(ScramMechanism::Sha256)],
+        delete: vec![ScramMechanism::Sha512],
+    };
+    let first_user = PolicyRequest::FirstUser {
+        name: "admin".into(),
+        credentials: vec![credential(ScramMechanism::Sha512)],
+        acls: acls()[..1].to_vec(),
+    };
+    let entry = |key: &str, value| SecurityEntry {
+        key: key.into(),
+        value,
+    };
+    let set_entry = PolicyRequest::SetEntry {
+        expected: entry("expected", None),
+        new: entry("new", Some(b"value".to_vec())),
+    };
+    let quotas = |user, client_id, validate_only| PolicyRequest::AlterQuotas {
+        changes: vec![QuotaChange {
+            entity: QuotaEntity {
+                user,
+                client_id,
+                ip: None,
+            },
+            values: vec![
+                (QuotaKind::Produce, Some(1.5)),
+                (QuotaKind::Fetch, Some(2.5)),
+                (QuotaKind::Request, Some(3.5)),
+                (QuotaKind::Mutation, None),
+            ],
+        }],
+        validate_only,
+    };
+    let named = |name: &str| Some(QuotaName::Named(name.into()));
+    let default = Some(QuotaName::Default);
+    vec![
+        (
+            "policy/alter-users",
+            PolicyRequest::AlterUsers(vec![change]),
+        ),
+        ("policy/first-user", first_user),
+        ("policy/create-acls", PolicyRequest::CreateAcls(acls())),
+        (
+            "policy/delete-acls",
+            PolicyRequest::DeleteAcls(acls()[..2].to_vec()),
+        ),
+        ("policy/quotas", quotas(named("ann"), named("app"), false)),
+        ("policy/quotas/validate", quotas(default, None, true)),
+        ("policy/set-entry", set_entry),
+    ]
+}
+
+fn inspections() -> Named<Inspection> {
+    let end = LogEnd {
+        offset: Offset(2),
+        term: Term(3),
+    };
+    vec![
+        ("ask/inspect/state", Inspection::State),
+        ("ask/inspect/read", Inspection::Read),
+        ("ask/inspect/holds", Inspection::Holds(end)),
+    ]
+}
+
+fn forwarded() -> Named<Forwarded> {
+    let mut batch = BatchBuilder::new(Codec::None);
+    batch.push(TimestampMs(1), None, Some(b"v"), &[]).unwrap();
+    let batch = batch.finish();
+    let header = corelog_record::verify(&batch).unwrap();
+    let offset = |query| Forwarded::Offset(GROUP, query);
+    vec![
+        ("ask/read", Forwarded::Read(GROUP, Offset(3))),
+        ("ask/append", Forwarded::Append(GROUP, header, batch)),
+        (
+            "ask/offset/time",
+            offset(OffsetQuery::AtTime(TimestampMs(5))),
+        ),
+        ("ask/offset/latest", offset(OffsetQuery::Latest)),
+        ("ask/offset/earliest", offset(OffsetQuery::Earliest)),
+        ("ask/offset/max-time", offset(OffsetQuery::MaxTimestamp)),
+        ("ask/offset/local", offset(OffsetQuery::EarliestLocal)),
+        ("ask/offset/tiered", offset(OffsetQuery::LatestTiered)),
+    ]
+}
+
+fn answers() -> Named<Answer> {
+    let only = |fact: u8| {
+        Answer::Inspected(Some(Inspected {
+            has_state: fact == 0,
+            is_corrupt: fact == 1,
+            is_read: fact == 2,
+            holds: fact == 3,
+        }))
+    };
+    // Release 23bcccd sends one clock, which stands for both.
+    let time = TimestampMs(1_700_000_000_123);
+    let clock = Told {
+        steady: time,
+        wall: time,
+    };
+    let batches = Bytes::from_static(b"batches");
+    vec![
+        ("answer/inspected/has-state", only(0)),
+        ("answer/inspected/is-corrupt", only(1)),
+        ("answer/inspected/is-read", only(2)),
+        ("answer/inspected/holds", only(3)),
+        ("answer/inspected/not-yet", Answer::Inspected(None)),
+        ("answer/records", Answer::Records(Ok(batches))),
+        (
+            "answer/records/error",
+            Answer::Records(Err(Error::TimedOut)),
+        ),
+        (
+            "answer/quorum/clock",
+            Answer::Quorum(Ok(quorum()), Some(clock)),
+        ),
+    ]
+}
+
+fn refused_changes() -> Named<Kind> {
+    vec![
+        ("refusal/level-too-low", Kind::LevelTooLow),
+        ("refusal/bad-credential", Kind::UnacceptableCredential),
+        ("refusal/unknown-credential", Kind::UnknownCredential),
+        ("refusal/conflict", Kind::Conflict),
+    ]
+}

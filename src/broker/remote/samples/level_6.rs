@@ -1,0 +1,109 @@
+//! Samples of the frames that nodes send from feature level 6 on.
+
+use bytes::Bytes;
+use corelog_base::{MirrorTarget, Principal, Role, TimestampMs, TopicId};
+use corelog_cluster::{
+    Caller, Kind, MirrorRequest, PolicyRequest, QuotaChange, QuotaEntity, QuotaKind, QuotaName,
+    ResourceType, ScramMechanism, StoredLogin,
+};
+
+use super::errors::refusal;
+use super::level_5::credential;
+use super::parts::{CORE, Named, SLOT, TOPIC, answer, ask_controller, framed, quorum, topic_spec};
+use crate::admin::AdminRequest;
+use crate::api::Told;
+use crate::remote::{Answer, Bulletin, Frame};
+
+pub(in crate::remote) fn frames() -> Named<Frame> {
+    let lookup = Bulletin::Lookup(SLOT, CORE, Bytes::from_static(b"lookup"));
+    let clocks = Told {
+        steady: TimestampMs(1_700_000_000_123),
+        wall: TimestampMs(1_800_000_000_456),
+    };
+    let quorum = Answer::Quorum(Ok(quorum()), Some(clocks));
+    let mut frames = vec![
+        ("bulletin/lookup", Frame::Bulletin(lookup)),
+        ("answer/quorum/two-clocks", answer(quorum)),
+    ];
+    frames.extend(framed(requests(), ask_controller));
+    frames.extend(framed(envelopes(), ask_controller));
+    let forbidden = vec![
+        ("refusal/forbidden/topic", ResourceType::Topic),
+        ("refusal/forbidden/group", ResourceType::Group),
+        ("refusal/forbidden/cluster", ResourceType::Cluster),
+    ];
+    frames.extend(framed(forbidden, |on| refusal(Kind::Forbidden(on))));
+    frames
+}
+
+fn address_quota(address: QuotaName) -> AdminRequest {
+    AdminRequest::Policy(PolicyRequest::AlterQuotas {
+        changes: vec![QuotaChange {
+            entity: QuotaEntity {
+                ip: Some(address),
+                ..QuotaEntity::default()
+            },
+            values: vec![(QuotaKind::Connection, Some(1.5))],
+        }],
+        validate_only: false,
+    })
+}
+
+fn requests() -> Named<AdminRequest> {
+    let target = |role| MirrorTarget {
+        revision: 5,
+        role,
+        generation: 6,
+        source: TopicId(*b"id of the source"),
+        reverse: role == Role::Writable,
+        note: Bytes::from_static(b"note"),
+    };
+    let create = MirrorRequest::Create(topic_spec(), target(Role::Mirror));
+    let set = |role| AdminRequest::Mirror(vec![MirrorRequest::Set(TOPIC, target(role))]);
+    let address = QuotaName::Named("192.0.2.1".into());
+    vec![
+        ("admin/mirror/create", AdminRequest::Mirror(vec![create])),
+        ("admin/mirror/writable", set(Role::Writable)),
+        ("admin/mirror/fenced", set(Role::Fenced)),
+        ("admin/mirror/promoting", set(Role::Promoting)),
+        ("policy/quotas/address", address_quota(address)),
+        (
+            "policy/quotas/any-address",
+            address_quota(QuotaName::Default),
+        ),
+    ]
+}
+
+fn envelopes() -> Named<AdminRequest> {
+    let super_user = Caller {
+        principal: Principal::user("ann"),
+        address: "192.0.2.1".parse().unwrap(),
+        needs_no_acl: true,
+        login: None,
+    };
+    let stored_user = |is_cleartext| Caller {
+        principal: Principal::user("bob"),
+        address: "2001:db8::1".parse().unwrap(),
+        needs_no_acl: false,
+        login: Some(StoredLogin {
+            credential: credential(ScramMechanism::Sha256),
+            is_cleartext,
+        }),
+    };
+    let delete = || AdminRequest::DeleteTopics(vec![TOPIC]);
+    let quota = address_quota(QuotaName::Default);
+    vec![
+        (
+            "envelope/super-user",
+            delete().on_behalf_of(Some(super_user)),
+        ),
+        (
+            "envelope/cleartext",
+            delete().on_behalf_of(Some(stored_user(true))),
+        ),
+        (
+            "envelope/scram",
+            quota.on_behalf_of(Some(stored_user(false))),
+        ),
+    ]
+}

@@ -1,0 +1,93 @@
+//! Values that several samples contain, and the frames around questions and answers.
+
+use corelog_base::{
+    CoreId, GroupId, LeaderEpoch, LogIndex, Member, NodeId, Offset, PartitionIndex, Term,
+    TimestampMs, TopicId,
+};
+use corelog_cluster::{ClusterId, TopicSpec};
+use corelog_log::{Position, SegmentFile};
+
+use crate::admin::{AdminReply, AdminRequest};
+use crate::api::Quorum;
+use crate::remote::{Answer, Frame, Question};
+
+/// Values with their names in the recorded file.
+pub(in crate::remote) type Named<T> = Vec<(&'static str, T)>;
+
+pub(super) const CORE: CoreId = CoreId(0x0a09);
+pub(super) const SLOT: u64 = 0x0807_0605_0403_0201;
+pub(super) const GROUP: GroupId = GroupId(0x51);
+pub(super) const TOPIC: TopicId = TopicId(*b"id of the topic.");
+pub(super) const CLUSTER: ClusterId = ClusterId(*b"id of a cluster.");
+
+pub(super) fn ask(question: Question) -> Frame {
+    Frame::Question {
+        core: CORE,
+        slot: SLOT,
+        question,
+    }
+}
+
+pub(super) fn ask_controller(request: AdminRequest) -> Frame {
+    ask(Question::Admin(request))
+}
+
+pub(super) fn answer(answer: Answer) -> Frame {
+    Frame::Answer { slot: SLOT, answer }
+}
+
+pub(super) fn reply(reply: crate::Result<AdminReply>) -> Frame {
+    let applied = LogIndex(0x52);
+    answer(Answer::Admin { applied, reply })
+}
+
+/// Puts each value into a frame.
+pub(super) fn framed<T>(values: Named<T>, frame: impl Fn(T) -> Frame) -> Named<Frame> {
+    let values = values.into_iter();
+    values.map(|(name, value)| (name, frame(value))).collect()
+}
+
+/// The replica on a node. Its id is 0x60 more than the node's.
+pub(super) fn member(node: u8) -> Member {
+    Member {
+        node: NodeId(node.into()),
+        id: 0x60 + u64::from(node),
+    }
+}
+
+pub(super) fn topic_spec() -> TopicSpec {
+    TopicSpec {
+        name: "orders".into(),
+        partitions: 12,
+        replication: 3,
+        assignments: vec![(PartitionIndex(4), vec![NodeId(6), NodeId(5)])],
+        configs: vec![
+            ("retention.ms".into(), Some("1000".into())),
+            ("segment.ms".into(), None),
+        ],
+    }
+}
+
+pub(super) fn segment() -> SegmentFile {
+    SegmentFile {
+        base_offset: Offset(1),
+        last: Position {
+            index: LogIndex(2),
+            term: Term(3),
+            next_offset: Offset(4),
+        },
+        bytes: 5,
+        generation: 6,
+        begun: TimestampMs(7),
+    }
+}
+
+pub(super) fn quorum() -> Quorum {
+    Quorum {
+        leader: NodeId(1),
+        epoch: LeaderEpoch(2),
+        high_watermark: 3,
+        log_end: 4,
+        voters: vec![NodeId(6), NodeId(5)],
+    }
+}

@@ -1,0 +1,315 @@
+//! Compares Raft messages with those in `tests/released/frames/raft.txt`.
+//!
+//! Fields of a sample differ from each other, so that a swap of two fields changes the bytes. A
+//! released sample keeps its name and its value.
+
+use bytes::Bytes;
+use corelog_base::{Entry, EntryKind, GroupId, LogIndex, LogStart, Member, NodeId, Offset, Term};
+use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
+use raft::StateRole;
+use raft::prelude::{Message, MessageType};
+
+use crate::engine::Engine;
+use crate::lost_state::round_of;
+use crate::message::KINDS;
+use crate::piggyback::{FromLeader, FromMember, Loss, Piggyback, Status, Strain};
+use crate::store::{from_raft, to_raft};
+use crate::{Configuration, LogSnapshot, Out, PeerMessage, Restored, Spec, snapshot};
+
+/// Values with their names in the recorded file.
+type Named<T> = Vec<(&'static str, T)>;
+
+const GROUP: GroupId = GroupId(0x51);
+const TERM: u64 = 9;
+/// The offset before the first entry of an append.
+const BASE: Offset = Offset(0x70);
+
+#[test]
+fn messages_are_as_recorded() {
+    let messages = [kinds(), of_leaders(), of_members()].concat().into_iter();
+    let messages = messages.map(|(name, message)| Sample::new(name, message, encode, decode));
+    let mut samples: Vec<_> = messages.collect();
+    for (name, entries) in appends() {
+        samples.push(Sample::new(
+            name,
+            entries,
+            |entries| encode_append(entries),
+            decode_append,
+        ));
+    }
+    let members = Some((LogIndex(5), configuration().encode()));
+    for (name, members) in [("snapshot", None), ("snapshot/members", members)] {
+        let read = |bytes: &[u8]| snapshot::read(&decode(bytes)?.raft);
+        samples.push(Sample::new(
+            name,
+            log_snapshot(members),
+            encode_snapshot,
+            read,
+        ));
+    }
+    let read = |bytes: &[u8]| round_of(&decode(bytes)?.raft.context);
+    samples.push(Sample::new(
+        "heartbeat/round",
+        0x0102,
+        |round| encode_round(*round),
+        read,
+    ));
+    for (name, is_final) in [("members", false), ("members/final", true)] {
+        let members = Configuration {
+            is_final,
+            ..configuration()
+        };
+        samples.push(Sample::new(
+            name,
+            members,
+            |members| members.encode().to_vec(),
+            Configuration::read,
+        ));
+    }
+    check_recorded("raft.txt", &samples);
+}
+
+#[test]
+fn each_variant_has_a_sample() {
+    let found = kinds().into_iter();
+    let found: Vec<_> = found.map(|(_, sent)| sent.raft.get_msg_type()).collect();
+    assert_eq!(found, KINDS);
+    let members = of_members().into_iter();
+    let members: Vec<_> = members.filter_map(|(_, sent)| sent.of_member()).collect();
+    let losses = members.iter().map(|member| member.loss);
+    assert_each_variant!(
+        losses,
+        [Loss::Nothing, Loss::Records { .. }, Loss::State { .. }]
+    );
+    let strains = members.iter().map(|member| member.status.strain);
+    assert_each_variant!(strains, [Strain::Idle, Strain::Calm, Strain::Strained]);
+    let entries = appends().into_iter().flat_map(|(_, entries)| entries);
+    assert_each_variant!(
+        entries.map(|entry| entry.kind),
+        [
+            EntryKind::Opening,
+            EntryKind::Batch,
+            EntryKind::Members,
+            EntryKind::LogStart,
+            EntryKind::Metadata,
+            EntryKind::Control,
+        ]
+    );
+}
+
+/// A bit that the decoder knows isn't left in [`Status::unknown`].
+#[test]
+fn each_bit_of_the_status_has_a_sample() {
+    let bits_of = |sent: &PeerMessage| sent.piggyback.encode(&sent.raft)[1];
+    let sampled = of_members()
+        .iter()
+        .fold(0, |bits, (_, sent)| bits | bits_of(sent));
+    let all = message(MessageType::MsgAppendResponse).with_words([u64::MAX, 0, 0]);
+    assert_eq!(sampled, !all.of_member().unwrap().status.unknown);
+}
+
+fn encode(message: &PeerMessage) -> Vec<u8> {
+    message.encode(&[]).concat()
+}
+
+fn decode(bytes: &[u8]) -> Option<PeerMessage> {
+    PeerMessage::decode(Bytes::copy_from_slice(bytes)).ok()
+}
+
+/// A message with all fields of the header, whether its kind uses them or not.
+fn message(kind: MessageType) -> PeerMessage {
+    let mut raft = Message::default();
+    raft.set_msg_type(kind);
+    raft.from = 1;
+    raft.to = 2;
+    raft.term = TERM;
+    raft.log_term = 4;
+    raft.index = 0x30;
+    raft.commit = 0x20;
+    raft.commit_term = 3;
+    raft.reject_hint = 0x10;
+    raft.priority = 5;
+    PeerMessage::new(GROUP, raft)
+}
+
+fn kinds() -> Named<PeerMessage> {
+    use MessageType::*;
+    let kinds = [
+        ("kind/append", MsgAppend),
+        ("kind/append-response", MsgAppendResponse),
+        ("kind/vote", MsgRequestVote),
+        ("kind/vote-response", MsgRequestVoteResponse),
+        ("kind/pre-vote", MsgRequestPreVote),
+        ("kind/pre-vote-response", MsgRequestPreVoteResponse),
+        ("kind/heartbeat", MsgHeartbeat),
+        ("kind/heartbeat-response", MsgHeartbeatResponse),
+        ("kind/timeout-now", MsgTimeoutNow),
+        ("kind/snapshot", MsgSnapshot),
+    ];
+    kinds.map(|(name, kind)| (name, message(kind))).to_vec()
+}
+
+fn of_leaders() -> Named<PeerMessage> {
+    let leader = |kind, asks_to_quiesce| {
+        let mut sent = message(kind);
+        sent.raft.reject_hint = 0;
+        sent.piggyback = Piggyback::Leader(FromLeader {
+            held: LogIndex(0x41),
+            asks_to_quiesce,
+            known_life: 0x42,
+            recover_upto: LogIndex(0x43),
+        });
+        sent
+    };
+    let mut to_candidate = leader(MessageType::MsgRequestPreVoteResponse, false);
+    to_candidate.raft.reject = true;
+    vec![
+        ("leader/append", leader(MessageType::MsgAppend, false)),
+        ("leader/heartbeat", leader(MessageType::MsgHeartbeat, false)),
+        ("leader/quiesce", leader(MessageType::MsgHeartbeat, true)),
+        // Only leaders of 0e51eca answer a candidate in this way.
+        ("leader/to-candidate", to_candidate),
+    ]
+}
+
+fn of_members() -> Named<PeerMessage> {
+    let member = |status, loss| {
+        let mut sent = message(MessageType::MsgAppendResponse);
+        sent.piggyback = Piggyback::Member(FromMember { status, loss });
+        sent
+    };
+    let lost = |loss| member(Status::default(), loss);
+    let status = |set: fn(&mut Status)| {
+        let mut status = Status::default();
+        set(&mut status);
+        member(status, Loss::Nothing)
+    };
+    let mut rejection = lost(Loss::Nothing);
+    rejection.raft.reject = true;
+    vec![
+        ("member/rejects", rejection),
+        ("member/lost-records", lost(Loss::Records { life: 0x42 })),
+        ("member/lost-state", lost(Loss::State { life: 0x42 })),
+        ("status/short-disk", status(|s| s.is_short = true)),
+        (
+            "status/accepts-snapshot",
+            status(|s| s.accepts_snapshot = true),
+        ),
+        ("status/needs-snapshot", status(|s| s.needs_snapshot = true)),
+        ("status/corrupt", status(|s| s.is_corrupt = true)),
+        ("status/quiesced", status(|s| s.is_quiesced = true)),
+        ("status/stuck", status(|s| s.is_stuck = true)),
+        ("status/calm", status(|s| s.strain = Strain::Calm)),
+        ("status/strained", status(|s| s.strain = Strain::Strained)),
+        ("status/full-disk", status(|s| s.is_full = true)),
+    ]
+}
+
+fn member(node: u8) -> Member {
+    Member {
+        node: NodeId(0x60 + i32::from(node)),
+        id: node.into(),
+    }
+}
+
+fn configuration() -> Configuration {
+    Configuration {
+        voters: vec![member(2), member(1), member(3)],
+        before: vec![member(4), member(5)],
+        learners: vec![member(6)],
+        epoch: 7,
+        is_final: false,
+    }
+}
+
+fn appends() -> Named<Vec<Entry>> {
+    let entry = |kind, offsets, data: &[u8]| Entry {
+        index: LogIndex(0x31),
+        term: Term(6),
+        kind,
+        base_offset: BASE,
+        next_offset: BASE.plus(offsets),
+        data: Bytes::copy_from_slice(data),
+    };
+    // A record batch, up to the delta of its last offset.
+    let batch = [&BASE.0.to_be_bytes()[..], &[0xbb; 15], &[0, 0, 0, 2]].concat();
+    let batch = Entry {
+        index: LogIndex(0x32),
+        term: Term(7),
+        ..entry(EntryKind::Batch, 3, &batch)
+    };
+    let members = entry(EntryKind::Members, 0, &configuration().encode());
+    let log_start = entry(EntryKind::LogStart, 0, &0x6f_i64.to_le_bytes());
+    vec![
+        (
+            "append/opening-and-batch",
+            vec![entry(EntryKind::Opening, 0, b""), batch],
+        ),
+        ("append/members", vec![members]),
+        ("append/log-start", vec![log_start]),
+        (
+            "append/metadata",
+            vec![entry(EntryKind::Metadata, 1, b"records")],
+        ),
+        (
+            "append/control",
+            vec![entry(EntryKind::Control, 0, b"control")],
+        ),
+    ]
+}
+
+fn encode_append(entries: &[Entry]) -> Vec<u8> {
+    let mut append = message(MessageType::MsgAppend);
+    append.raft.entries = entries.iter().map(to_raft).collect();
+    encode(&append)
+}
+
+fn decode_append(bytes: &[u8]) -> Option<Vec<Entry>> {
+    let entries = decode(bytes)?.raft.take_entries().into_iter();
+    entries.map(|entry| from_raft(entry, BASE).ok()).collect()
+}
+
+fn leader() -> Engine {
+    let spec = Spec {
+        group: GROUP,
+        me: 1,
+        voters: vec![member(1), member(2)],
+        learners: Vec::new(),
+    };
+    let mut engine = Engine::new(&spec, Restored::default(), 1).unwrap();
+    engine.node.raft.term = TERM;
+    engine.node.raft.state = StateRole::Leader;
+    engine
+}
+
+fn log_snapshot(members: Option<(LogIndex, Bytes)>) -> LogSnapshot {
+    LogSnapshot {
+        start: LogStart {
+            index: LogIndex(0x31),
+            term_before: Term(4),
+            offset: Offset(0x6f),
+        },
+        next_offset: BASE,
+        state: Bytes::from_static(b"state"),
+        members,
+    }
+}
+
+fn encode_snapshot(snapshot: &LogSnapshot) -> Vec<u8> {
+    let mut leader = leader();
+    leader.members_at.clone_from(&snapshot.members);
+    let mut out = Vec::new();
+    leader.send_snapshot(2, snapshot, &mut out);
+    let [Out::Send { message, .. }] = &out[..] else {
+        panic!("{out:?}");
+    };
+    encode(message)
+}
+
+fn encode_round(round: u64) -> Vec<u8> {
+    let mut leader = leader();
+    leader.members.round = round;
+    let mut heartbeat = message(MessageType::MsgHeartbeat);
+    heartbeat.raft.context = leader.round_to_tell();
+    encode(&heartbeat)
+}

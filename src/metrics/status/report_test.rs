@@ -1,0 +1,200 @@
+//! Compares reports with those in `tests/released/frames/status.txt`. A reader takes a missing key
+//! as zero, so only this test notices a key that is renamed. A released sample keeps its name and
+//! its value.
+
+use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
+use serde_json::Value;
+
+use crate::figures::ClusterFigures;
+use crate::mirror::{Mirror, MirrorState};
+use crate::recent::{
+    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, SlowProduce, Timing, TopicLoad,
+};
+use crate::troubles::Hint;
+use crate::{Point, Report};
+
+#[test]
+fn reports_are_as_recorded() {
+    let encode = |report: &Report| report.clone().encode(&ClusterFigures::default());
+    let samples = [
+        Sample::new("report", report(), encode, Report::decode).extended(adds_keys),
+        Sample::new(
+            "report/level-6",
+            report_of_level_6(),
+            encode,
+            Report::decode,
+        ),
+    ];
+    check_recorded("status.txt", &samples);
+}
+
+#[test]
+fn each_state_of_a_mirror_has_a_sample() {
+    use MirrorState::*;
+    let mirrors = report_of_level_6().figures.mirrors;
+    assert_each_variant!(
+        mirrors.iter().map(|mirror| mirror.state),
+        [Idle, Running, Waiting, Silent, Stopped, Stranded, Unknown]
+    );
+}
+
+/// Later releases have more figures. Earlier ones ignore keys that they don't know.
+fn adds_keys(released: &[u8], today: &[u8]) -> bool {
+    let [released, today] = [released, today].map(|json| serde_json::from_slice(json).unwrap());
+    is_part_of(&released, &today)
+}
+
+fn is_part_of(part: &Value, whole: &Value) -> bool {
+    match (part, whole) {
+        (Value::Object(part), Value::Object(whole)) => part
+            .iter()
+            .all(|(key, part)| whole.get(key).is_some_and(|whole| is_part_of(part, whole))),
+        (Value::Array(part), Value::Array(whole)) => {
+            part.len() == whole.len() && part.iter().zip(whole).all(|(a, b)| is_part_of(a, b))
+        }
+        _ => part == whole,
+    }
+}
+
+/// With all that release 23bcccd reports.
+fn report() -> Report {
+    let hint = Hint {
+        kind: "kind".into(),
+        node: Some(1),
+        core: Some(2),
+        topic: Some("topic".into()),
+        partition: Some(3),
+        group: Some("group".into()),
+        client: Some("client".into()),
+        since_ms: Some(4),
+        seconds_left: Some(5),
+        message: "message".into(),
+        without_topic: Some("without topic".into()),
+    };
+    Report {
+        version: "version".into(),
+        up_seconds: 6,
+        figures: RecentFigures {
+            groups: vec![group()],
+            clients: vec![client()],
+            ..figures()
+        },
+        points: vec![Point {
+            in_bytes: 7,
+            out_bytes: 8,
+            p99_us: 9,
+        }],
+        hints: vec![hint],
+    }
+}
+
+fn figures() -> RecentFigures {
+    let busiest = Busiest {
+        topic: "topic".into(),
+        partition: Some(10),
+        percent: 11,
+        skew: Some(Skew {
+            in_bytes_per_second: 12,
+            percent: 13,
+        }),
+    };
+    let timing = |count, p50_us, p99_us| Timing {
+        count,
+        p50_us,
+        p99_us,
+    };
+    RecentFigures {
+        cores: vec![Core {
+            busy_percent: 14,
+            busiest: Some(busiest),
+        }],
+        in_bytes_per_second: 15,
+        out_bytes_per_second: 16,
+        produce: timing(17, 18, 19),
+        phases: Phases {
+            queue_us: 20,
+            flush_us: 21,
+            replication_us: 22,
+            send_us: 23,
+            ..Phases::default()
+        },
+        flush: timing(24, 25, 26),
+        usual_flush_us: Some(27),
+        disk: Disk {
+            total_bytes: 28,
+            free_bytes: 29,
+            reserve_bytes: 30,
+            full_in_seconds: Some(31),
+        },
+        topics: vec![TopicLoad {
+            name: "topic".into(),
+            in_bytes_per_second: 32,
+            out_bytes_per_second: 33,
+            size_bytes: 34,
+            ..TopicLoad::default()
+        }],
+        ..RecentFigures::default()
+    }
+}
+
+fn group() -> Group {
+    Group {
+        id: "group".into(),
+        members: Some(35),
+        lag_records: 36,
+        lag_seconds: 37,
+        topic: Some("topic".into()),
+        trend_records_per_minute: Some(38),
+        ..Group::default()
+    }
+}
+
+fn client() -> Client {
+    Client {
+        id: "client".into(),
+        principal: "principal".into(),
+        address: "address".into(),
+        connections: 39,
+        busy_per_mille: 40,
+        requests_per_second: 41,
+        produces_per_second: 42,
+        in_bytes_per_second: 43,
+        out_bytes_per_second: 44,
+    }
+}
+
+fn report_of_level_6() -> Report {
+    use MirrorState::*;
+    let mut report = report();
+    let figures = &mut report.figures;
+    figures.in_records_per_second = 45;
+    figures.flush_mean_us = 46;
+    figures.phases.hop_us = 47;
+    figures.topics[0].in_records_per_second = 48;
+    figures.groups[0].is_lag_partial = true;
+    figures.groups[0].uncommitted_seconds = 49;
+    figures.groups[0].last_commit_ms = Some(50);
+    figures.slowest_produces = vec![SlowProduce {
+        node: 51,
+        at_ms: 52,
+        total_us: 53,
+        queue_us: 54,
+        hop_us: 55,
+        flush_us: 56,
+        replication_us: 57,
+    }];
+    let mirror = |state| Mirror {
+        topic: "topic".into(),
+        role: "role".into(),
+        reverse: true,
+        partitions: 58,
+        state,
+        message: "message".into(),
+        lag_records: Some(59),
+        lag_seconds: Some(60),
+        skipped_offsets: 61,
+    };
+    let states = [Idle, Running, Waiting, Silent, Stopped, Stranded, Unknown];
+    figures.mirrors = states.map(mirror).to_vec();
+    report
+}

@@ -1,0 +1,207 @@
+//! Compares today's codecs with the frames that released versions wrote.
+//!
+//! A file in `tests/released/frames` has one section per release, such as `[0e51eca]`, with lines
+//! of `name hex`. A section lists only the frames that the release added or changed. The last
+//! section may be `[unreleased]`, and only that one is ever rewritten.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use crate::corpus::{Seed, hex, parse};
+
+const UNRELEASED: &str = "[unreleased]";
+
+/// A named value with its codec. Fields of the value differ from each other, so that a swap of two
+/// fields changes the bytes.
+pub struct Sample {
+    name: String,
+    /// From today's encoder.
+    bytes: Vec<u8>,
+    decodes_to_value: Box<Decodes>,
+    is_extension: Option<Extension>,
+}
+
+type Decodes = dyn Fn(&[u8]) -> bool;
+/// Takes the bytes of a release, and today's.
+type Extension = fn(&[u8], &[u8]) -> bool;
+
+impl Sample {
+    /// `name` is the first word of the recorded line. It stays when code is renamed.
+    pub fn new<T: PartialEq + 'static>(
+        name: &str,
+        value: T,
+        encode: impl FnOnce(&T) -> Vec<u8>,
+        decode: impl Fn(&[u8]) -> Option<T> + 'static,
+    ) -> Self {
+        Self {
+            name: name.to_owned(),
+            bytes: encode(&value),
+            decodes_to_value: Box::new(move |bytes| decode(bytes).as_ref() == Some(&value)),
+            is_extension: None,
+        }
+    }
+
+    /// Allows today's bytes to differ from those of a release. `is_extension` takes both, the
+    /// released ones first, and checks that today's only add what the release ignores.
+    #[must_use]
+    pub fn extended(self, is_extension: Extension) -> Self {
+        Self {
+            is_extension: Some(is_extension),
+            ..self
+        }
+    }
+
+    /// The value as today's encoder writes it.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// What is wrong with today's codec, given the bytes of a release.
+    fn mismatch(&self, released: &[u8]) -> Option<String> {
+        let is_extension = |check: Extension| check(released, &self.bytes);
+        if !(self.decodes_to_value)(released) {
+            Some("doesn't decode to its sample".to_owned())
+        } else if released != self.bytes && !self.is_extension.is_some_and(is_extension) {
+            Some(format!("is now encoded as {}", hex(&self.bytes)))
+        } else {
+            None
+        }
+    }
+}
+
+/// Checks the samples against `tests/released/frames/FILE`. With `CORELOG_REWRITE` set, it first
+/// records the samples that no release wrote in this form.
+///
+/// # Panics
+/// If a recorded frame has no sample, decodes to another value, or is now encoded differently. Also
+/// if a sample isn't recorded.
+pub fn check_recorded(file: &str, samples: &[Sample]) {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/frames");
+    let path = folder.join(file);
+    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {error}"));
+    let expected = with_unreleased(&text, samples);
+    let expected = expected.unwrap_or_else(|found| panic!("{file}:\n{}", found.join("\n")));
+    if text != expected && std::env::var_os("CORELOG_REWRITE").is_some() {
+        fs::write(&path, expected).unwrap_or_else(|error| panic!("{file}: {error}"));
+        return;
+    }
+    assert!(
+        text == expected,
+        "{file} is outdated: run this test with CORELOG_REWRITE=1. Frames that no release wrote:{}",
+        expected.split_once(UNRELEASED).unwrap_or_default().1
+    );
+}
+
+/// The released sections of `text`, followed by today's new frames. The error lists each mismatch.
+fn with_unreleased(text: &str, samples: &[Sample]) -> Result<String, Vec<String>> {
+    let released = text.lines().take_while(|line| *line != UNRELEASED);
+    let released = released.collect::<Vec<_>>().join("\n");
+    let frames = frames(&released);
+    let mut mismatches = Vec::new();
+    for (release, Seed { label, bytes }) in &frames {
+        let mismatch = match samples.iter().find(|sample| sample.name == *label) {
+            Some(sample) => sample.mismatch(bytes),
+            None => Some("has no sample".to_owned()),
+        };
+        mismatches.extend(mismatch.map(|what| format!("{release} {label} {what}")));
+    }
+    let mut names = BTreeSet::new();
+    let mut new = String::new();
+    for sample in samples {
+        let name = &sample.name;
+        assert!(names.insert(name), "two samples are named {name}");
+        let latest = frames.iter().rfind(|(_, frame)| frame.label == *name);
+        if latest.is_none_or(|(_, frame)| frame.bytes != sample.bytes) {
+            let mismatch = sample.mismatch(&sample.bytes);
+            mismatches.extend(mismatch.map(|what| format!("{UNRELEASED} {name} {what}")));
+            new += &format!("{name} {}\n", hex(&sample.bytes));
+        }
+    }
+    if !mismatches.is_empty() {
+        return Err(mismatches);
+    }
+    if !new.is_empty() {
+        new = format!("\n{UNRELEASED}\n{new}");
+    }
+    Ok(format!("{}\n{new}", released.trim_end()))
+}
+
+/// Each frame of a file, with the heading of its section.
+fn frames(text: &str) -> Vec<(&str, Seed)> {
+    let mut release = "";
+    let mut frames = Vec::new();
+    for line in text.lines() {
+        if line.starts_with('[') {
+            release = line;
+        } else if !line.is_empty() && !line.starts_with('#') {
+            let frame = parse(line).unwrap_or_else(|| panic!("not `name hex`: {line}"));
+            frames.push((release, frame));
+        }
+    }
+    frames
+}
+
+/// Asserts that each pattern matches one of the values. The patterns must be exhaustive, so a new
+/// variant doesn't compile until it is listed, and then fails until it has a sample. Patterns after
+/// `never_sent:` need no sample.
+#[macro_export]
+macro_rules! assert_each_variant {
+    ($values:expr, [$($pattern:pat),+ $(,)?] $(, never_sent: $never:pat)? $(,)?) => {{
+        let mut missing = vec![$(stringify!($pattern)),+];
+        for value in $values {
+            let found = match value {
+                $($pattern => stringify!($pattern),)+
+                $($never => panic!("a sample is one of {}", stringify!($never)),)?
+            };
+            missing.retain(|pattern| *pattern != found);
+        }
+        assert!(missing.is_empty(), "no sample of {missing:?}");
+    }};
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RELEASED: &str = "# Pairs.\n\n[one]\npair 0102\n";
+
+    /// Two bytes in this order, and then `tail`, which the decoder ignores.
+    fn pair(name: &str, order: [usize; 2], tail: &[u8]) -> Sample {
+        let encode = |pair: &[u8; 2]| [&order.map(|at| pair[at]), tail].concat();
+        Sample::new(name, [1, 2], encode, move |bytes| {
+            Some(order.map(|at| bytes[at]))
+        })
+    }
+
+    fn check(text: &str, samples: &[Sample], expected: Result<&str, &str>) {
+        let found = with_unreleased(text, samples).map_err(|found| found.join("\n"));
+        assert_eq!(found.as_deref().map_err(String::as_str), expected);
+    }
+
+    #[test]
+    fn released_frames_never_change() {
+        check(RELEASED, &[pair("pair", [0, 1], &[])], Ok(RELEASED));
+        let swapped = Err("[one] pair doesn't decode to its sample");
+        check(RELEASED, &[pair("pair", [1, 0], &[])], swapped);
+        let longer = Err("[one] pair is now encoded as 010203");
+        check(RELEASED, &[pair("pair", [0, 1], &[3])], longer);
+        check(RELEASED, &[], Err("[one] pair has no sample"));
+    }
+
+    #[test]
+    fn new_and_extended_frames_replace_the_unreleased_section() {
+        let extended = pair("pair", [0, 1], &[3]).extended(|old, new| new.starts_with(old));
+        let samples = [extended, pair("new", [1, 0], &[])];
+        let expected = format!("{RELEASED}\n[unreleased]\npair 010203\nnew 0201\n");
+        check(RELEASED, &samples, Ok(&expected));
+        let outdated = format!("{RELEASED}\n[unreleased]\ngone 00\n");
+        check(&outdated, &samples, Ok(&expected));
+    }
+
+    #[test]
+    #[should_panic(expected = "no sample of [\"None\"]")]
+    fn a_variant_without_a_sample_is_named() {
+        assert_each_variant!([Some(1)], [Some(_), None]);
+    }
+}
