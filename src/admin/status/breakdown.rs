@@ -35,7 +35,7 @@ pub struct PartitionLag {
 }
 
 /// A lag. The default is unknown.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Backlog {
     pub lag_records: Option<u64>,
     pub lag_seconds: Option<u64>,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Shorter than another node waits for this one.
 const ANSWER_MAX: Duration = Duration::from_millis(1_500);
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, PartialEq, Serialize, Deserialize)]
 pub(super) enum Coordination {
     #[default]
     Elsewhere,
@@ -28,7 +28,7 @@ pub(super) enum GroupType {
     Streams,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Description {
     pub(super) kind: GroupType,
     pub(super) state: String,
@@ -38,7 +38,7 @@ pub(super) struct Description {
     pub(super) begun: Partitions,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Member {
     pub(super) id: String,
     pub(super) instance_id: Option<String>,

@@ -21,7 +21,7 @@ use super::survey::CORE_MAX;
 const ANSWER_BYTES_MAX: usize = 2 << 20;
 
 /// Topics go by their ids.
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(super) enum Lookup {
     Loads([u8; 16], Range<i32>),
     Readers([u8; 16]),
@@ -29,7 +29,7 @@ pub(super) enum Lookup {
 }
 
 /// What one node knows. Only the parts that were asked for are filled in.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Found {
     pub(super) loads: BTreeMap<i32, Load>,
@@ -40,7 +40,7 @@ pub(super) struct Found {
     pub(super) offsets: BTreeMap<String, BTreeMap<i32, Offsets>>,
 }
 
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Offsets {
     pub(super) committed: Option<i64>,
     pub(super) end: Option<i64>,
@@ -146,3 +146,7 @@ fn encode(message: &impl Serialize) -> Bytes {
         .expect("all keys are strings or numbers")
         .into()
 }
+
+#[cfg(test)]
+#[path = "lookup_test.rs"]
+mod tests;

@@ -92,7 +92,7 @@ impl ApiId {
     const NATIVE: u8 = 192;
     const UNKNOWN: Self = Self(u8::MAX);
 
-    pub(crate) fn kafka(key: i16) -> Self {
+    pub fn kafka(key: i16) -> Self {
         let key = match key {
             ..Self::OWN => key,
             Self::OWN_KEY.. => key - Self::OWN_KEY + Self::OWN,
