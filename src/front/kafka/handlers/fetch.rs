@@ -19,7 +19,7 @@ use super::super::context::Context;
 use super::super::error::{code, session_code};
 use super::super::sessions::{Asked, Key, Plan, Told, TopicRef, Wanted};
 use super::nearest::{Redirect, redirect};
-use super::produce::{current_leader, leader_hint};
+use super::produce_response::{current_leader, leader_hint};
 use crate::connection::{Reply, Started, Task};
 use crate::operation::{Denied, Memory, Patience, Read};
 

@@ -16,7 +16,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Fault, Malformed};
 use super::parts::merge;
-use super::produce::REASONS_MAX;
+use super::produce_response::REASONS_MAX;
 use crate::access::Needs;
 use crate::connection::{Reply, Started, Task};
 use crate::operation::{Checked, Refusal, Turn};

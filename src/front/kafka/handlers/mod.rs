@@ -22,6 +22,7 @@ pub(super) mod offset_for_leader_epoch;
 pub mod operations;
 pub mod parts;
 pub(super) mod produce;
+mod produce_response;
 pub mod replicas;
 pub(super) mod sasl;
 pub(super) mod share_acknowledge;
