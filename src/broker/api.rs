@@ -296,7 +296,7 @@ pub(crate) enum Inspection {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Inspected {
-    /// Its votes count, and no leader contradicts it.
+    /// Its votes count, and no leader contradicts it. Of a failed replica: after its next start.
     pub(crate) has_state: bool,
     /// As far as it knows.
     pub(crate) is_corrupt: bool,

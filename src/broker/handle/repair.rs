@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Member, NodeId};
+use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::{Configuration, StateLoss};
 
 use crate::Broker;
 use crate::api::Inspection;
-use crate::core::peers;
+use crate::core::{inspect, peers};
 use crate::remote::{Answer, Question};
 use crate::repair::leaderless::lost_by;
 use crate::replica::condition::Condition;
@@ -60,7 +61,8 @@ impl Broker {
         })
     }
 
-    /// What a node's replica has lost. A node that is silent counts as having lost nothing.
+    /// What a node's replica has lost. A node that is silent counts as having lost nothing. So does
+    /// a replica that has failed, such as after a failed flush: a restart brings it back.
     async fn lost_at(&self, node: NodeId, group: GroupId) -> StateLoss {
         if node == self.node() {
             return match self.0.view(|view| view.conditions.of(group)) {
@@ -69,13 +71,22 @@ impl Broker {
             };
         }
         let core = peers::core_there(&self.0, node, group);
-        match peers::ask_node(&self.0, node, core, Question::Remains(group), ANSWER_MAX).await {
-            Ok(Answer::Remains(Ok(None))) => StateLoss::Everything,
-            Ok(Answer::Remains(Ok(Some(copy)))) if !copy.is_whole => {
-                let told = self.inspect(group, &copy, Inspection::State).await;
-                lost_by(&copy, told.is_some_and(|told| told.has_state))
-            }
-            _ => StateLoss::Nothing,
+        let answer = peers::ask_node(&self.0, node, core, Question::Remains(group), ANSWER_MAX);
+        let Ok(Answer::Remains(Ok(remains))) = answer.await else {
+            return StateLoss::Nothing;
+        };
+        if remains.as_ref().is_some_and(|replica| replica.is_whole) {
+            return StateLoss::Nothing;
+        }
+        // Version 0.1.0 can't be asked for more than its first answer.
+        let has_state = peers::knows(&self.0, node, LEVEL_OF_SAFETY_RULES)
+            && inspect::ask(&self.0, node, group, Inspection::State)
+                .await
+                .is_none_or(|told| told.has_state);
+        match remains {
+            Some(replica) => lost_by(&replica, has_state),
+            None if has_state => StateLoss::Nothing,
+            None => StateLoss::Everything,
         }
     }
 }

@@ -56,7 +56,9 @@ fn inspect(cx: &mut Cx<'_>, id: GroupId, inspection: Inspection) -> Option<Inspe
         cx.fx.jobs.push(Job::Scrub(id));
     }
     let condition = view.conditions.of(id);
-    let has_state = is_here && !condition.has_lost_state() && view.consensus.refused(id).is_none();
+    // A failure may have ended the engine, and leaves the log to the next start.
+    let has_log = is_here || condition.has_failed();
+    let has_state = has_log && !condition.has_lost_state() && view.consensus.refused(id).is_none();
     let is_unsound = matches!(scrub, Some(Scrub::Done { is_sound, .. }) if !is_sound);
     let stays_corrupt = view.replicas.get(&id).is_some_and(|replica| {
         let start = replica.partition().log_start();

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use corelog_base::CoreId;
+use corelog_cluster::core_of;
+
+use crate::waits::finding;
 use crate::world::{Node, World};
 
 /// The same command line again, or one that names any other member.
@@ -166,6 +170,56 @@ fn a_member_without_its_data_is_ready_once_it_has_its_records_again() {
     }
     // The partition whose only replica was here doesn't hold it up.
     c.is_ready();
+}
+
+/// A restart brings a failed replica back, so the partition doesn't wait for a recovery.
+#[test]
+fn a_member_without_its_data_is_not_ready_while_another_replica_has_failed() {
+    let world = World::new();
+    let (mut nodes, join) = world.nodes();
+    // A failure of core 0 would end the process, because the metadata is there.
+    let start = |node: &Node| {
+        node.start_with_cores(
+            2,
+            &format!("--join {join} --advertise-peers {}", node.name()),
+        );
+    };
+    nodes.iter().for_each(start);
+    nodes.iter().for_each(Node::is_ready);
+    nodes[0].create("orders", 6, 3);
+    nodes[0].is_healthy();
+    let on_core_1 = nodes[0].brokers()[0].image(|image| {
+        let mut partitions = image.topic_named("orders").unwrap().partitions().iter();
+        let found = partitions.find(|partition| core_of(partition.group, 2) == CoreId(1));
+        found.unwrap().index.0
+    });
+    nodes[0].produce("orders", on_core_1, 100);
+    world.sim.run_for(Duration::from_secs(2));
+    let leader = nodes[0].leader("orders", on_core_1);
+    nodes.sort_by_key(|node| Some(node.id()) != leader);
+    let [sound, failed, blank] = nodes;
+    let fail_flushes = |ppm| failed.host.disk(|disk| disk.faults.flush_errors_ppm = ppm);
+    fail_flushes(1_000_000);
+    sound.produce("orders", on_core_1, 1);
+    failed.says("the log is fenced");
+    fail_flushes(0);
+    finding(&sound, "replica_failed");
+
+    // The restart leaves the partition without a leader.
+    sound.kill();
+    blank.lose_data();
+    start(&sound);
+    start(&blank);
+    blank.says("has started");
+    for _ in 0..100 {
+        world.sim.run_for(Duration::from_millis(100));
+        let why = blank.unready().expect("it lacks the records");
+        assert!(why.starts_with("repairing"), "{why}");
+    }
+    failed.kill();
+    start(&failed);
+    blank.is_ready();
+    assert_eq!(blank.consume("orders", on_core_1), 101);
 }
 
 #[test]

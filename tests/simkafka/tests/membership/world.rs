@@ -123,10 +123,14 @@ impl Deref for Node {
 
 impl Node {
     pub(crate) fn start(&self, flags: &str) {
+        self.start_with_cores(1, flags);
+    }
+
+    pub(crate) fn start_with_cores(&self, cores: u16, flags: &str) {
         let mut log = corelog_log::Options::default();
         (log.journal.file_bytes, log.journal.prewrite_bytes) = (4 << 20, 256 << 10);
         self.unread(VecDeque::clear);
-        self.serve(&format!("--cores 1 {flags}"), log);
+        self.serve(&format!("--cores {cores} {flags}"), log);
     }
 
     pub(crate) fn join(&self, join: &str) {
@@ -307,6 +311,13 @@ impl Node {
     pub(crate) fn connect(&self) -> Option<Connection> {
         self.wait_for(Connection::open(&self.rt, self.address()))?
             .ok()
+    }
+
+    /// The id of a partition's leader, as this node names it to clients.
+    pub(crate) fn leader(&self, topic: &str, index: i32) -> Option<i32> {
+        let metadata = self.run(async |client| client.metadata(TopicFilter::All).await);
+        let partition = &metadata.topics.get(topic)?.partitions[&PartitionIndex(index)];
+        partition.leader.map(|leader| leader.0)
     }
 
     /// Sends a request to the leader that this node names.
