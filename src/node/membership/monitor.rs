@@ -320,7 +320,8 @@ impl Monitor<'_> {
             None => self.meet(says),
         }
         if let Some(name) = &self.name {
-            split_brain.hear((self.identity, &self.member), name, says, self.rt.now());
+            let me = (name.as_str(), self.member.incarnation);
+            split_brain.hear(&self.known(), me, says, self.rt.now());
         }
         None
     }

@@ -2,7 +2,7 @@
 //!
 //! | the rival lists under other directories | what has happened | this node |
 //! |---|---|---|
-//! | all members of this cluster | nodes without their disks have formed one of the two, and only a person knows which | takes no records, and serves those that it has |
+//! | all members of this cluster that have registered | nodes without their disks have formed one of the two, and only a person knows which | takes no records, and serves those that it has |
 //! | none, but it was recovered from this node's directory | this directory is a backup from before the recovery | the same |
 //! | only some; or this cluster was recovered | names were used again | warns |
 //!
@@ -23,8 +23,7 @@ use corelog_peers::{ClusterView, Introduction};
 use corelog_rt::{Runtime, timeout};
 use tokio::sync::Notify;
 
-use crate::data_dir::identity::{Identity, known, new_cluster};
-use crate::data_dir::member::Member;
+use crate::data_dir::identity::{known, new_cluster};
 
 const NAME: &str = "rival";
 const DISMISSED: &str = "dismissed-";
@@ -83,15 +82,15 @@ impl SplitBrain {
         }
     }
 
-    /// A member of some cluster `says` who it is. `name` is this node's.
+    /// A member of some cluster `says` who it is. `name` and `incarnation` are this node's.
     pub(crate) fn hear(
         &self,
-        (identity, member): (Identity, &Member),
-        name: &str,
+        own_cluster: &ClusterView,
+        (name, incarnation): (&str, u64),
         says: &Introduction,
         now: Monotonic,
     ) {
-        let ours = identity.cluster;
+        let ours = ClusterId(own_cluster.cluster);
         let Some(theirs) = says.founded.as_ref().filter(|of| of.cluster != ours.0) else {
             return;
         };
@@ -104,14 +103,13 @@ impl SplitBrain {
         }
         let (caller, node, dismiss) = (&says.name, known.node, self.command(&id));
         let knows = format!("{caller} knows {name} as node {node} of cluster {id}");
-        let is_backup =
-            is_recovered(ClusterId(theirs.cluster)) && known.incarnation == member.incarnation;
+        let is_backup = is_recovered(ClusterId(theirs.cluster)) && known.incarnation == incarnation;
         let cause = match is_backup {
             true => "This data directory is a backup from before `corelog log recover`",
             false => "One of the two was formed on empty data directories",
         };
         if !is_recovered(ours)
-            && (is_backup || lists_all(theirs, member, name))
+            && (is_backup || lists_all(theirs, own_cluster))
             && rivals.fencing.len() < RIVALS_MAX
         {
             let why = format!(
@@ -233,12 +231,13 @@ pub(super) fn is_recovered(cluster: ClusterId) -> bool {
 
 /// Whether they list the name of each of our members, and none of our directories. They know a directory that an earlier
 /// version has recovered.
-fn lists_all(theirs: &ClusterView, member: &Member, own_name: &str) -> bool {
-    member.all().all(|peer| {
-        let is_me = peer.incarnation == member.incarnation;
-        let name = if is_me { own_name } else { &peer.name };
-        theirs.node_of(peer.incarnation).is_none()
-            && theirs.members.iter().any(|known| known.name == name)
+///
+/// The name of a node that is only admitted doesn't count. It may never come: a blank node that
+/// hears of both clusters joins neither.
+fn lists_all(theirs: &ClusterView, ours: &ClusterView) -> bool {
+    ours.members.iter().all(|member| {
+        let is_listed = theirs.members.iter().any(|known| known.name == member.name);
+        theirs.node_of(member.incarnation).is_none() && (is_listed || member.is_new)
     })
 }
 
@@ -278,8 +277,9 @@ mod tests {
     use corelog_base::NodeId;
 
     use super::*;
+    use crate::data_dir::member::Member;
 
-    fn cluster(names: &[&str]) -> Member {
+    fn cluster(names: &[&str]) -> ClusterView {
         let mut all = (1..).zip(names).map(|(node, name)| {
             let name = Some((*name).to_owned());
             Member {
@@ -290,16 +290,19 @@ mod tests {
         });
         let mut first = all.next().unwrap();
         first.learners.extend(all.flat_map(|other| other.voters));
-        first
+        first.founded([8; 16])
     }
 
     #[test]
     fn a_rival_lists_all_names_under_other_directories() {
         let old = cluster(&["a:1", "b:1", "c:1"]);
-        let check = |ours: &Member| lists_all(&old.founded([8; 16]), ours, "a:1");
-        assert!(check(&cluster(&[""])));
+        let check = |ours: &ClusterView| lists_all(&old, ours);
+        assert!(check(&cluster(&["a:1"])));
         assert!(check(&cluster(&["a:1", "b:1"])));
-        assert!(!check(&cluster(&["a:1", "d:1"])));
+        let mut grown = cluster(&["a:1", "d:1"]);
+        assert!(!check(&grown));
+        grown.members[1].is_new = true;
+        assert!(check(&grown), "d:1 has not registered");
         assert!(!check(&old), "it was recovered");
     }
 

@@ -121,6 +121,31 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
     a.produce("t", 1, 1);
 }
 
+/// A blank node that hears of both clusters joins neither, although one may have admitted it.
+#[test]
+fn a_second_cluster_takes_no_writes_although_it_has_admitted_a_new_name() {
+    let world = World::new();
+    let ([first, b, c], absent) = (world.grown(), world.node());
+    world.sim.run_for(Duration::from_secs(2));
+    b.kill();
+    c.kill();
+    first.lose_data();
+    first.start_alone();
+    first.is_ready();
+    first.create("t", 1, 1);
+    first.produce("t", 0, 1);
+    absent.join(&first.name());
+    let admitted = || first.brokers()[0].image(|image| image.admitted().count());
+    first.until(|| (admitted() == 1).then_some(()));
+    absent.kill();
+    world.sim.run_for(Duration::from_secs(2));
+    assert_eq!(admitted(), 1);
+
+    c.join(&first.name());
+    finding(&first, "takes_no_writes");
+    assert!(!first.send("t", 0, 1));
+}
+
 #[test]
 fn a_cluster_that_shares_only_some_names_warns() {
     let world = World::new();
