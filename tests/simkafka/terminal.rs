@@ -77,15 +77,20 @@ impl Terminal {
         })
     }
 
-    /// `topic list`: those with more replicas than this.
+    /// `topic list` and `cluster moves`: the topics that have more replicas than this, or are to get more.
     pub fn topics_above(&self, replicas: usize) -> Outcome<Vec<String>> {
         self.enter(async move |client| {
             let mut topics = client.metadata(TopicFilter::All).await?.topics;
-            topics.retain(|_, topic| {
-                topic
-                    .partitions
-                    .values()
-                    .any(|one| one.replicas.len() > replicas)
+            let moves = client.moves().await?;
+            topics.retain(|name, topic| {
+                topic.partitions.iter().any(|(index, one)| {
+                    let partition = TopicPartition::new(name, *index);
+                    let moving = moves.iter().find(|moving| moving.partition == partition);
+                    let added = moving.map_or(0, |moving| {
+                        moving.adding.len().saturating_sub(moving.removing.len())
+                    });
+                    one.replicas.len() + added > replicas
+                })
             });
             Ok(topics.into_keys().collect())
         })

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use corelog_simkafka::Finding;
+use corelog_base::{CoreId, NodeId};
+use corelog_simkafka::{Command, Finding, NodeWish, Terminal};
 
 use crate::world::{Node, World};
 
@@ -63,6 +64,47 @@ fn health_names_the_command_for_a_blank_node_that_waits_for_a_dead_one() {
     a.is_healthy();
 }
 
+/// The topic has three replicas. The removal counts the five that it is to get.
+#[test]
+fn a_blank_node_that_waits_for_a_dead_one_is_removed_during_a_move_to_all_nodes() {
+    let world = World::new();
+    let ([a, _, _, dead, blank], join) = world.cluster();
+    let move_to = |nodes: &[i32]| {
+        let nodes = Vec::from_iter(nodes.iter().copied().map(NodeId));
+        a.command(|| Command::Reassign("orders", 0, Some(nodes.clone())));
+    };
+    a.create("orders", 1, 3);
+    a.produce("orders", 0, 100);
+    move_to(&[1, 2, 5]);
+    a.until(|| {
+        a.run(async |client| client.moves().await)
+            .is_empty()
+            .then_some(())
+    });
+    dead.kill();
+    blank.lose_data();
+    blank.join(&join);
+    move_to(&[1, 2, 5, 3, 4]);
+    let command = finding(&a, "replacement_waits").command;
+    assert_eq!(command.as_deref(), Some("corelog cluster remove 5"));
+
+    let terminal = Terminal::new(&world.sim.add_host().runtime(CoreId(0)), a.address());
+    let removing = terminal.run(Command::SetNode(NodeId(5), NodeWish::Removed));
+    let why = a.wait_for(removing).unwrap().unwrap_err();
+    let advice = "`corelog cluster drain 5`, then `corelog topic alter --replicas 4 orders`";
+    assert!(why.contains(advice), "{why}");
+    a.command(|| Command::SetNode(NodeId(5), NodeWish::Drained));
+    let topics = a.wait_for(terminal.topics_above(4)).unwrap().unwrap();
+    assert_eq!(topics, ["orders"]);
+    a.command(|| Command::SetReplicas(topics.clone(), 4));
+    a.remove(5);
+    blank.is_ready();
+    a.produce("orders", 0, 1);
+    assert_eq!(a.consume("orders", 0), 101);
+    dead.join(&join);
+    a.is_healthy();
+}
+
 #[test]
 fn a_node_joins_although_the_first_member_is_cut_off() {
     let world = World::new();
@@ -82,7 +124,7 @@ fn a_node_joins_although_the_first_member_is_cut_off() {
 #[test]
 fn an_upgraded_node_admits_nobody_until_it_is_finalized() {
     use corelog_cluster::{LEVEL, LEVEL_OF_SAFETY_RULES};
-    use corelog_simkafka::{Command, Terminal, planted};
+    use corelog_simkafka::planted;
 
     let world = World::new();
     planted::register_level(LEVEL_OF_SAFETY_RULES - 1);
@@ -96,10 +138,7 @@ fn an_upgraded_node_admits_nobody_until_it_is_finalized() {
     a.says("is not finalized");
     let command = finding(&a, "level_not_finalized").command;
     assert_eq!(command.as_deref(), Some("corelog cluster upgrade finalize"));
-    let terminal = Terminal::new(
-        &world.sim.add_host().runtime(corelog_base::CoreId(0)),
-        a.address(),
-    );
+    let terminal = Terminal::new(&world.sim.add_host().runtime(CoreId(0)), a.address());
     let finalizing = async move { terminal.run(Command::Finalize(LEVEL)).await };
     a.wait_for(finalizing).unwrap().unwrap();
     b.is_ready();
