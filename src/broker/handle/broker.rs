@@ -197,6 +197,14 @@ impl Broker {
         self.0.log.flush().await
     }
 
+    /// For a start whose scan was incomplete, after [`Broker::ready`]. Each replica's log then says
+    /// what it has lost, so later starts need not doubt the replicas that they don't find.
+    pub async fn end_incomplete_start(&self) {
+        if let Err(error) = self.0.log.unmark_incomplete().await {
+            tracing::warn!("the next start takes a replica without a log for a lost one: {error}");
+        }
+    }
+
     /// Flushes the log and closes it, after [`Broker::drain`]. No other node may be heard any more: it would
     /// have more to write. What was acknowledged is safe without this; it makes the next start quick.
     ///

@@ -9,6 +9,7 @@ use std::path::Path;
 use corelog_base::{ColdSort, CollectTree};
 use corelog_rt::{File, OpenMode, Runtime};
 
+use super::incomplete;
 use super::journal_scan::FoundFile;
 use super::scan::ScannedJournal;
 use crate::codec::{round_down, round_up};
@@ -27,6 +28,9 @@ pub(crate) async fn open_journal(
 ) -> Result<(Journal, u32), Error> {
     let dir = journal_folder(&options.dir, share.journal);
     make_folder(rt, &dir).await?;
+    if share.is_incomplete {
+        incomplete::mark(rt, &dir).await?;
+    }
     let mut journal = Journal::new(
         share.journal,
         dir.clone(),

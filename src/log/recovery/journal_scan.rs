@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use corelog_base::CollectTree;
-use corelog_rt::Runtime;
+use corelog_rt::{DirEntry, Runtime};
 
 use super::corrupt_frames::find_corrupt;
+use super::incomplete;
 use super::references::resolve;
 use super::replay::{Content, Data, JournalEntry};
 use super::verdict::{Verdict, judge};
 use crate::codec::round_down;
+use crate::disk::folders::list;
 use crate::disk::layout::journal_folder;
 use crate::journal::frame::{EntryHead, FLAG_CLOSING, FrameHeader, parse_header};
 use crate::journal::reader::{STEP_BYTES, Window};
@@ -88,6 +90,8 @@ pub(crate) struct FoundJournal {
     pub files: Vec<FoundFile>,
     /// Live frames and corrupt ones, ascending by sequence.
     pub contents: BTreeMap<u64, Content>,
+    /// An earlier start was incomplete, and has not come to its end: see `incomplete.rs`.
+    pub is_marked: bool,
 }
 
 /// Reads one journal. `keep` says which entries are still of interest: the data of others are left
@@ -100,14 +104,18 @@ pub(crate) async fn read_journal(
     read: &dyn Fn(u64),
 ) -> Result<FoundJournal, Error> {
     let folder = journal_folder(dir, id);
+    let listed = list(rt, &folder).await?;
     let mut journal = FoundJournal {
         id,
         verdict: Verdict::default(),
         files: Vec::new(),
         contents: BTreeMap::new(),
+        is_marked: listed
+            .iter()
+            .any(|entry| entry.name == Path::new(incomplete::MARK)),
     };
     let mut good = Good::new();
-    for (number, path) in list_files(rt, &folder).await? {
+    for (number, path) in numbered_files(&folder, &listed) {
         let file = read_file(rt, id, number, &path, keep, &mut good).await?;
         read(file.bytes);
         journal.files.push(file);
@@ -158,16 +166,12 @@ fn drop_superseded(files: &mut [FoundFile], good: &mut Good) {
     good.retain(|sequence, (generation_first, _)| counts(*sequence, *generation_first));
 }
 
-async fn list_files(rt: &Runtime, folder: &Path) -> Result<Vec<(u32, PathBuf)>, Error> {
-    let listed = match rt.read_dir(folder).await {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-        other => other.map_err(|e| Error::io("list journal files", folder, e))?,
-    };
-    let numbered = listed.into_iter().filter_map(|entry| {
+fn numbered_files(folder: &Path, listed: &[DirEntry]) -> Vec<(u32, PathBuf)> {
+    let numbered = listed.iter().filter_map(|entry| {
         let name = entry.name.to_str()?.strip_suffix(".journal")?;
         Some((name.parse().ok()?, folder.join(&entry.name)))
     });
-    Ok(numbered.collect())
+    numbered.collect()
 }
 
 async fn read_file(

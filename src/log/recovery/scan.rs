@@ -233,7 +233,7 @@ impl Scan {
         for (sequence, content) in journal.contents {
             replay.apply(sequence, content);
         }
-        self.incomplete |= replay.is_incomplete();
+        self.incomplete |= replay.is_incomplete() || journal.is_marked;
         let ids: Vec<GroupId> = replay.groups.keys().copied().collect();
         for id in ids {
             let from = replay.settled(id, settled.get(&id).copied());
@@ -409,6 +409,7 @@ impl Scan {
 
     /// True if a frame was corrupt beyond its directory: groups that metadata knows and that are
     /// not here may have been lost with it. Create those with `Log::create_corrupt_group`.
+    /// Later scans say the same, at least until [`crate::Log::unmark_incomplete`].
     pub fn is_incomplete(&self) -> bool {
         self.incomplete
     }
@@ -443,6 +444,7 @@ impl Scan {
                 dead: Vec::new(),
                 unknown: Vec::new(),
                 found: self.journals.get(id).cloned(),
+                is_incomplete: self.incomplete,
             })
             .collect();
         for (group, kept) in self.groups.into_iter().zip(self.kept) {
@@ -468,6 +470,8 @@ pub struct Share {
     pub(crate) dead: Vec<PathBuf>,
     pub(crate) unknown: Vec<KeptLog>,
     pub(crate) found: Option<ScannedJournal>,
+    /// [`Scan::is_incomplete`], which holds for all cores.
+    pub(crate) is_incomplete: bool,
     pub(crate) claims: Box<Claims>,
 }
 

@@ -307,6 +307,11 @@ async fn await_metadata(
     if (is_first || plan.staleness.is_set()) && !broker.flush().await {
         return Err("the log could not be flushed".to_owned());
     }
+    if scanned.incomplete {
+        // The start doesn't wait for it, because the disk may be full.
+        let core = broker.clone();
+        rt.spawn(async move { core.end_incomplete_start().await });
+    }
     if rt.core() == CoreId(0) {
         plan.findings.forward(broker);
         plan.enforcement.follow(broker)?;

@@ -6,6 +6,7 @@ mod forming;
 mod full_disk;
 mod joining;
 mod large_batches;
+mod lost_journals;
 mod offsets;
 mod replacing;
 mod restoring;
