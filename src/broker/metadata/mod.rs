@@ -25,7 +25,8 @@ pub(crate) use lease::Lease;
 pub(crate) use news::Fresh;
 pub(crate) use news::Published;
 pub(crate) use placement::{
-    Placed, config, create_metadata_log, empty_log, join, open_replica, placed, term_of_recovery,
+    Placed, config, create_metadata_log, empty_log, join, open_replica, placed, read_only_term,
+    term_of_recovery,
 };
 pub(crate) use producer_ids::ProducerIds;
 pub(crate) use replay::{Replay, apply_entry};

@@ -1,7 +1,8 @@
 //! Makes the replicas that the image places on this core: one path at a start and at a creation.
 
 use corelog_base::{
-    GroupId, HardState, Key, LogStart, Member, Offset, ProducerId, Term, TimestampMs, TopicId,
+    GroupId, HardState, Key, LogIndex, LogStart, Member, Offset, ProducerId, Term, TimestampMs,
+    TopicId,
 };
 use corelog_cluster::{Cleanup, Durability, Image, Partition, TopicSettings};
 use corelog_consensus::{
@@ -204,6 +205,21 @@ fn term_by_clock(now: TimestampMs) -> Term {
 /// The term in which a group goes on without its lost replicas. They may have skipped terms since the one that is `known`.
 pub(crate) fn term_of_recovery(now: TimestampMs, known: Term) -> Term {
     term_by_clock(now).max(Term(known.0 + corelog_consensus::SKIPPED_TERMS_MAX))
+}
+
+/// The term in which a corrupt only replica leads. A log that has lost its end may have lost later
+/// terms with it. Other nodes remember those, and ignore a leader with an older one.
+pub(crate) fn read_only_term(now: TimestampMs, found: Option<&RestoredGroup>) -> Term {
+    let Some(found) = found else {
+        return term_of_recovery(now, Term(0));
+    };
+    let mut corruption = found.corruption.iter();
+    if corruption.any(|range| range.last == LogIndex(u64::MAX)) {
+        term_of_recovery(now, found.hard_state.term)
+    } else {
+        // It may go on in this term, once it has given up its corrupt batches.
+        found.hard_state.term
+    }
 }
 
 /// The log of a group that has nothing but a term.

@@ -19,9 +19,9 @@ pub(crate) fn lead_read_only(
     replica: &mut Replica,
     found: Option<&RestoredGroup>,
     node: NodeId,
+    term: Term,
     now: TimestampMs,
 ) -> Leadership {
-    let term = found.map_or(Term(0), |found| found.hard_state.term);
     let epoch = LeaderEpoch::of(term);
     let known = std::mem::take(&mut replica.partition);
     let mut partition = match found {

@@ -22,7 +22,7 @@ use crate::job::{Job, RemoveJob};
 use crate::message::{METADATA_CORE, MetadataUpdate, Step};
 use crate::metadata::{
     Case, Controller, Directory, Placed, Published, Replay, config, create_metadata_log,
-    open_replica, placed,
+    open_replica, placed, read_only_term,
 };
 use crate::repair::{batches, force};
 use crate::replica::condition::{Condition, Event};
@@ -394,7 +394,8 @@ pub(super) fn start_replica(
         let partition = label(&shard.image, placed.key);
         tracing::error!(partition, "partition is read only: {why}");
         let wall = shard.site.log.stamp();
-        let leadership = lead_read_only(&mut replica, found, node, wall);
+        let term = read_only_term(shard.site.rt.wall(), found);
+        let leadership = lead_read_only(&mut replica, found, node, term, wall);
         shard.replicas.insert(group, Box::new(replica));
         shard.conditions.note(group, Event::StartedReadOnly);
         shard.leaders.set(group, leadership);

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use corelog_base::{Offset, TopicId};
+use corelog_simkafka::Partition;
+
 use crate::world::{Node, World};
 
 fn lose_journals(node: &Node) {
@@ -43,4 +46,64 @@ fn a_loss_outlasts_an_interrupted_start_on_more_cores() {
     resized.expect_whole_journals();
     resized.start_with_cores(2, &flags);
     resized.is_ready();
+}
+
+/// Three nodes with one replica of `topic`, whose node comes first. That node has lost its journal,
+/// and with it a leader epoch that the others remember.
+fn lose_only_replica(world: &World, topic: &str) -> [Node; 3] {
+    let (mut nodes, names) = world.nodes();
+    let join = format!(
+        "{names} -s broker.offsets.topic.replication.factor=1 -s broker.default.replication.factor=1"
+    );
+    nodes.iter().for_each(|node| node.join(&join));
+    nodes.iter().for_each(Node::is_ready);
+    nodes[0].create(topic, 1, 1);
+    let holder = nodes[0].until(|| nodes[0].leader(topic, 0));
+    nodes.sort_by_key(|node| node.id() != holder);
+    for _ in 0..3 {
+        nodes[0].kill();
+        nodes[0].join(&join);
+        nodes[0].is_ready();
+        nodes[0].is_healthy();
+    }
+    lose_journals(&nodes[0]);
+    world.sim.run_for(Duration::from_secs(3));
+    nodes[0].join(&join);
+    nodes[0].is_ready();
+    nodes
+}
+
+#[test]
+fn all_nodes_name_a_coordinator_that_has_lost_its_journal() {
+    let world = World::new();
+    let nodes = lose_only_replica(&world, "__consumer_offsets");
+    let holder = &nodes[0];
+    holder.create("orders", 1, 3);
+    let orders = Partition {
+        name: "orders",
+        topic: TopicId::ZERO,
+        index: 0,
+    };
+    holder.until(|| {
+        let connection = holder.connect()?;
+        let call = connection.commit_offset("g", orders, Offset(7));
+        holder.wait_for(call)??.told.ok()
+    });
+    holder.is_healthy();
+    for node in &nodes {
+        let connection = node.connect().unwrap();
+        let found = node.wait_for(connection.find_coordinator("g")).flatten();
+        assert_eq!(found.unwrap().told, Ok(holder.address()));
+    }
+}
+
+/// Consumers need the leader for the records that are sound, and to learn what is wrong.
+#[test]
+fn all_nodes_name_a_read_only_leader_that_has_lost_its_journal() {
+    let world = World::new();
+    let nodes = lose_only_replica(&world, "orders");
+    world.sim.run_for(Duration::from_secs(3));
+    for node in &nodes {
+        assert_eq!(node.leader("orders", 0), Some(nodes[0].id()));
+    }
 }
