@@ -17,7 +17,7 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Malformed};
 use super::super::error::code;
 use super::super::share_sessions::{CLOSE, Entry, Member, OPEN, Place};
-use super::produce;
+use super::produce_response;
 use super::share_batches::{given, spans};
 use super::shares::{
     acknowledge, ask, by_topic, check, close, enter, is_coming, key, millis, partition_key,
@@ -400,7 +400,7 @@ fn answer(call: &Call, rows: Vec<(Place, Row)>, lock: Duration) -> Reply {
                 .iter()
                 .map(|(index, row)| ShareFetchPartitionData {
                     current_leader: leader((*topic_id, *index), row)
-                        .map(produce::leader_hint)
+                        .map(produce_response::leader_hint)
                         .unwrap_or_default(),
                     ..data(*index, row)
                 })
