@@ -9,7 +9,7 @@ _list:
 run *ARGUMENTS:
     cargo run --release -- serve {{ARGUMENTS}}
 
-# What README says
+# All tests whose verdict doesn't depend on the machine's speed. README's command is a part of them
 test *ARGUMENTS:
     cargo test --workspace {{ARGUMENTS}}
 
@@ -38,7 +38,7 @@ fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# The gate: everything that must hold before a change lands; or some of its steps: just ci lints sim-three
+# The gate: what must hold before a change lands. Some of its steps: just ci lints seeds-1. All of them: just ci --all
 ci *STEPS:
     .ci/run {{STEPS}}
 

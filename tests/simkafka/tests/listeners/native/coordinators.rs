@@ -2,13 +2,13 @@
 
 use corelog_cluster::AclOperation::{Describe, Read, Write};
 use corelog_cluster::{QuotaKind, ResourceType};
-use corelog_wire::kafka::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+use corelog_wire::kafka::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ErrorCode};
 use corelog_wire::native::Api;
 use corelog_wire::native::groups::{GROUP, OffsetCommitResponse, TRANSACTION};
 
 use super::member::App;
 use crate::fixtures::guarded::{Right, check_guarded, group, topic, transaction};
-use crate::fixtures::node::{Node, check};
+use crate::fixtures::node::{Node, batch, check};
 use crate::fixtures::quotas::{SECOND, set_quota};
 
 /// A member with all four partitions of `t`.
@@ -113,6 +113,30 @@ fn a_transaction_takes_records_in_order_and_offsets_and_fences_older_producers()
         app.producer = older;
         assert_eq!(app.produce(1, &["late"]).await, [47]);
         assert_eq!((app.stage(4).await, app.end(true).await), (47, 90));
+    });
+}
+
+#[test]
+fn a_power_loss_keeps_what_either_protocol_has_acknowledged() {
+    check(|node| async move {
+        let (mut app, id) = alone(&node).await;
+        assert_eq!(app.produce(0, &["committed"]).await, [0]);
+        assert_eq!((app.stage(1).await, app.end(true).await), (0, 0));
+        assert_eq!(app.produce(0, &["open"]).await, [0]);
+        assert_eq!(app.stage(2).await, 0);
+        let mut kafka = node.client(0).await;
+        let (code, _) = kafka.produce("t", 0, &batch(&["plain"])).await;
+        assert_eq!(code, ErrorCode::NONE);
+
+        node.restart_after_power_loss().await;
+
+        // The open transaction still hides what follows it.
+        let mut kafka = node.client(0).await;
+        assert_eq!(kafka.fetch_committed("t", 0).await.unwrap(), ["committed"]);
+        let mut successor = App::connect(&node, 0, "b", id).await;
+        assert_eq!(successor.committed().await, (0, 1));
+        let read = kafka.fetch_committed("t", 0).await;
+        assert_eq!(read.unwrap(), ["committed", "plain"]);
     });
 }
 

@@ -50,7 +50,7 @@ impl App {
         };
         app.client.ask(&hello).await;
         for _ in 0..100 {
-            if app.committed().await.0 == 0 && app.init().await == 0 {
+            if app.init().await == 0 && app.committed().await.0 == 0 {
                 return app;
             }
             node.runtime().sleep(Duration::from_millis(100)).await;
