@@ -2,7 +2,7 @@
 //!
 //! Everything here is plain data without I/O. Every other room may use it; it uses none.
 
-mod compact_code;
+mod code_size;
 mod crc;
 mod entry;
 mod gathered;
@@ -19,7 +19,7 @@ mod text;
 mod time;
 mod units;
 
-pub use compact_code::{ColdSort, CollectTree};
+pub use code_size::{ColdSort, CollectTree};
 pub use crc::{crc32, crc32c, crc32c_append, crc32c_combine};
 pub use entry::{Entry, EntryKind, HardState, LogStart, Member};
 pub use gathered::Gathered;

@@ -6,100 +6,101 @@ use corelog_cluster::AclOperation::{
     Alter, AlterConfigs, ClusterAction, Delete, Describe, DescribeConfigs, Read,
 };
 use corelog_front::kafka::{Api, ApiTable, Call, Estimate};
-use corelog_front::{Needs, api_rows, whole};
+use corelog_front::{Needs, api_rows, handler};
 
 use super::{handlers, refusals};
 
 /// All of Kafka's APIs that a node serves.
-pub static KAFKA_APIS: LazyLock<ApiTable> = LazyLock::new(|| ApiTable::with(ADMIN_APIS));
+pub static KAFKA_APIS: LazyLock<ApiTable> =
+    LazyLock::new(|| ApiTable::with_client_apis(ADMIN_APIS));
 
-/// Makes the [`Api::start`] of a handler that reads this node's image of the metadata.
-macro_rules! current {
+/// Makes the [`Api::start`] of a handler that reads the metadata, so the node catches up first.
+macro_rules! caught_up {
     ($handler:path) => {
-        whole!($handler, after catch_up)
+        handler!($handler, after catch_up)
     };
 }
 
 static ADMIN_APIS: &[Api] = api_rows! {
-    DescribeGroups 0..=6, Estimate::Frames(8), whole!(handlers::describe_groups::handle),
+    DescribeGroups 0..=6, Estimate::Frames(8), handler!(handlers::describe_groups::handle),
         Needs::on_group(Describe);
-    ListGroups 0..=5, Estimate::Image, whole!(handlers::list_groups::handle),
+    ListGroups 0..=5, Estimate::Image, handler!(handlers::list_groups::handle),
         Needs::on_group(Describe).or_cluster(Describe);
-    CreateTopics 2..=7, Estimate::Frames(8), whole!(handlers::create_topics::handle),
+    CreateTopics 2..=7, Estimate::Frames(8), handler!(handlers::create_topics::handle),
         Needs::CREATE;
-    DeleteTopics 1..=6, Estimate::Frames(8), current!(handlers::delete_topics::handle),
+    DeleteTopics 1..=6, Estimate::Frames(8), caught_up!(handlers::delete_topics::handle),
         Needs::on_topic(Delete).or_cluster(Delete);
-    DeleteRecords 0..=2, Estimate::Frames(4), current!(handlers::delete_records::handle),
+    DeleteRecords 0..=2, Estimate::Frames(4), caught_up!(handlers::delete_records::handle),
         Needs::on_topic(Delete);
-    WriteTxnMarkers 1..=2, Estimate::Frames(8), whole!(handlers::write_txn_markers::handle),
+    WriteTxnMarkers 1..=2, Estimate::Frames(8), handler!(handlers::write_txn_markers::handle),
         Needs::on_cluster(Alter).or_cluster(ClusterAction) => refusals::write_markers;
-    DescribeAcls 1..=3, Estimate::Handler, current!(handlers::acls::describe),
+    DescribeAcls 1..=3, Estimate::Handler, caught_up!(handlers::acls::describe),
         Needs::on_cluster(Describe) => refusals::describe_acls;
-    CreateAcls 1..=3, Estimate::Frames(16), current!(handlers::acls::create),
+    CreateAcls 1..=3, Estimate::Frames(16), caught_up!(handlers::acls::create),
         Needs::on_cluster(Alter) => refusals::create_acls;
-    DeleteAcls 1..=3, Estimate::Frames(16), current!(handlers::acls::delete),
+    DeleteAcls 1..=3, Estimate::Frames(16), caught_up!(handlers::acls::delete),
         Needs::on_cluster(Alter) => refusals::delete_acls;
-    DescribeConfigs 1..=4, Estimate::Handler, current!(handlers::describe_configs::handle),
+    DescribeConfigs 1..=4, Estimate::Handler, caught_up!(handlers::describe_configs::handle),
         Needs::on_configs(DescribeConfigs);
-    AlterConfigs 0..=2, Estimate::Frames(4), whole!(handlers::alter_configs::handle),
+    AlterConfigs 0..=2, Estimate::Frames(4), handler!(handlers::alter_configs::handle),
         Needs::on_configs(AlterConfigs);
     AlterReplicaLogDirs 1..=2, Estimate::Frames(8),
-        whole!(handlers::alter_replica_log_dirs::handle),
+        handler!(handlers::alter_replica_log_dirs::handle),
         Needs::on_cluster(Alter) => refusals::alter_log_dirs;
-    DescribeLogDirs 1..=5, Estimate::Image, current!(handlers::describe_log_dirs::handle),
+    DescribeLogDirs 1..=5, Estimate::Image, caught_up!(handlers::describe_log_dirs::handle),
         Needs::on_cluster(Describe) => refusals::describe_log_dirs;
-    CreatePartitions 0..=3, Estimate::Frames(8), whole!(handlers::create_partitions::handle),
+    CreatePartitions 0..=3, Estimate::Frames(8), handler!(handlers::create_partitions::handle),
         Needs::on_topic(Alter);
-    DeleteGroups 0..=3, Estimate::Frames(8), whole!(handlers::delete_groups::handle),
+    DeleteGroups 0..=3, Estimate::Frames(8), handler!(handlers::delete_groups::handle),
         Needs::on_group(Delete);
-    ElectLeaders 0..=2, Estimate::Image, current!(handlers::elect_leaders::handle),
+    ElectLeaders 0..=2, Estimate::Image, caught_up!(handlers::elect_leaders::handle),
         Needs::on_cluster(Alter) => refusals::elect_leaders;
     IncrementalAlterConfigs 0..=1, Estimate::Frames(4),
-        whole!(handlers::alter_configs::handle_incremental),
+        handler!(handlers::alter_configs::handle_incremental),
         Needs::on_configs(AlterConfigs);
-    AlterPartitionReassignments 0..=1, Estimate::Frames(8), whole!(handlers::reassignments::alter),
+    AlterPartitionReassignments 0..=1, Estimate::Frames(8), handler!(handlers::reassignments::alter),
         Needs::on_cluster(Alter) => refusals::alter_reassignments;
-    ListPartitionReassignments 0..=0, Estimate::Frames(1), current!(handlers::reassignments::list),
+    ListPartitionReassignments 0..=0, Estimate::Frames(1), caught_up!(handlers::reassignments::list),
         Needs::on_cluster(Describe) => refusals::list_reassignments;
-    OffsetDelete 0..=0, Estimate::Frames(8), current!(handlers::offset_delete::handle),
+    OffsetDelete 0..=0, Estimate::Frames(8), caught_up!(handlers::offset_delete::handle),
         Needs::on_group(Delete).and_topic(Read);
-    DescribeClientQuotas 0..=1, Estimate::Handler, current!(handlers::client_quotas::describe),
+    DescribeClientQuotas 0..=1, Estimate::Handler, caught_up!(handlers::client_quotas::describe),
         Needs::on_cluster(DescribeConfigs) => refusals::describe_quotas;
-    AlterClientQuotas 0..=1, Estimate::Frames(32), whole!(handlers::client_quotas::alter),
+    AlterClientQuotas 0..=1, Estimate::Frames(32), handler!(handlers::client_quotas::alter),
         Needs::on_cluster(AlterConfigs) => refusals::alter_quotas;
-    DescribeUserScramCredentials 0..=0, Estimate::Handler, current!(handlers::users::describe),
+    DescribeUserScramCredentials 0..=0, Estimate::Handler, caught_up!(handlers::users::describe),
         Needs::on_cluster(Describe) => refusals::describe_users;
-    AlterUserScramCredentials 0..=0, Estimate::Frames(32), whole!(handlers::users::alter),
+    AlterUserScramCredentials 0..=0, Estimate::Frames(32), handler!(handlers::users::alter),
         Needs::on_cluster(Alter) => refusals::alter_users;
-    DescribeQuorum 0..=2, Estimate::Frames(32), whole!(handlers::describe_quorum::handle),
+    DescribeQuorum 0..=2, Estimate::Frames(32), handler!(handlers::describe_quorum::handle),
         Needs::on_cluster(Describe) => refusals::describe_quorum;
-    UpdateFeatures 0..=2, Estimate::Frames(4), whole!(handlers::update_features::handle),
+    UpdateFeatures 0..=2, Estimate::Frames(4), handler!(handlers::update_features::handle),
         Needs::on_cluster(Alter) => refusals::update_features;
-    DescribeCluster 0..=2, Estimate::Image, whole!(handlers::describe_cluster::handle),
+    DescribeCluster 0..=2, Estimate::Image, handler!(handlers::describe_cluster::handle),
         Needs::on_cluster(Describe);
-    DescribeProducers 0..=0, Estimate::Frames(16), current!(handlers::describe_producers::handle),
+    DescribeProducers 0..=0, Estimate::Frames(16), caught_up!(handlers::describe_producers::handle),
         Needs::on_topic(Read);
-    UnregisterBroker 0..=0, Estimate::Frames(1), whole!(handlers::unregister_broker::handle),
+    UnregisterBroker 0..=0, Estimate::Frames(1), handler!(handlers::unregister_broker::handle),
         Needs::on_cluster(Alter) => refusals::unregister_broker;
-    DescribeTransactions 0..=0, Estimate::Frames(8), whole!(handlers::list_transactions::describe),
+    DescribeTransactions 0..=0, Estimate::Frames(8), handler!(handlers::list_transactions::describe),
         Needs::on_transactional_id(Describe).and_topic(Describe);
-    ListTransactions 0..=2, Estimate::Image, whole!(handlers::list_transactions::list),
+    ListTransactions 0..=2, Estimate::Image, handler!(handlers::list_transactions::list),
         Needs::on_transactional_id(Describe);
     ConsumerGroupDescribe 0..=1, Estimate::Frames(8),
-        whole!(handlers::consumer_group_describe::handle),
+        handler!(handlers::consumer_group_describe::handle),
         Needs::on_group(Describe).and_topic(Describe);
-    ListConfigResources 0..=1, Estimate::Image, current!(handlers::list_config_resources::handle),
+    ListConfigResources 0..=1, Estimate::Image, caught_up!(handlers::list_config_resources::handle),
         Needs::on_cluster(DescribeConfigs) => refusals::list_config_resources;
     DescribeTopicPartitions 0..=0, Estimate::Image,
-        current!(handlers::describe_topic_partitions::handle),
+        caught_up!(handlers::describe_topic_partitions::handle),
         Needs::on_topic(Describe);
-    DescribeShareGroupOffsets 0..=1, Estimate::Frames(8), whole!(handlers::share_offsets::describe),
+    DescribeShareGroupOffsets 0..=1, Estimate::Frames(8), handler!(handlers::share_offsets::describe),
         Needs::on_group(Describe).and_topic(Describe);
-    AlterShareGroupOffsets 0..=0, Estimate::Frames(8), current!(handlers::share_offsets::alter),
+    AlterShareGroupOffsets 0..=0, Estimate::Frames(8), caught_up!(handlers::share_offsets::alter),
         Needs::on_group(Read).and_topic(Read);
-    DeleteShareGroupOffsets 0..=0, Estimate::Frames(8), current!(handlers::share_offsets::delete),
+    DeleteShareGroupOffsets 0..=0, Estimate::Frames(8), caught_up!(handlers::share_offsets::delete),
         Needs::on_group(Delete).and_topic(Read);
-    AlterMirror 0..=0, Estimate::Handler, whole!(handlers::alter_mirror::handle),
+    AlterMirror 0..=0, Estimate::Handler, handler!(handlers::alter_mirror::handle),
         Needs::on_cluster(Describe).and_topic(Describe) => refusals::alter_mirror;
 };
 

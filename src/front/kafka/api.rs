@@ -49,12 +49,12 @@ pub enum Estimate {
 pub struct ApiTable(Vec<&'static Api>);
 
 impl ApiTable {
-    /// A table of the APIs of producers and consumers, and of `more`.
+    /// A table of the APIs of producers and consumers, and of `others`.
     ///
     /// # Panics
     /// If an API has two rows.
-    pub fn with(more: &'static [Api]) -> Self {
-        let mut rows: Vec<&Api> = CLIENT_APIS.iter().chain(more).collect();
+    pub fn with_client_apis(others: &'static [Api]) -> Self {
+        let mut rows: Vec<&Api> = CLIENT_APIS.iter().chain(others).collect();
         rows.cold_sort_by_key(|api| api.key.number());
         assert!(rows.is_sorted_by(|one, next| one.key != next.key));
         Self(rows)
@@ -95,7 +95,7 @@ impl Api {
 /// Makes an [`Api::start`] of a handler that answers when it is done, after a first step if it has
 /// one.
 #[macro_export]
-macro_rules! whole {
+macro_rules! handler {
     ($handler:path $(, after $first:path)?) => {
         |call| {
             Box::pin(async move {
@@ -137,60 +137,60 @@ pub(super) static CLIENT_APIS: &[Api] = api_rows! {
         Needs::on_transactional_id(Write).and_topic(Write);
     Fetch 4..=18, Estimate::Frames(4), handlers::fetch::start,
         Needs::on_topic(Read).and_cluster(ClusterAction);
-    ListOffsets 1..=11, Estimate::Frames(4), whole!(handlers::list_offsets::handle),
+    ListOffsets 1..=11, Estimate::Frames(4), handler!(handlers::list_offsets::handle),
         Needs::on_topic(Describe);
-    Metadata 0..=13, Estimate::Image, whole!(handlers::metadata::handle, after handlers::metadata::await_elections),
+    Metadata 0..=13, Estimate::Image, handler!(handlers::metadata::handle, after handlers::metadata::await_elections),
         Needs::on_topic(Describe);
-    OffsetCommit 2..=10, Estimate::Frames(6), whole!(handlers::offset_commit::handle),
+    OffsetCommit 2..=10, Estimate::Frames(6), handler!(handlers::offset_commit::handle),
         Needs::on_group(Read).and_topic(Read);
-    OffsetFetch 1..=10, Estimate::Frames(8), whole!(handlers::offset_fetch::handle),
+    OffsetFetch 1..=10, Estimate::Frames(8), handler!(handlers::offset_fetch::handle),
         Needs::on_group(Describe).and_topic(Describe);
-    FindCoordinator 0..=6, Estimate::Frames(8), whole!(handlers::find_coordinator::handle),
+    FindCoordinator 0..=6, Estimate::Frames(8), handler!(handlers::find_coordinator::handle),
         Needs::on_transactional_id(Describe).and_group(Describe).and_cluster(ClusterAction);
-    JoinGroup 0..=9, Estimate::Frames(0), whole!(handlers::join_group::handle),
+    JoinGroup 0..=9, Estimate::Frames(0), handler!(handlers::join_group::handle),
         Needs::on_group(Read);
-    Heartbeat 0..=4, Estimate::Frames(2), whole!(handlers::heartbeat::handle),
+    Heartbeat 0..=4, Estimate::Frames(2), handler!(handlers::heartbeat::handle),
         Needs::on_group(Read);
-    LeaveGroup 0..=5, Estimate::Frames(4), whole!(handlers::leave_group::handle),
+    LeaveGroup 0..=5, Estimate::Frames(4), handler!(handlers::leave_group::handle),
         Needs::on_group(Read);
-    SyncGroup 0..=5, Estimate::Frames(0), whole!(handlers::sync_group::handle),
+    SyncGroup 0..=5, Estimate::Frames(0), handler!(handlers::sync_group::handle),
         Needs::on_group(Read);
-    SaslHandshake 0..=1, Estimate::Frames(1), whole!(handlers::sasl::handshake),
+    SaslHandshake 0..=1, Estimate::Frames(1), handler!(handlers::sasl::handshake),
         Needs::NOTHING;
-    ApiVersions 0..=5, Estimate::Frames(1), whole!(handlers::api_versions::handle),
+    ApiVersions 0..=5, Estimate::Frames(1), handler!(handlers::api_versions::handle),
         Needs::NOTHING;
-    InitProducerId 0..=5, Estimate::Frames(1), whole!(handlers::init_producer_id::handle),
+    InitProducerId 0..=5, Estimate::Frames(1), handler!(handlers::init_producer_id::handle),
         Needs::on_transactional_id(Write).and_cluster(IdempotentWrite);
     OffsetForLeaderEpoch 2..=4, Estimate::Frames(4),
-        whole!(handlers::offset_for_leader_epoch::handle),
+        handler!(handlers::offset_for_leader_epoch::handle),
         Needs::on_topic(Describe).or_cluster(ClusterAction);
-    AddPartitionsToTxn 0..=5, Estimate::Frames(4), whole!(handlers::add_partitions_to_txn::handle),
+    AddPartitionsToTxn 0..=5, Estimate::Frames(4), handler!(handlers::add_partitions_to_txn::handle),
         Needs::on_transactional_id(Write).and_topic(Write).and_cluster(ClusterAction);
-    AddOffsetsToTxn 0..=4, Estimate::Frames(2), whole!(handlers::transactions::add_offsets),
+    AddOffsetsToTxn 0..=4, Estimate::Frames(2), handler!(handlers::transactions::add_offsets),
         Needs::on_transactional_id(Write).and_group(Read);
-    EndTxn 0..=5, Estimate::Frames(2), whole!(handlers::transactions::end),
+    EndTxn 0..=5, Estimate::Frames(2), handler!(handlers::transactions::end),
         Needs::on_transactional_id(Write);
-    TxnOffsetCommit 0..=6, Estimate::Frames(6), whole!(handlers::txn_offset_commit::handle),
+    TxnOffsetCommit 0..=6, Estimate::Frames(6), handler!(handlers::txn_offset_commit::handle),
         Needs::on_transactional_id(Write).and_group(Read).and_topic(Read);
-    SaslAuthenticate 0..=2, Estimate::Frames(1), whole!(handlers::sasl::authenticate),
+    SaslAuthenticate 0..=2, Estimate::Frames(1), handler!(handlers::sasl::authenticate),
         Needs::NOTHING;
     ConsumerGroupHeartbeat 0..=1, Estimate::Frames(4),
-        whole!(handlers::consumer_group_heartbeat::handle),
+        handler!(handlers::consumer_group_heartbeat::handle),
         Needs::on_group(Read).and_topic(Describe);
-    ShareGroupHeartbeat 1..=1, Estimate::Frames(4), whole!(handlers::share_group::heartbeat),
+    ShareGroupHeartbeat 1..=1, Estimate::Frames(4), handler!(handlers::share_group::heartbeat),
         Needs::on_group(Read).and_topic(Describe);
-    ShareGroupDescribe 1..=1, Estimate::Frames(8), whole!(handlers::share_group::describe),
+    ShareGroupDescribe 1..=1, Estimate::Frames(8), handler!(handlers::share_group::describe),
         Needs::on_group(Describe).and_topic(Describe);
-    ShareFetch 1..=2, Estimate::Frames(0), whole!(handlers::share_fetch::handle),
+    ShareFetch 1..=2, Estimate::Frames(0), handler!(handlers::share_fetch::handle),
         Needs::on_group(Read).and_topic(Read);
-    ShareAcknowledge 1..=2, Estimate::Frames(4), whole!(handlers::share_acknowledge::handle),
+    ShareAcknowledge 1..=2, Estimate::Frames(4), handler!(handlers::share_acknowledge::handle),
         Needs::on_group(Read).and_topic(Read);
-    StreamsGroupHeartbeat 0..=1, Estimate::Frames(16), whole!(handlers::streams_group::heartbeat),
+    StreamsGroupHeartbeat 0..=1, Estimate::Frames(16), handler!(handlers::streams_group::heartbeat),
         Needs::on_group(Read).and_topic(Describe);
-    StreamsGroupDescribe 0..=1, Estimate::Frames(8), whole!(handlers::streams_group::describe),
+    StreamsGroupDescribe 0..=1, Estimate::Frames(8), handler!(handlers::streams_group::describe),
         Needs::on_group(Describe).and_topic(Describe);
     StreamsGroupTopologyDescriptionUpdate 0..=0, Estimate::Frames(1),
-        whole!(handlers::streams_group::update_description),
+        handler!(handlers::streams_group::update_description),
         Needs::on_group(Read);
     MirrorAppend 0..=0, Estimate::Frames(0), handlers::mirror_append::start,
         Needs::on_cluster(ClusterAction).and_topic(Write) => handlers::mirror_append::refuse;

@@ -37,7 +37,7 @@ fn with_tls<F: Future<Output = ()>>(tls: Option<ListenerTls>, check: impl FnOnce
         let listener = rt.listen(any).await.expect("a port");
         let address = listener.local_addr().expect("bound");
         let recovering = Recovering {
-            apis: Box::leak(Box::new(ApiTable::with(&[]))),
+            apis: Box::leak(Box::new(ApiTable::with_client_apis(&[]))),
             cluster: ClusterId([7; 16]),
             node: Node {
                 id: NodeId(3),

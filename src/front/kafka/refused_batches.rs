@@ -13,7 +13,7 @@ use corelog_record::ProducerState;
 use corelog_wire::kafka::ErrorCode;
 
 /// The batches that can be in flight behind a refused one. A later gap has another cause.
-const FOLLOWERS_MAX: u8 = 4;
+const LATER_BATCHES_MAX: u8 = 4;
 
 /// The refusals in one generation of [`RefusedBatches`]. Both generations take about 50 KiB when
 /// they are full. librdkafka has five requests of one partition each in flight.
@@ -44,7 +44,7 @@ struct Refused {
     code: ErrorCode,
     /// The base sequence of the earliest batch that was refused.
     base_sequence: i32,
-    followers_left: u8,
+    later_batches_left: u8,
 }
 
 impl SequenceKey {
@@ -80,19 +80,19 @@ impl RefusedBatches {
             let refused = Refused {
                 code,
                 base_sequence: earlier.map_or(base_sequence, |earlier| earlier.base_sequence),
-                followers_left: FOLLOWERS_MAX,
+                later_batches_left: LATER_BATCHES_MAX,
             };
             self.keep(key, refused);
             return None;
         }
         let mut earlier = earlier.filter(|_| !code.is_none())?;
         let is_gap = code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
-        let instead = is_gap.then_some(earlier.code);
-        earlier.followers_left -= 1;
-        if earlier.followers_left > 0 {
+        let replacement = is_gap.then_some(earlier.code);
+        earlier.later_batches_left -= 1;
+        if earlier.later_batches_left > 0 {
             self.keep(key, earlier);
         }
-        instead
+        replacement
     }
 
     fn keep(&mut self, key: SequenceKey, refused: Refused) {
@@ -124,8 +124,12 @@ mod tests {
     fn check(steps: &[(i32, i16, i16)]) {
         let mut refused = RefusedBatches::default();
         for (step, &(sequence, own, expected)) in steps.iter().enumerate() {
-            let instead = refused.note(key(0), sequence, ErrorCode(own));
-            assert_eq!(instead.map_or(own, |code| code.0), expected, "step {step}");
+            let replacement = refused.note(key(0), sequence, ErrorCode(own));
+            assert_eq!(
+                replacement.map_or(own, |code| code.0),
+                expected,
+                "step {step}"
+            );
         }
     }
 

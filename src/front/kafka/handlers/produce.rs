@@ -82,7 +82,7 @@ pub(in super::super) fn start(mut call: Call) -> Task<Started> {
             if pending.acks != 0 && outcomes.iter().any(|o| o.as_ref().is_err_and(lacks_leader)) {
                 Box::pin(pending.name_leaders(&mut outcomes)).await;
             }
-            pending.replace_own_gaps(&outcomes);
+            pending.pass_on_retriable_errors(&outcomes);
             let reply = pending.reply(&outcomes);
             drop(credit);
             reply
@@ -253,7 +253,7 @@ impl Pending {
     /// Gives a batch the error of an earlier one, if the refusal of that one has made its gap.
     ///
     /// A connection finishes its requests in their order, so the earlier batch is already noted.
-    fn replace_own_gaps(&mut self, outcomes: &[Result<Produced, Error>]) {
+    fn pass_on_retriable_errors(&mut self, outcomes: &[Result<Produced, Error>]) {
         let why = "an earlier batch of this producer was refused, and must be sent again first";
         self.caller.refused_batches.with(|refused| {
             for (name, id, answers) in &mut self.topics {
