@@ -207,18 +207,26 @@ pub(crate) fn term_of_recovery(now: TimestampMs, known: Term) -> Term {
     term_by_clock(now).max(Term(known.0 + corelog_consensus::SKIPPED_TERMS_MAX))
 }
 
-/// The term in which a corrupt only replica leads. A log that has lost its end may have lost later
-/// terms with it. Other nodes remember those, and ignore a leader with an older one.
-pub(crate) fn read_only_term(now: TimestampMs, found: Option<&RestoredGroup>) -> Term {
-    let Some(found) = found else {
-        return term_of_recovery(now, Term(0));
-    };
-    let mut corruption = found.corruption.iter();
-    if corruption.any(|range| range.last == LogIndex(u64::MAX)) {
-        term_of_recovery(now, found.hard_state.term)
+/// The term in which an only replica leads while it is read only.
+///
+/// Other nodes ignore a leader whose term is older than one that they remember. A log that has lost
+/// its end may have lost later terms with it, so it takes a term from the clock. Any other replica
+/// keeps its term, because it may take writes in that term again: after it has given up its corrupt
+/// batches, or after a restart if its log could not be created.
+pub(crate) fn read_only_term(
+    now: TimestampMs,
+    found: Option<&RestoredGroup>,
+    lost: StateLoss,
+) -> Term {
+    let stored = found.map_or(Term(0), |found| found.hard_state.term);
+    let has_lost_end = found.map_or(lost == StateLoss::Everything, |found| {
+        let mut corruption = found.corruption.iter();
+        corruption.any(|range| range.last == LogIndex(u64::MAX))
+    });
+    if has_lost_end {
+        term_of_recovery(now, stored)
     } else {
-        // It may go on in this term, once it has given up its corrupt batches.
-        found.hard_state.term
+        stored
     }
 }
 
@@ -355,7 +363,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use corelog_base::{LogIndex, NodeId, PartitionIndex};
+    use corelog_base::{NodeId, PartitionIndex};
     use corelog_cluster::Image;
     use corelog_log::CorruptRange;
 

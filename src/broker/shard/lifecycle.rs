@@ -394,7 +394,7 @@ pub(super) fn start_replica(
         let partition = label(&shard.image, placed.key);
         tracing::error!(partition, "partition is read only: {why}");
         let wall = shard.site.log.stamp();
-        let term = read_only_term(shard.site.rt.wall(), found);
+        let term = read_only_term(shard.site.rt.wall(), found, forgot);
         let leadership = lead_read_only(&mut replica, found, node, term, wall);
         shard.replicas.insert(group, Box::new(replica));
         shard.conditions.note(group, Event::StartedReadOnly);

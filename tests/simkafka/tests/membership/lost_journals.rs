@@ -107,3 +107,35 @@ fn all_nodes_name_a_read_only_leader_that_has_lost_its_journal() {
         assert_eq!(node.leader("orders", 0), Some(nodes[0].id()));
     }
 }
+
+/// A replica whose log could not be created has lost nothing. The next start creates the log in the
+/// first epoch, and other nodes would ignore that epoch after a later one.
+#[test]
+fn all_nodes_name_the_leader_of_a_partition_that_was_created_on_a_failed_log() {
+    let world = World::new();
+    let (nodes, join) = world.nodes::<3>();
+    // A failure of core 0 would end the process, because the metadata is there.
+    let start = |node: &Node| {
+        let flags = format!("--join {join} --advertise-peers {}", node.name());
+        node.start_with_cores(2, &flags);
+    };
+    nodes.iter().for_each(start);
+    nodes.iter().for_each(Node::is_ready);
+    let [sound, failed, _] = &nodes;
+    sound.create("orders", 6, 3);
+    sound.is_healthy();
+    world.sim.run_for(Duration::from_secs(2));
+    failed.fail_core_1(sound, "orders");
+    sound.create("late", 12, 1);
+    failed.says("partition is read only");
+    world.sim.run_for(Duration::from_secs(3));
+
+    failed.kill();
+    start(failed);
+    failed.is_ready();
+    world.sim.run_for(Duration::from_secs(3));
+    for node in &nodes {
+        let leaderless = (0..12).filter(|index| node.leader("late", *index).is_none());
+        assert_eq!(leaderless.count(), 0, "{}", node.name());
+    }
+}

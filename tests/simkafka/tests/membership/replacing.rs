@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use corelog_base::CoreId;
-use corelog_cluster::core_of;
-
 use crate::waits::finding;
 use crate::world::{Node, World};
 
@@ -188,21 +185,13 @@ fn a_member_without_its_data_is_not_ready_while_another_replica_has_failed() {
     nodes.iter().for_each(Node::is_ready);
     nodes[0].create("orders", 6, 3);
     nodes[0].is_healthy();
-    let on_core_1 = nodes[0].brokers()[0].image(|image| {
-        let mut partitions = image.topic_named("orders").unwrap().partitions().iter();
-        let found = partitions.find(|partition| core_of(partition.group, 2) == CoreId(1));
-        found.unwrap().index.0
-    });
+    let on_core_1 = nodes[0].partition_on_core_1("orders");
     nodes[0].produce("orders", on_core_1, 100);
     world.sim.run_for(Duration::from_secs(2));
     let leader = nodes[0].leader("orders", on_core_1);
     nodes.sort_by_key(|node| Some(node.id()) != leader);
     let [sound, failed, blank] = nodes;
-    let fail_flushes = |ppm| failed.host.disk(|disk| disk.faults.flush_errors_ppm = ppm);
-    fail_flushes(1_000_000);
-    sound.produce("orders", on_core_1, 1);
-    failed.says("the log is fenced");
-    fail_flushes(0);
+    failed.fail_core_1(&sound, "orders");
     finding(&sound, "replica_failed");
 
     // The restart leaves the partition without a leader.

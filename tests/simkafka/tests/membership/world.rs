@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId, Offset, PartitionIndex};
 use corelog_client::{Client, Error, NewTopic, NodeWish, TopicFilter};
+use corelog_cluster::core_of;
 use corelog_record::{BatchBuilder, Codec, batches};
 use corelog_rt::{Runtime, timeout};
 use corelog_sim::{Sim, Simulated, Snapshot};
@@ -318,6 +319,25 @@ impl Node {
         let metadata = self.run(async |client| client.metadata(TopicFilter::All).await);
         let partition = &metadata.topics.get(topic)?.partitions[&PartitionIndex(index)];
         partition.leader.map(|leader| leader.0)
+    }
+
+    /// The index of a partition whose replicas are on core 1 of nodes with two cores.
+    pub(crate) fn partition_on_core_1(&self, topic: &str) -> i32 {
+        self.brokers()[0].image(|image| {
+            let mut partitions = image.topic_named(topic).unwrap().partitions().iter();
+            let found = partitions.find(|partition| core_of(partition.group, 2) == CoreId(1));
+            found.unwrap().index.0
+        })
+    }
+
+    /// Fails the flush of one record that `sound` sends to a topic with a replica on this node.
+    pub(crate) fn fail_core_1(&self, sound: &Node, topic: &'static str) {
+        let fail_flushes = |ppm| self.host.disk(|disk| disk.faults.flush_errors_ppm = ppm);
+        let index = self.partition_on_core_1(topic);
+        fail_flushes(1_000_000);
+        sound.produce(topic, index, 1);
+        self.says("the log is fenced");
+        fail_flushes(0);
     }
 
     /// Sends a request to the leader that this node names.
