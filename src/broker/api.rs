@@ -296,7 +296,8 @@ pub(crate) enum Inspection {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Inspected {
-    /// Its votes count, and no leader contradicts it. Of a failed replica: after its next start.
+    /// Its votes count, and no leader contradicts it. A failed replica counts as having its state,
+    /// because only the next start can tell.
     pub(crate) has_state: bool,
     /// As far as it knows.
     pub(crate) is_corrupt: bool,

@@ -197,11 +197,13 @@ impl Broker {
         self.0.log.flush().await
     }
 
-    /// For a start whose scan was incomplete, after [`Broker::ready`]. Each replica's log then says
-    /// what it has lost, so later starts need not doubt the replicas that they don't find.
+    /// Flushes this core's log, and removes the mark that an incomplete scan has left in its journal.
+    ///
+    /// Call it after [`Broker::ready`]. By then each replica has recorded what it has lost, so later
+    /// starts may take a replica without a log for a new one. A failure leaves the mark, and is logged.
     pub async fn end_incomplete_start(&self) {
         if let Err(error) = self.0.log.unmark_incomplete().await {
-            tracing::warn!("the next start takes a replica without a log for a lost one: {error}");
+            tracing::warn!("the journal stays marked as incomplete until the next start: {error}");
         }
     }
 

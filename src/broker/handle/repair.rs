@@ -78,7 +78,8 @@ impl Broker {
         if remains.as_ref().is_some_and(|replica| replica.is_whole) {
             return StateLoss::Nothing;
         }
-        // Version 0.1.0 can't be asked for more than its first answer.
+        // A failed replica and a lost one both report no remains. An inspection tells them apart,
+        // but version 0.1.0 doesn't support it.
         let has_state = peers::knows(&self.0, node, LEVEL_OF_SAFETY_RULES)
             && inspect::ask(&self.0, node, group, Inspection::State)
                 .await

@@ -56,7 +56,7 @@ fn inspect(cx: &mut Cx<'_>, id: GroupId, inspection: Inspection) -> Option<Inspe
         cx.fx.jobs.push(Job::Scrub(id));
     }
     let condition = view.conditions.of(id);
-    // A failure may have ended the engine, and leaves the log to the next start.
+    // Consensus may have dropped a failed replica. Its log is still on disk for the next start.
     let has_log = is_here || condition.has_failed();
     let has_state = has_log && !condition.has_lost_state() && view.consensus.refused(id).is_none();
     let is_unsound = matches!(scrub, Some(Scrub::Done { is_sound, .. }) if !is_sound);

@@ -37,17 +37,17 @@ pub(crate) async fn make_folder(rt: &Runtime, path: &Path) -> Result<(), Error> 
     Ok(())
 }
 
-/// Removes a partition's folder for good.
+/// Removes a folder with all that it holds.
 pub(crate) async fn remove_folder(rt: &Runtime, path: &Path) -> Result<(), Error> {
     rt.remove_dir_all(path)
         .await
-        .map_err(|e| Error::io("remove partition folder", path, e))?;
-    let Some(topic) = path.parent() else {
+        .map_err(|e| Error::io("remove folder", path, e))?;
+    let Some(parent) = path.parent() else {
         return Ok(());
     };
-    match rt.sync_dir(topic).await {
+    match rt.sync_dir(parent).await {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(Error::io("flush topic folder", topic, error))
+            Err(Error::io("flush folder", parent, error))
         }
         _ => Ok(()),
     }

@@ -90,8 +90,8 @@ pub(crate) struct FoundJournal {
     pub files: Vec<FoundFile>,
     /// Live frames and corrupt ones, ascending by sequence.
     pub contents: BTreeMap<u64, Content>,
-    /// An earlier start was incomplete, and has not come to its end: see `incomplete.rs`.
-    pub is_marked: bool,
+    /// An earlier start may have missed groups, and has not recorded which: see `incomplete.rs`.
+    pub has_incomplete_mark: bool,
 }
 
 /// Reads one journal. `keep` says which entries are still of interest: the data of others are left
@@ -110,7 +110,7 @@ pub(crate) async fn read_journal(
         verdict: Verdict::default(),
         files: Vec::new(),
         contents: BTreeMap::new(),
-        is_marked: listed
+        has_incomplete_mark: listed
             .iter()
             .any(|entry| entry.name == Path::new(incomplete::MARK)),
     };

@@ -233,7 +233,7 @@ impl Scan {
         for (sequence, content) in journal.contents {
             replay.apply(sequence, content);
         }
-        self.incomplete |= replay.is_incomplete() || journal.is_marked;
+        self.incomplete |= replay.is_incomplete() || journal.has_incomplete_mark;
         let ids: Vec<GroupId> = replay.groups.keys().copied().collect();
         for id in ids {
             let from = replay.settled(id, settled.get(&id).copied());

@@ -308,7 +308,7 @@ async fn await_metadata(
         return Err("the log could not be flushed".to_owned());
     }
     if scanned.incomplete {
-        // The start doesn't wait for it, because the disk may be full.
+        // In the background, because the flush waits while the disk is full.
         let core = broker.clone();
         rt.spawn(async move { core.end_incomplete_start().await });
     }
