@@ -1,11 +1,12 @@
 //! The leader of each group in the cluster, as far as one core has heard.
 //!
 //! A replica on this core learns its leader from consensus. All others are announced by their leaders' nodes. News may
-//! arrive late or out of order, so an older epoch never replaces a newer one.
+//! arrive late or out of order, so an older epoch replaces no newer one, except that of an only replica.
 
 use std::sync::Arc;
 
 use corelog_base::{GroupId, IdMap, Monotonic, NodeId};
+use corelog_cluster::Image;
 
 use crate::api::Leadership;
 use crate::remote::LeaderNews;
@@ -79,7 +80,12 @@ impl Leaders {
     }
 
     /// Another node says which partitions it leads. Gives what the other cores may not know.
-    pub(crate) fn hear_node(&mut self, news: &[LeaderNews]) -> Vec<(GroupId, Leadership)> {
+    pub(crate) fn hear_node(
+        &mut self,
+        image: &Image,
+        news: &[LeaderNews],
+    ) -> Vec<(GroupId, Leadership)> {
+        self.forget_lost_epochs(image, news.iter().map(|news| (news.group, news.leadership)));
         let mut heard = Vec::new();
         for LeaderNews { group, leadership } in news {
             if leadership.leader.is_some() && leadership.epoch >= self.of(*group).epoch {
@@ -92,12 +98,41 @@ impl Leaders {
 
     /// Another core of this node may have heard less than this one. Within an epoch, "no leader" replaces no leader's
     /// name: it may come from a follower that is cut off.
-    pub(crate) fn hear_core(&mut self, news: Vec<(GroupId, Leadership)>) {
+    pub(crate) fn hear_core(&mut self, image: &Image, news: Vec<(GroupId, Leadership)>) {
+        self.forget_lost_epochs(image, news.iter().copied());
         for (group, leadership) in news {
             let known = self.of(group);
             let is_named = leadership.epoch == known.epoch && leadership.leader.is_some();
             if leadership.epoch > known.epoch || is_named {
                 self.set(group, leadership);
+            }
+        }
+    }
+
+    /// Forgets the epoch of each leaderless partition whose only replica announces a lower one.
+    ///
+    /// That replica has restarted with another journal than the one that had the higher epoch. No
+    /// other node can lead, so the partition would otherwise never have a leader here again.
+    fn forget_lost_epochs(
+        &mut self,
+        image: &Image,
+        news: impl Iterator<Item = (GroupId, Leadership)>,
+    ) {
+        let mut lowered: IdMap<GroupId, NodeId> = IdMap::default();
+        for (group, announced) in news {
+            let known = self.of(group);
+            if known.leader.is_none() && announced.epoch < known.epoch {
+                lowered.extend(announced.leader.map(|leader| (group, leader)));
+            }
+        }
+        if lowered.is_empty() {
+            return;
+        }
+        for partition in image.topics().flat_map(|topic| topic.partitions()) {
+            if let ([only], None) = (&partition.replicas[..], &partition.moving)
+                && lowered.get(&partition.group) == Some(&only.node)
+            {
+                self.remove(partition.group);
             }
         }
     }

@@ -36,7 +36,7 @@ pub(super) fn receive(here: &Rc<Core>, from: CoreId, parcel: Vec<Message>) {
             Message::MetadataApplied { version } => {
                 here.run(|shard, fx| applied(shard, from, version, fx))
             }
-            Message::Leaders(news) => here.shard.with(|shard| shard.leaders_mut().hear_core(news)),
+            Message::Leaders(news) => here.shard.with(|shard| shard.hear_leaders_of_core(news)),
             Message::Resigned(node, groups) => hear_resigned(here, node, &groups),
             Message::Isr(from, news) => drop(here.shard.with(|shard| shard.hear_isr(from, news))),
             Message::Reach(node, reached) => {
@@ -114,7 +114,7 @@ pub(crate) fn peer_frame(here: &Rc<Core>, from: NodeId, bytes: Bytes) {
 }
 
 fn hear_leaders(here: &Core, from: NodeId, news: &[LeaderNews]) {
-    let heard = here.shard.with(|shard| shard.leaders_mut().hear_node(news));
+    let heard = here.shard.with(|shard| shard.hear_leaders_of_node(news));
     if !heard.is_empty() {
         here.post_to_others(|| Message::Leaders(heard.clone()));
     }

@@ -7,12 +7,14 @@ use corelog_base::{GroupId, LogIndex, Monotonic, NodeId, TimestampMs};
 use corelog_cluster::{DiskUsage, Image};
 
 use super::shard::Shard;
+use crate::api::Leadership;
 use crate::api::{Counters, Told};
 use crate::coordinators::Coordinators;
 use crate::findings::{Findings, Reported, Summary, merge};
 use crate::health;
 use crate::leaders::Leaders;
 use crate::metadata::{Boot, Controller, Deleted, Lease};
+use crate::remote::LeaderNews;
 #[cfg(test)]
 use crate::replica::condition::Conditions;
 use crate::replica::elected;
@@ -23,6 +25,19 @@ use crate::status::{ClusterStatus, IsrNews, Reached};
 impl Shard {
     pub(crate) fn leaders_mut(&mut self) -> &mut Leaders {
         &mut self.leaders
+    }
+
+    /// See [`Leaders::hear_node`].
+    pub(crate) fn hear_leaders_of_node(
+        &mut self,
+        news: &[LeaderNews],
+    ) -> Vec<(GroupId, Leadership)> {
+        self.leaders.hear_node(&self.image, news)
+    }
+
+    /// See [`Leaders::hear_core`].
+    pub(crate) fn hear_leaders_of_core(&mut self, news: Vec<(GroupId, Leadership)>) {
+        self.leaders.hear_core(&self.image, news);
     }
 
     /// Takes what a leader says of its ISR, and gives what was news. A leader that was cut off may say it late. The

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{Offset, TopicId};
+use corelog_base::{CoreId, Offset, TopicId};
 use corelog_simkafka::Partition;
 
 use crate::world::{Node, World};
@@ -137,5 +137,37 @@ fn all_nodes_name_the_leader_of_a_partition_that_was_created_on_a_failed_log() {
     for node in &nodes {
         let leaderless = (0..12).filter(|index| node.leader("late", *index).is_none());
         assert_eq!(leaderless.count(), 0, "{}", node.name());
+    }
+}
+
+/// The start without the journal takes a high epoch, and the journal brings the lower one back.
+#[test]
+fn all_nodes_name_an_only_replica_whose_journal_is_put_back() {
+    let world = World::new();
+    let (mut nodes, join) = world.cluster::<3>();
+    nodes[0].create("orders", 1, 1);
+    nodes[0].produce("orders", 0, 10);
+    let leader = nodes[0].until(|| nodes[0].leader("orders", 0));
+    nodes.sort_by_key(|node| node.id() != leader);
+    let holder = &nodes[0];
+    let rename = |from: &'static str, to: &'static str| {
+        let rt = holder.host.runtime(CoreId(0));
+        world.sim.block_on(&holder.host, async move {
+            rt.rename(from.as_ref(), to.as_ref()).await.unwrap();
+            rt.sync_dir("/data".as_ref()).await.unwrap();
+        });
+    };
+    holder.stop();
+    rename("/data/journal", "/data/away");
+    holder.join(&join);
+    holder.is_ready();
+    world.sim.run_for(Duration::from_secs(3));
+
+    lose_journals(holder);
+    rename("/data/away", "/data/journal");
+    holder.join(&join);
+    world.sim.run_for(Duration::from_secs(20));
+    for node in &nodes {
+        assert_eq!(node.leader("orders", 0), Some(leader), "{}", node.name());
     }
 }
