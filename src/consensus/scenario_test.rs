@@ -222,6 +222,7 @@ impl World {
                 self.said.truncate(before);
             }
             "cut" => self.cut.push([at, number(2) as usize - 1]),
+            "heal" => self.cut.retain(|cut| *cut != [at, number(2) as usize - 1]),
             "slow" => self.slow.push(at),
             "lose-messages" => self.network.clear(),
             "stuck" => self.stuck.push(at),
