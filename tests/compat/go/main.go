@@ -26,7 +26,7 @@ func main() {
 			err = consume(a[1], a[2], wanted[0], wanted[1], wanted[2])
 		}
 	case "member":
-		err = member(a[1], a[2], a[3], a[4])
+		err = member(a[1], a[2], a[3], a[4], a[5])
 	case "copy":
 		err = transactionalCopy(a[1], a[2], a[3], a[4], a[5])
 	default:

@@ -12,7 +12,11 @@ import (
 
 // member reads as a member of a classic group until SIGTERM, and prints a line a record, before it
 // is committed.
-func member(bootstrap, topic, group, protocol string) error {
+func member(bootstrap, topic, group, protocol, sessionSeconds string) error {
+	session, err := time.ParseDuration(sessionSeconds + "s")
+	if err != nil {
+		return err
+	}
 	balancer := kgo.GroupBalancer(kgo.RangeBalancer())
 	if protocol == "cooperative-sticky" {
 		balancer = kgo.CooperativeStickyBalancer()
@@ -22,7 +26,7 @@ func member(bootstrap, topic, group, protocol string) error {
 		kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(topic),
 		kgo.Balancers(balancer),
-		kgo.SessionTimeout(10*time.Second),
+		kgo.SessionTimeout(session),
 		kgo.HeartbeatInterval(time.Second),
 		kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(),

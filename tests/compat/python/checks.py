@@ -9,6 +9,7 @@ import time
 
 import admin
 import connect
+import franz_go
 import groups
 import moves
 import native
@@ -275,6 +276,7 @@ ALL = [
     *native.ALL,
     *transactions.ALL,
     *refusals.ALL,
+    *franz_go.ALL,
     *admin.ALL,
     *moves.ALL,
     *streams.ALL,

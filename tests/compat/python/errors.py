@@ -11,10 +11,19 @@ has shown so. The other names are allowed by the protocol, and each set says why
 import collections
 import sys
 
-SEEN_IN_GROUPS = {"COORDINATOR_LOAD_IN_PROGRESS", "net.OpError"}
+# franz_go.py provokes these, and explains them.
+SEEN_BY_FRANZ_GO = {"net.OpError", "NOT_COORDINATOR at a join"}
+SEEN_IN_GROUPS = {"COORDINATOR_LOAD_IN_PROGRESS", *SEEN_BY_FRANZ_GO}
 # Java's share consumer says this of acknowledgements that were on their way when their connection broke.
 SEEN_IN_SHARE_GROUPS = {"UNKNOWN_SERVER_ERROR"}
-SEEN_IN_TRANSACTIONS = {"COORDINATOR_NOT_AVAILABLE", "_INCONSISTENT", "_TIMED_OUT", "_TRANSPORT"}
+SEEN_IN_TRANSACTIONS = {
+    "COORDINATOR_NOT_AVAILABLE",
+    "_INCONSISTENT",
+    "_TIMED_OUT",
+    "_TRANSPORT",
+    "CONCURRENT_TRANSACTIONS at an init",
+    *SEEN_BY_FRANZ_GO,
+}
 # corelog must not show these, though Kafka does. They are requests that ran out of time while Kafka waited for a dead
 # broker's session to end, and corelog elects new leaders at once.
 ONLY_KAFKA = {"COORDINATOR_NOT_AVAILABLE", "_INCONSISTENT", "_TIMED_OUT"}
@@ -27,8 +36,6 @@ REBALANCE = {
     "STALE_MEMBER_EPOCH",
     # Java's name for the last three.
     "CommitFailedException",
-    # The answer to a join that waits while its coordinator moves. franz-go reports it, and joins again.
-    "NOT_COORDINATOR at a join",
 }
 # A coordinator's broker has died, and the client has given up before the next one was there.
 COORDINATOR = {"NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS"}
@@ -39,8 +46,8 @@ SHARE_SESSION = {
     "NOT_LEADER_OR_FOLLOWER",
     "DisconnectException",
 }
-# What librdkafka and franz-go say of a connection to a broker that has died.
-CONNECTION = {"_TRANSPORT", "_WAIT_COORD", "net.OpError"}
+# What librdkafka says of a connection to a broker that has died.
+CONNECTION = {"_TRANSPORT", "_WAIT_COORD"}
 
 # Each is what Kafka has shown, and what the protocol allows besides.
 OF_GROUPS = SEEN_IN_GROUPS, REBALANCE | COORDINATOR | CONNECTION
@@ -58,6 +65,8 @@ def name_of(line):
     """franz-go keeps only the text of a failed dial when it commits a transaction's offsets."""
     if line.startswith("error NOT_COORDINATOR unable to join group session"):
         return "NOT_COORDINATOR at a join"
+    if line.startswith("error CONCURRENT_TRANSACTIONS") and "unable to initialize a producer ID" in line:
+        return "CONCURRENT_TRANSACTIONS at an init"
     return "net.OpError" if "unable to dial: dial tcp" in line else line.split()[1]
 
 

@@ -17,6 +17,8 @@ RECORDS = 1200
 PATIENCE_SECONDS = 90
 # Longer than it takes to kill and start each node of a cluster.
 TRICKLE_SECONDS = 8
+# The session timeout of franz-go's members.
+SESSION_SECONDS = 10
 
 
 class Member:
@@ -63,12 +65,17 @@ class Member:
         self.process.wait()
 
 
+def franz_go_member(context, topic, group, protocol, session_seconds):
+    arguments = [context.bootstrap, topic, group, protocol, str(session_seconds)]
+    return [f"{context.options.build}/compat-go", "member", *arguments]
+
+
 def command(context, client, topic, group, protocol):
     arguments = [context.bootstrap, topic, group, protocol]
     if client == "java":
         return java("compat.Member", *arguments)
     if client == "franz-go":
-        return [f"{context.options.build}/compat-go", "member", *arguments]
+        return franz_go_member(context, topic, group, protocol, SESSION_SECONDS)
     venv = f"{context.options.build}/venv/bin/python"
     return [venv, os.path.join(HERE, "python", "member.py"), *arguments]
 

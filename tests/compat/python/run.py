@@ -36,7 +36,11 @@ KAFKA_CLUSTER = {
 }
 
 # They expect a cluster without users, or name the settings of their clients themselves.
-ONLY_OPEN = {check.__name__ for check in [*checks.admin.ALL, *checks.moves.ALL, *checks.native.ALL, *checks.refusals.ALL]} | {
+ONLY_OPEN = {
+    check.__name__
+    for module in [checks.admin, checks.franz_go, checks.moves, checks.native, checks.refusals]
+    for check in module.ALL
+} | {
     "segments_are_kafkas",
     "streams_share_out_tasks",
     "transactions_are_ended_from_outside",
