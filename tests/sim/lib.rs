@@ -26,6 +26,9 @@
 //! survive as a prefix in each folder, independent of other folders and of the files' bytes. This
 //! is weaker than ext4 with ordered data, which commits changes of names in one global order.
 //!
+//! **Order** ([`Disk::held`]): a test may hold up the files of one folder, so that later writes to
+//! other files are durable first.
+//!
 //! **Errors** ([`DiskFaults`]): a failed write may have changed any of its sectors. After a failed
 //! flush, what it should have kept is durable or not for good: a later flush that succeeds does
 //! not bring it back (the kernel has marked the pages clean). **Full disk**: a write or a resize that

@@ -16,6 +16,9 @@ use crate::runtime::SimRuntime;
 use crate::watch::Removal;
 use crate::world::{Event, HostState, World};
 
+/// How often an operation that is held up checks whether it may end.
+const HELD_POLL: Duration = Duration::from_millis(1);
+
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum End {
@@ -137,9 +140,19 @@ impl Underway {
         files.into_iter().map(removal).collect()
     }
 
+    fn is_held_up(&self, disk: &Disk) -> bool {
+        match self.request {
+            Request::Write { file, .. }
+            | Request::Commit { file, .. }
+            | Request::Flush { file, .. } => disk.holds_up(file),
+            _ => false,
+        }
+    }
+
     /// The process is gone: the operation happens, or not, or in part.
     pub(crate) fn interrupt(&self, disk: &mut Disk, random: &mut Random) {
         match &self.request {
+            _ if self.is_held_up(disk) => {}
             Request::Write { file, data } | Request::Commit { file, data } => {
                 disk.write_some(*file, data, random);
             }
@@ -368,6 +381,11 @@ impl Sim {
     /// An operation has taken its time: it takes effect, unless a crash came before.
     pub(crate) fn complete(&self, host: usize, operation: u64) {
         let completed = self.0.with(|world| {
+            let HostState { underway, disk, .. } = &world.hosts[host];
+            if underway.get(&operation)?.is_held_up(disk) {
+                world.after(HELD_POLL, Event::Disk { host, operation });
+                return None;
+            }
             let host = &mut world.hosts[host];
             let underway = host.underway.remove(&operation)?;
             let removals = underway.removals(host);

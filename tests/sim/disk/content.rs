@@ -164,6 +164,10 @@ impl Content {
         self.now = self.durable.clone();
     }
 
+    pub(crate) fn lose_unflushed(&mut self) {
+        self.pending.clear();
+    }
+
     /// The medium changes under everybody.
     pub(crate) fn flip(&mut self, position: u64, mask: u8) {
         self.now.flip(position, mask);

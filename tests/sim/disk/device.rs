@@ -72,6 +72,8 @@ pub struct Disk {
     /// Its file system needs space for its own records, as a thin volume or one that copies on write does. So without
     /// a free byte, half of the flushes and renames fail with ENOSPC.
     pub is_thin: bool,
+    /// Writes and flushes of files below these folders don't happen while they are listed here.
+    pub held: Vec<PathBuf>,
     /// All that it was asked to write.
     pub written_bytes: u64,
     /// What files that are opened from now on ask for, in bytes: a power of two, 4096 or more.
@@ -96,6 +98,7 @@ impl Default for Disk {
             latency_max: None,
             threads: Vec::new(),
             is_thin: false,
+            held: Vec::new(),
             written_bytes: 0,
             alignment: PAGE_BYTES as u32,
             writers: BTreeMap::new(),
@@ -117,6 +120,11 @@ impl Disk {
         let breaks = self.faults.breaks == Some((site, *count));
         self.has_broken |= breaks;
         breaks
+    }
+
+    pub(crate) fn holds_up(&self, file: Inode) -> bool {
+        let mut held = self.held.iter().flat_map(|top| self.tree.walk_below(top));
+        held.any(|(_, inode)| inode == file)
     }
 
     fn file(&mut self, inode: Inode) -> &mut Content {
@@ -291,6 +299,11 @@ impl Disk {
             bytes: self.bytes(inode),
         });
         Ok(entries.collect())
+    }
+
+    /// The next power loss keeps nothing of the writes so far that no flush has covered.
+    pub fn lose_unflushed(&mut self) {
+        self.files.values_mut().for_each(Content::lose_unflushed);
     }
 
     /// Of the disk alone: no process may use it meanwhile.
