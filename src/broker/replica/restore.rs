@@ -236,18 +236,26 @@ fn start(found: &RestoredGroup) -> Offset {
     found.start.offset.max(found.start_said)
 }
 
-/// The last entry of which the checkpoint may tell. It was written when the settled entries were, so
-/// entries of later terms are newer. They may have taken the places of others that the checkpoint has
-/// and a crash took.
+/// The last entry up to which the checkpoint surely tells of the same entries as the log has.
+///
+/// A checkpoint may be ahead of the journal. While the replica's term is that of the last settled
+/// entry, both have the entries of one leader. After an election they may differ:
+///
+/// ```text
+/// index                   4 (settled)  5  6  7
+/// term in the checkpoint  1            2  2  2   applied, then lost with the power
+/// term in the journal     1            1  1      the tail of the leader before
+/// ```
+///
+/// The checkpoint names no terms, so then only the settled entries are certain. The order of writes
+/// doesn't matter here, with one exception: a replica flushes a term before it applies its entries.
 fn last_known(found: &RestoredGroup) -> Position {
-    let known = found.entries.iter().rev();
-    let known = known.map(|entry| Position {
-        index: entry.index,
-        term: entry.term,
-        next_offset: entry.next_offset,
-    });
-    let mut known = known.filter(|entry| entry.term <= found.settled.term);
-    known.next().unwrap_or(found.settled)
+    let last = found.last();
+    if found.hard_state.term.max(last.term) > found.settled.term {
+        found.settled
+    } else {
+        last
+    }
 }
 
 /// Tells the partition of batches and roles that the journal still has, in their order.

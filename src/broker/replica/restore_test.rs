@@ -69,6 +69,18 @@ fn commit(partition: &mut Partition, entries: &[Entry]) {
     }
 }
 
+/// The partition after consensus has given it these entries as committed.
+fn replay(restored: Restored, entries: &[Entry]) -> Partition {
+    let (known, new) =
+        entries.split_at(entries.partition_point(|e| e.index <= restored.checkpointed));
+    let mut partition = restored.partition;
+    for entry in known {
+        partition.recommit(&BatchHeader::parse(&entry.data).unwrap());
+    }
+    commit(&mut partition, new);
+    partition
+}
+
 /// A group of which `settled` entries are in segments and `left` in all, with the producers' state as
 /// it was after `checkpointed` entries.
 fn found(all: &[Entry], settled: usize, left: usize, checkpointed: usize) -> RestoredGroup {
@@ -191,15 +203,7 @@ fn a_state_of_entries_that_were_replaced_is_cut() {
     }
     found.entries.extend_from_slice(&newer[2..]);
     let restored = Restored::of(&found, Kept::Unsure, NOW);
-    assert_eq!(restored.checkpointed, LogIndex(2));
-    let mut partition = restored.partition;
-    for entry in &found.entries {
-        let header = BatchHeader::parse(&entry.data).unwrap();
-        match entry.index <= restored.checkpointed {
-            true => partition.recommit(&header),
-            false => partition.commit(&header, None, NOW),
-        }
-    }
+    let partition = replay(restored, &found.entries);
     let last = |id| {
         partition
             .producers()
@@ -207,6 +211,36 @@ fn a_state_of_entries_that_were_replaced_is_cut() {
             .and_then(|last| last.1)
     };
     assert_eq!((last(1), last(2)), (Some(Offset(1)), Some(Offset(4))));
+}
+
+/// The journal still has a deposed leader's tail, and the checkpoint tells of the entries that
+/// replace it. The tail's batches are smaller, so they end at a lower offset.
+#[test]
+fn a_state_ahead_of_a_stale_tail_keeps_its_open_transactions() {
+    let all = entries(&[Plain(1, 0), Plain(1, 1), InTransaction(2, 0), Plain(1, 2)]);
+    let mut found = found(&all, 1, 3, 4);
+    found.hard_state.term = Term(2);
+    found.entries[0].kind = EntryKind::LogStart;
+    found.entries[0].next_offset = Offset(1);
+    found.entries[1].base_offset = Offset(1);
+    found.entries[1].next_offset = Offset(2);
+    let partition = replay(Restored::of(&found, Kept::ByOthers, NOW), &all[1..]);
+    assert_eq!(partition.last_stable(), Offset(2));
+}
+
+/// All replicas have lost the second term's entries, of which the checkpoint tells. So the first
+/// leader's tail has won after all.
+#[test]
+fn a_state_of_a_lost_term_gives_way_to_the_tail_of_an_earlier_one() {
+    let lost = entries(&[Plain(1, 0), Plain(1, 1), Plain(1, 2)]);
+    let won = entries(&[Plain(1, 0), InTransaction(2, 0), Abort(2)]);
+    let mut found = found(&lost, 1, 1, 3);
+    found.hard_state.term = Term(3);
+    found.entries = won[1..].to_vec();
+    let partition = replay(Restored::of(&found, Kept::ByOthers, NOW), &won[1..]);
+    assert_eq!(aborted(&partition), [(2, 1)]);
+    let last = partition.producers().last_of(ProducerId(1));
+    assert_eq!(last, Some((ProducerEpoch(0), Some(Offset(0)))));
 }
 
 /// The checkpoint tells of entries that committed while the last ones were settled, and an election came

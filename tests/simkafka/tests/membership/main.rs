@@ -1,6 +1,7 @@
 //! Real nodes form a cluster, join it, leave it and come back to it, in simulated time.
 
 mod addresses;
+mod checkpoints;
 mod clocks;
 mod forming;
 mod full_disk;
