@@ -26,19 +26,12 @@ from groups import (
     Member,
     franz_go_member,
     produce,
+    until,
 )
 
 GROUP = "waiting-join"
 # A session timeout that outlasts the check.
 LONG_SESSION_SECONDS = 300
-
-
-def until(what, condition):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"waited {PATIENCE_SECONDS} s until {what}"
-        time.sleep(0.2)
-    return found
 
 
 def full_coordinator(context):

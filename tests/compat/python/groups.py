@@ -21,6 +21,14 @@ TRICKLE_SECONDS = 8
 SESSION_SECONDS = 10
 
 
+def until(what, condition):
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while not (found := condition()):
+        assert time.monotonic() < deadline, f"waited {PATIENCE_SECONDS} s until {what}"
+        time.sleep(0.2)
+    return found
+
+
 class Member:
     """A process that prints a line for each record that it reads, and then commits it."""
 

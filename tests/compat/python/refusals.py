@@ -8,14 +8,13 @@ import struct
 import subprocess
 import sys
 import threading
-import time
 
 from clients import HERE, Skipped, java, run
 from cluster import Cluster, corelog_nodes
 from confluent_kafka.admin import AdminClient, NewTopic
+from groups import PATIENCE_SECONDS, until
 from transactions import committed
 
-PATIENCE_SECONDS = 60
 PRODUCE = b"\0\0"
 NOT_ENOUGH_REPLICAS = 19
 # Behind the ports of a cluster of five.
@@ -125,13 +124,6 @@ def refuse_first_of_three(leader, link, name, command):
     stored = [committed(leader, topic) for topic in (strict, other)]
     expected = [["a", "c", "d"], ["b", "e"]], [NOT_ENOUGH_REPLICAS, NOT_ENOUGH_REPLICAS, 0]
     assert (stored, codes) == expected, f"{name}: the records are {stored}, after the errors {codes}"
-
-
-def until(what, condition):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out before {what}"
-        time.sleep(0.2)
 
 
 def create_topics_without_last_node(cluster, names):
