@@ -16,7 +16,6 @@ import time
 
 import errors
 import transactions
-from admin import COMMANDS, tools
 from clients import Skipped, run
 from confluent_kafka import Consumer, Producer
 from groups import (
@@ -28,6 +27,8 @@ from groups import (
     produce,
     until,
 )
+
+from admin import COMMANDS, tools
 
 GROUP = "waiting-join"
 # A session timeout that outlasts the check.

@@ -10,10 +10,11 @@ import sys
 import threading
 
 from clients import HERE, Skipped, java, run
-from cluster import Cluster, corelog_nodes
 from confluent_kafka.admin import AdminClient, NewTopic
 from groups import PATIENCE_SECONDS, until
 from transactions import committed
+
+from cluster import Cluster, corelog_nodes
 
 PRODUCE = b"\0\0"
 NOT_ENOUGH_REPLICAS = 19

@@ -6,11 +6,12 @@ import subprocess
 import time
 
 import groups
-from admin import COMMANDS, tools
 from checks import PARTITIONS, RECORDS, expect_lines
 from clients import run
 from issuers import Authority
 from secure_cluster import logged_in, with_tls
+
+from admin import COMMANDS, tools
 
 PATIENCE_SECONDS = 30
 
