@@ -324,8 +324,8 @@ impl Producers {
     }
 
     /// Forgets what was written from `end` on: the log will tell of it, or has lost it (see
-    /// [`Producers::assume_torn`]). Gives the transactions that were aborted there: they are open,
-    /// because their markers are missing. One that was committed there stays ended, since readers need no
+    /// [`Producers::assume_torn`]). Gives the transactions that were aborted there. Those that began
+    /// before `end` are open, because their markers are missing. One that was committed there stays ended, since readers need no
     /// marker for its records.
     pub fn cut(&mut self, end: Offset) -> Vec<Aborted> {
         let mut committed = std::mem::take(&mut self.committed);
@@ -333,9 +333,8 @@ impl Producers {
             known.state.cut(end);
         }
         let mut aborted = std::mem::take(&mut self.aborted);
-        let mut open = aborted.cut(end);
-        open.retain(|lost| lost.first < end);
-        for lost in &open {
+        let lost_aborts = aborted.cut(end);
+        for lost in lost_aborts.iter().filter(|lost| lost.first < end) {
             let known = committed.entry(lost.producer);
             let known = known.or_insert_with(|| Known::new(ProducerEpoch(0)));
             known.state.transaction = Some(lost.first);
@@ -344,7 +343,7 @@ impl Producers {
         let role = self.role.cut(end);
         *self = Self::of(committed, aborted, forgotten);
         (self.torn, self.role) = (torn, role);
-        open
+        lost_aborts
     }
 
     /// What was known before `end`, for a copy of which the log begins there, as a checkpoint: what came behind

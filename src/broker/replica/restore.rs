@@ -133,6 +133,9 @@ impl Restored {
         };
         if restored.checkpointed > known.index && found.corruption.is_empty() {
             restored.unended = producers.cut(known.next_offset);
+            // The journal's entries may open such a transaction again, without its marker.
+            let end = end_of_settled_term(found);
+            restored.unended.retain(|lost| lost.first < end);
             restored.checkpointed = known.index;
         }
         // Otherwise the entries behind the cut are all there or come again, and tell of their producers.
@@ -256,6 +259,14 @@ fn last_known(found: &RestoredGroup) -> Position {
     } else {
         last
     }
+}
+
+/// The offset behind the entries of the last settled term. Later terms may have given the offsets of
+/// lost entries to other transactions.
+fn end_of_settled_term(found: &RestoredGroup) -> Offset {
+    let mut entries = found.entries.iter();
+    let last = entries.rfind(|entry| entry.term <= found.settled.term);
+    last.map_or(found.settled.next_offset, |entry| entry.next_offset)
 }
 
 /// Tells the partition of batches and roles that the journal still has, in their order.

@@ -203,6 +203,7 @@ fn a_state_of_entries_that_were_replaced_is_cut() {
     }
     found.entries.extend_from_slice(&newer[2..]);
     let restored = Restored::of(&found, Kept::Unsure, NOW);
+    assert_eq!(restored.checkpointed, LogIndex(1));
     let partition = replay(restored, &found.entries);
     let last = |id| {
         partition
@@ -211,6 +212,27 @@ fn a_state_of_entries_that_were_replaced_is_cut() {
             .and_then(|last| last.1)
     };
     assert_eq!((last(1), last(2)), (Some(Offset(1)), Some(Offset(4))));
+}
+
+/// The transaction's batch is in the journal, and only the checkpoint has its marker.
+#[test]
+fn a_lost_abort_is_written_again_after_an_election() {
+    let all = entries(&[
+        Plain(1, 0),
+        InTransaction(2, 0),
+        Abort(2),
+        InTransaction(3, 0),
+        Abort(3),
+    ]);
+    let mut found = found(&all, 1, 2, 5);
+    found.hard_state.term = Term(2);
+    found.hard_state.commit = LogIndex(2);
+    let restored = Restored::of(&found, Kept::Unsure, NOW);
+    let unended: Vec<_> = restored.unended.iter().map(|a| a.producer.0).collect();
+    assert_eq!(unended, [2]);
+    let partition = replay(restored, &found.entries);
+    let producer = partition.producers().get(ProducerId(2)).unwrap();
+    assert_eq!(producer.transaction, Some(Offset(1)));
 }
 
 /// The journal still has a deposed leader's tail, and the checkpoint tells of the entries that
