@@ -136,7 +136,8 @@ impl Account {
         });
     }
 
-    /// Counts as [`Account::charge`] does, but the connection goes on. Says how long it takes until the amount is paid for.
+    /// Charges the quota without throttling the connection. Returns the time until the amount is
+    /// paid for.
     pub fn charge_quietly(&self, now: Monotonic, kind: QuotaKind, amount: f64) -> Duration {
         let delay = self.with(kind, |meter| meter.charge(now, amount));
         delay.unwrap_or_default()

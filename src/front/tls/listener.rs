@@ -138,7 +138,7 @@ impl ListenerTls {
         accepted
     }
 
-    /// As [`ListenerTls::accept`], after the first byte.
+    /// Runs the TLS handshake on a stream whose first byte has been inspected.
     pub async fn accept_sniffed<S: Stream>(
         &self,
         host: &impl Host,

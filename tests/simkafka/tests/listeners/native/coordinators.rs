@@ -130,9 +130,9 @@ fn a_power_loss_keeps_what_either_protocol_has_acknowledged() {
 
         node.restart_after_power_loss().await;
 
-        // The open transaction still hides what follows it.
+        // The second transaction is still open, so the log has no stable end yet.
         let mut kafka = node.client(0).await;
-        assert_eq!(kafka.fetch_committed("t", 0).await.unwrap(), ["committed"]);
+        assert_eq!(kafka.fetch_committed("t", 0).await, None);
         let mut successor = App::connect(&node, 0, "b", id).await;
         assert_eq!(successor.committed().await, (0, 1));
         let read = kafka.fetch_committed("t", 0).await;
