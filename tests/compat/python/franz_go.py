@@ -126,6 +126,9 @@ def a_copier_fences_an_open_transaction(context):
         copier.kill()
         context.broker.start()
     errors.check(context, [copier], errors.OF_TRANSACTIONS)
+    # Later checks kill a node, and expect that every partition has a replica left.
+    [(code, said)] = tools([[f"{COMMANDS}.TopicCommand", "--bootstrap-server", context.bootstrap, "--delete", "--topic", name]])
+    assert code == 0, said
 
 
 ALL = [a_waiting_join_outlives_its_coordinator, a_copier_fences_an_open_transaction]

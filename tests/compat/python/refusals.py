@@ -10,6 +10,7 @@ import sys
 import threading
 
 from clients import HERE, Skipped, java, run
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from groups import PATIENCE_SECONDS, until
 from transactions import committed
@@ -127,6 +128,20 @@ def refuse_first_of_three(leader, link, name, command):
     assert (stored, codes) == expected, f"{name}: the records are {stored}, after the errors {codes}"
 
 
+def await_refusals(leader, topic):
+    """Waits until the leader refuses a batch before the append. For a second after a node has stopped, it stores the batch first."""
+    run([leader.binary, "topic", "alter", topic, "--set", "min.insync.replicas=3", "-b", leader.bootstrap])
+    producer = Producer({"bootstrap.servers": leader.bootstrap, "retries": 0, "log_level": 0})
+
+    def is_refused():
+        errors = []
+        producer.produce(topic, "probe", on_delivery=lambda error, _: errors.append(error))
+        producer.flush(PATIENCE_SECONDS)
+        return any(error and error.code() == NOT_ENOUGH_REPLICAS for error in errors)
+
+    until("the leader refuses batches", is_refused)
+
+
 def create_topics_without_last_node(cluster, names):
     """Makes topics that the first node leads, and stops the last node."""
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
@@ -164,7 +179,9 @@ def a_refusal_repeats_no_record(context):
             running.callback(node.kill)
         cluster.start()
         cluster.heal()
-        create_topics_without_last_node(cluster, [f"{name}-{kind}" for name in producers for kind in ("strict", "other")])
+        topics = [f"{name}-{kind}" for name in producers for kind in ("strict", "other")]
+        create_topics_without_last_node(cluster, [*topics, "probe"])
+        await_refusals(leader, "probe")
         for name, command in producers.items():
             refuse_first_of_three(leader, link, name, command)
 
