@@ -94,25 +94,26 @@ def error_of(version, response):
     return struct.unpack_from(">h", response, topic_at + topic_bytes + 1 + 4)[0]
 
 
+def require_replicas(leader, topic, count):
+    run([leader.binary, "topic", "alter", topic, "--set", f"min.insync.replicas={count}", "-b", leader.bootstrap])
+
+
 def refuse_first_of_three(leader, link, name, command):
     """The first request is refused, the cause passes before the second, and the third loses its response."""
     strict, other = f"{name}-strict", f"{name}-other"
-
-    def require_replicas(count):
-        run([leader.binary, "topic", "alter", strict, "--set", f"min.insync.replicas={count}", "-b", leader.bootstrap])
 
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1) as producer:
         try:
             producer.stdin.write(f"{strict} a\n{other} b\nflush\n")
             assert producer.stdout.readline() == "flushed\n"
-            require_replicas(3)
+            require_replicas(leader, strict, 3)
             link.is_holding = True
             for line in f"{strict} c\n", f"{strict} d\n", f"{other} e\n":
                 producer.stdin.write(line)
                 connection = link.held.get(timeout=PATIENCE_SECONDS)
             link.is_holding = False
             codes = [connection.release_produce()]
-            require_replicas(2)
+            require_replicas(leader, strict, 2)
             codes.append(connection.release_produce())
             connection.loses_response = True
             codes.append(connection.release_produce())
@@ -130,7 +131,7 @@ def refuse_first_of_three(leader, link, name, command):
 
 def await_refusals(leader, topic):
     """Waits until the leader refuses a batch before the append. For a second after a node has stopped, it stores the batch first."""
-    run([leader.binary, "topic", "alter", topic, "--set", "min.insync.replicas=3", "-b", leader.bootstrap])
+    require_replicas(leader, topic, 3)
     producer = Producer({"bootstrap.servers": leader.bootstrap, "retries": 0, "log_level": 0})
 
     def is_refused():

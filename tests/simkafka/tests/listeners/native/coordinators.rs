@@ -130,7 +130,7 @@ fn a_power_loss_keeps_what_either_protocol_has_acknowledged() {
 
         node.restart_after_power_loss().await;
 
-        // The second transaction is still open, so the log has no stable end yet.
+        // The second transaction is still open, for which the fixture returns None.
         let mut kafka = node.client(0).await;
         assert_eq!(kafka.fetch_committed("t", 0).await, None);
         let mut successor = App::connect(&node, 0, "b", id).await;
