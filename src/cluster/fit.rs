@@ -37,7 +37,7 @@ impl Fit {
 
 impl Image {
     /// Whether a node is draining or leaving.
-    pub(crate) fn is_drained(&self, node: NodeId) -> bool {
+    pub fn is_drained(&self, node: NodeId) -> bool {
         let node = self.node(node);
         node.is_some_and(|node| node.state != NodeState::Active)
     }

@@ -273,7 +273,7 @@ fn others(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
 }
 
 /// None if that node does not answer.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     core: &impl Driver,
     node: NodeId,
     group: GroupId,

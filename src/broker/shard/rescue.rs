@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use corelog_base::{GroupId, Offset, Term};
+use corelog_base::{GroupId, NodeId, Offset, Term};
 use corelog_consensus::{In, Spec, StateLoss, TargetConfiguration};
 use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
@@ -75,6 +75,32 @@ pub(crate) fn place_of(shard: &Shard, id: GroupId) -> Option<(PathBuf, Term)> {
     let name = format!("{}-{}", key.topic, key.partition);
     let term = u64::try_from(shard.leadership(id).epoch.0).unwrap_or(0);
     Some((shard.site.dir.join("rescued").join(name), Term(term)))
+}
+
+/// A replica without a vote on another node, which may have records that the only voter has lost.
+pub(crate) struct Learner {
+    pub(crate) node: NodeId,
+    /// False once its reassignment is cancelled, or its node is drained.
+    pub(crate) stays: bool,
+}
+
+/// The other replicas that the metadata lists for a partition whose only voter is here.
+pub(crate) fn learners(shard: &Shard, id: GroupId) -> Vec<Learner> {
+    let key = shard.replicas.get(&id).map(|replica| replica.assigned.key);
+    let Some(placed) = key.and_then(|key| shard.placed_at(key)) else {
+        return Vec::new();
+    };
+    let target = placed.wish.as_ref().map_or(&[][..], |wish| &wish.voters);
+    // After a recovery the metadata still lists the former voters, whose records were given up.
+    let added = placed
+        .others
+        .iter()
+        .filter(|m| !placed.replicas.contains(m));
+    let learners = added.map(|member| Learner {
+        node: member.node,
+        stays: target.contains(member) && !shard.image.is_drained(member.node),
+    });
+    learners.collect()
 }
 
 /// The partition leads no more; its clients are told to come again.

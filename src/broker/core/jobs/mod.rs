@@ -5,7 +5,7 @@
 mod aside;
 mod dead_letters;
 mod dispatch;
-
+mod learner_reads;
 mod load;
 pub(super) mod markers;
 mod reads;

@@ -1,6 +1,7 @@
 //! Puts the sound records of a coordinator's corrupt partition into a new log; see `coordinators/rescue.rs`.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use corelog_base::{GroupId, Offset, Term};
 use corelog_log::{Kind, Read};
 use corelog_record::BatchHeader;
 
+use super::learner_reads::read_from_learners;
 use crate::coordinators::{Saved, Sound};
 use crate::core::core::Core;
 use crate::job::{LoadJob, RescueJob};
@@ -146,22 +148,16 @@ async fn read_sound(here: &Rc<Core>, job: &RescueJob) -> Result<Option<Sound>, S
                     for batch in corelog_record::batches(chunk) {
                         let (header, batch) = batch.map_err(|e| e.to_string())?;
                         from = header.next_offset();
-                        // The coordinator knows its own records before they commit.
-                        if job.known.is_some() && !header.attributes.is_control() {
-                            continue;
-                        }
-                        if let Err(why) = sound.add(&header, batch) {
-                            let offset = header.base_offset.0;
-                            tracing::error!(offset, "a batch cannot be read, and is lost: {why}");
-                        }
+                        keep(&mut sound, job, &header, batch);
                     }
                 }
                 here.rt.yield_now().await;
             }
             Err(error) => match (error.kind, error.range.clone()) {
                 (Kind::Corrupt, Some(lost)) => {
-                    from = lost.end.max(from.plus(1));
-                    sound.lost.push(lost);
+                    let lost = from..lost.end.max(from.plus(1));
+                    from = lost.end;
+                    fill_from_learners(here, job, &mut sound, lost).await?;
                 }
                 // Behind the last of what there is.
                 (Kind::OutOfRange, _) => break,
@@ -170,6 +166,39 @@ async fn read_sound(here: &Rc<Core>, job: &RescueJob) -> Result<Option<Sound>, S
         }
     }
     Ok(Some(sound))
+}
+
+/// Adds as much of a corrupt range as learners have, and notes the rest as lost.
+async fn fill_from_learners(
+    here: &Rc<Core>,
+    job: &RescueJob,
+    sound: &mut Sound,
+    mut lost: Range<Offset>,
+) -> Result<(), String> {
+    while !lost.is_empty() {
+        let found = read_from_learners(here, job.group, &lost).await?;
+        if found.is_empty() {
+            sound.lost.push(lost);
+            break;
+        }
+        for (header, batch) in found {
+            keep(sound, job, &header, &batch);
+            lost.start = header.next_offset();
+        }
+    }
+    Ok(())
+}
+
+/// Adds a batch of the old log to what goes into the new one.
+fn keep(sound: &mut Sound, job: &RescueJob, header: &BatchHeader, batch: &[u8]) {
+    // The coordinator knows its own records before they commit.
+    if job.known.is_some() && !header.attributes.is_control() {
+        return;
+    }
+    if let Err(why) = sound.add(header, batch) {
+        let offset = header.base_offset.0;
+        tracing::error!(offset, "a batch cannot be read, and is lost: {why}");
+    }
 }
 
 /// Replaces the log by an empty one. Its coordinator finds the file.

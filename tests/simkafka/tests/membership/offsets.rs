@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use corelog_base::{Offset, PartitionIndex, TopicId};
+use corelog_base::{NodeId, Offset, PartitionIndex, TopicId};
 use corelog_broker::AdminRequest;
-use corelog_client::{NewTopic, TopicFilter};
+use corelog_client::{NewTopic, NodeWish, TopicFilter};
 use corelog_cluster::TopicSpec;
-use corelog_simkafka::Partition;
+use corelog_simkafka::{Command, Partition};
 
 use crate::world::{Node, World};
+
+const OFFSETS: &str = "__consumer_offsets";
 
 /// The requests name it.
 const ORDERS: Partition = Partition {
@@ -129,4 +131,61 @@ fn an_internal_topic_is_the_same_whoever_causes_its_creation() {
             assert_eq!(topic.configs()["cleanup.policy"], "compact");
         }
     });
+}
+
+/// A single node grows to three, and loses its offsets' maps before the new replicas have a vote.
+/// Returns that node, a stopped learner that has all records, and a learner that has none.
+fn corrupt_voter_with_learners(world: &World) -> [Node; 3] {
+    let [voter, learner] = world.grown();
+    voter.create("orders", 1, 1);
+    voter.create(OFFSETS, 1, 1);
+    voter.command(|| Command::Alter(OFFSETS, vec![("segment.ms", "1000".into())]));
+    voter.command(|| Command::Reassign(OFFSETS, 0, Some(vec![NodeId(voter.id())])));
+    world.sim.run_for(Duration::from_secs(3));
+    commit(&voter, "billing", 7);
+    let broker = voter.brokers().remove(0);
+    let folder = broker.image(|image| image.topic_named(OFFSETS).unwrap().id.to_string());
+    let maps = || {
+        let paths = voter.host.disk(|disk| disk.files()).into_iter();
+        let names = paths.map(|(path, _)| path.display().to_string());
+        Vec::from_iter(names.filter(|name| name.contains(&folder) && name.ends_with(".map")))
+    };
+    voter.until(|| maps().pop());
+    let empty = world.node();
+    empty.join(&voter.name());
+    while !broker.image(|image| image.moves().any(|(topic, ..)| topic.name == OFFSETS)) {
+        world.sim.step();
+    }
+    empty.kill();
+    // The first learner waits 5 s for the second one before it gets its vote.
+    world.sim.run_for(Duration::from_secs(2));
+    learner.kill();
+    voter.kill();
+    for map in maps() {
+        voter.host.disk(|disk| disk.delete(map.as_ref())).unwrap();
+    }
+    voter.start_alone();
+    empty.join(&voter.name());
+    [voter, learner, empty]
+}
+
+#[test]
+fn a_corrupt_only_voter_gets_its_offsets_back_from_a_learner() {
+    let world = World::new();
+    let [voter, learner, _empty] = corrupt_voter_with_learners(&world);
+    voter.says("partition is read only");
+    world.sim.run_for(Duration::from_secs(30));
+    learner.join(&voter.name());
+    voter.is_healthy();
+    assert_eq!(committed(&voter, "billing"), Offset(7));
+}
+
+#[test]
+fn a_corrupt_only_voter_waits_for_a_learner_until_that_is_drained() {
+    let world = World::new();
+    let [voter, learner, _empty] = corrupt_voter_with_learners(&world);
+    voter.says(&format!("`corelog cluster drain {}`", learner.id()));
+    voter.command(|| Command::SetNode(NodeId(learner.id()), NodeWish::Drained));
+    voter.says("are lost");
+    assert_eq!(committed(&voter, "billing"), Offset(-1));
 }
