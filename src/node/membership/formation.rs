@@ -239,6 +239,7 @@ impl Formation {
             return Decision::Enter(founded);
         }
         match named(founded, &self.me.name) {
+            Some(mine) if self.has_never_registered(mine) => self.enter(name, founded),
             Some(mine) if !mine.is_new => match rejoin(&self.me, mine, founded, &self.heard) {
                 decision if self.former.is_some() => decision,
                 Decision::Wait(why) if !self.is_rejoining => self.enter_instead(name, why),
@@ -254,6 +255,21 @@ impl Formation {
             // Or its data directory was emptied before it had taken part.
             _ => self.enter(name, founded),
         }
+    }
+
+    /// Whether all members that have the metadata report that this node's earlier directory was only
+    /// admitted. A member that is still starting lists it like any other.
+    ///
+    /// This node must not take that place: it may have requested a new admission already, which
+    /// removes the earlier one.
+    fn has_never_registered(&self, mine: &MemberInfo) -> bool {
+        let answers = self.heard.values().flatten();
+        let views = answers.filter_map(|answer| answer.founded.as_ref());
+        let with_metadata = views.filter(|view| view.next_replica > 0);
+        let members = with_metadata.flat_map(|view| &view.members);
+        let mut entries = members.filter(|m| m.replica == mine.replica).peekable();
+        let is_undecided = self.former.is_none() && !self.is_rejoining;
+        is_undecided && mine.is_learner && entries.peek().is_some() && entries.all(|m| m.is_new)
     }
 
     /// This node can't take its place again yet. If somebody has given up that place, it becomes a new member.

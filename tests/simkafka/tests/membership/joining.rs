@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_lite::future::{block_on, poll_once};
 
-use crate::world::World;
+use crate::world::{Node, World};
 
 #[test]
 fn a_fourth_machine_joins_and_goes_back() {
@@ -130,4 +130,29 @@ fn a_node_that_is_removed_just_before_it_registers_stays_stopped() {
     b.host.pause(Duration::from_millis(50));
     a.remove(2);
     b.exits(2, "node 2 was removed");
+}
+
+/// The member that restarts can't tell yet that the node has never registered. Meanwhile the other
+/// member has passed on the node's request to be admitted again.
+#[test]
+fn a_node_that_loses_its_disk_while_it_joins_is_admitted_when_the_quorum_returns() {
+    for away_seconds in 10..15 {
+        let world = World::new();
+        let ([a, b], join) = world.cluster();
+        let new = world.node();
+        new.join(&join);
+        let has_admitted = |node: &Node| !node.stored("member.json").unwrap()["learners"].is_null();
+        while !has_admitted(&a) && !has_admitted(&b) {
+            world.sim.step();
+        }
+        new.lose_data();
+        a.until(|| (has_admitted(&a) && has_admitted(&b)).then_some(()));
+        a.kill();
+        new.join(&join);
+        world.sim.run_for(Duration::from_secs(away_seconds));
+        a.join(&join);
+        new.is_ready();
+        a.create("wide", 1, 3);
+        new.is_healthy();
+    }
 }
