@@ -296,3 +296,37 @@ fn a_start_takes_the_members_from_the_log_if_their_list_could_not_be_written() {
     }
     restart_with_room(3, 1);
 }
+
+/// This is a limit, which `docs/internals/failures.md` states. The restored node gives a replica id
+/// to a second node, and the first owner of that id can't tell this from its removal.
+#[test]
+fn a_member_that_a_restored_single_node_has_replaced_stops_and_keeps_its_records() {
+    let world = World::new();
+    let [restored] = world.grown();
+    let old = restored.backup();
+    let ([member, newcomer], _) = world.nodes();
+    member.join(&format!("{} --node-id 7", restored.name()));
+    member.is_ready();
+    restored.create("orders", 1, 2);
+    restored.produce("orders", 0, 100);
+    let side = [member.host.index()];
+    let hosts = newcomer.host.index() + 1;
+    world.sim.links(|links| links.split(hosts, &side));
+    restored.put_data(&old);
+    restored.start_alone();
+    newcomer.join(&restored.name());
+    newcomer.is_ready();
+    // Its directory's counter passes the value that the member has heard.
+    world.sim.run_for(Duration::from_secs(30));
+    world.sim.links(|links| links.heal());
+    member.exits(0, "node 7 was removed");
+    let has_a_record = |bytes: Vec<u8>| bytes.windows(1000).any(|value| value == [7; 1000]);
+    member.host.disk(|disk| {
+        let files = disk.files().into_iter();
+        assert!(
+            files
+                .filter_map(|(path, _)| disk.peek(&path))
+                .any(has_a_record)
+        );
+    });
+}
