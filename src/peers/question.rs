@@ -124,6 +124,11 @@ pub struct MemberInfo {
 }
 
 impl ClusterView {
+    /// Whether the node that reports this has read the metadata since its start.
+    pub fn has_metadata(&self) -> bool {
+        self.next_replica > 0
+    }
+
     /// The node id that the cluster has given to a data directory.
     pub fn node_of(&self, incarnation: u64) -> Option<NodeId> {
         let mut members = self.members.iter();

@@ -4,7 +4,7 @@
 //! nothing else. These records are put into a file of their own; then the log is removed and begun
 //! again, and the records are appended to it before the coordinator loads. The file is there from
 //! before the old log goes until the new one has all of it: a start that finds one begins the new log
-//! once more.
+//! once more. Corrupt records are read from replicas that are being added, if they have them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

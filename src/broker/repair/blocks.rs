@@ -21,11 +21,11 @@ use crate::view::View;
 /// Corrupt ranges that are remembered per partition, one in each segment. Later reads find the others again.
 const PLACES_MAX: usize = 1_024;
 /// How long another node may take for a piece.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// After a try that failed.
-pub(super) const RETRY: Duration = Duration::from_secs(1);
+pub(crate) const RETRY: Duration = Duration::from_secs(1);
 /// So many tries fail until another replica leads, or this one is rebuilt.
-pub(super) const TRIES_MAX: u32 = 3;
+pub(crate) const TRIES_MAX: u32 = 3;
 
 /// Something stays corrupt.
 struct Unrepaired {
@@ -44,7 +44,7 @@ impl From<corelog_log::Error> for Unrepaired {
     }
 }
 
-/// Whether another node has a voter of this partition. Learners don't count, because they have their records from here.
+/// Whether another node has a voter of this partition. Learners don't count, because they may not have the records yet.
 pub(crate) fn has_others(view: &View<'_>, group: GroupId) -> bool {
     let replica = view.replicas.get(&group);
     let is_replicated = replica.is_some_and(|replica| !replica.assigned.is_lone());
@@ -273,7 +273,7 @@ fn others(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
 }
 
 /// None if that node does not answer.
-pub(crate) async fn ask(
+pub(super) async fn ask(
     core: &impl Driver,
     node: NodeId,
     group: GroupId,

@@ -80,8 +80,8 @@ pub(crate) fn place_of(shard: &Shard, id: GroupId) -> Option<(PathBuf, Term)> {
 /// A replica without a vote on another node, which may have records that the only voter has lost.
 pub(crate) struct Learner {
     pub(crate) node: NodeId,
-    /// False once its reassignment is cancelled, or its node is drained.
-    pub(crate) stays: bool,
+    /// Nothing is given up without its answer. False once an operator has drained its node.
+    pub(crate) must_answer: bool,
 }
 
 /// The other replicas that the metadata lists for a partition whose only voter is here.
@@ -90,7 +90,6 @@ pub(crate) fn learners(shard: &Shard, id: GroupId) -> Vec<Learner> {
     let Some(placed) = key.and_then(|key| shard.placed_at(key)) else {
         return Vec::new();
     };
-    let target = placed.wish.as_ref().map_or(&[][..], |wish| &wish.voters);
     // After a recovery the metadata still lists the former voters, whose records were given up.
     let added = placed
         .others
@@ -98,7 +97,8 @@ pub(crate) fn learners(shard: &Shard, id: GroupId) -> Vec<Learner> {
         .filter(|m| !placed.replicas.contains(m));
     let learners = added.map(|member| Learner {
         node: member.node,
-        stays: target.contains(member) && !shard.image.is_drained(member.node),
+        must_answer: shard.image.node(member.node).is_some()
+            && !shard.image.is_drained(member.node),
     });
     learners.collect()
 }

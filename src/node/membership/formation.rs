@@ -45,6 +45,9 @@ pub(crate) struct Formation {
     callers: BTreeSet<String>,
     /// Its directory has data, and may take this place and no other: see [`crate::reclaim()`].
     former: Option<FormerPlace>,
+    /// What each member last reported of this node's name while it had the metadata. A member that
+    /// is starting can't tell whether a node has registered.
+    listed_as: BTreeMap<String, MemberInfo>,
 }
 
 impl Formation {
@@ -61,6 +64,7 @@ impl Formation {
             is_rejoining: false,
             callers: BTreeSet::new(),
             former: None,
+            listed_as: BTreeMap::new(),
         }
     }
 
@@ -89,6 +93,12 @@ impl Formation {
 
     /// What the node at `name` says, or why it says nothing.
     pub(crate) fn hear(&mut self, name: &str, answer: Result<Introduction, String>) {
+        let view = answer.as_ref().ok().and_then(|says| says.founded.as_ref());
+        if let Some(view) = view.filter(|view| view.has_metadata())
+            && let Some(mine) = named(view, &self.me.name)
+        {
+            self.listed_as.insert(name.to_owned(), mine.clone());
+        }
         self.heard.insert(name.to_owned(), answer);
         self.count();
     }
@@ -257,19 +267,16 @@ impl Formation {
         }
     }
 
-    /// Whether all members that have the metadata report that this node's earlier directory was only
-    /// admitted. A member that is still starting lists it like any other.
+    /// Whether all members that had the metadata report that this node's earlier directory was only
+    /// admitted.
     ///
     /// This node must not take that place: it may have requested a new admission already, which
     /// removes the earlier one.
     fn has_never_registered(&self, mine: &MemberInfo) -> bool {
-        let answers = self.heard.values().flatten();
-        let views = answers.filter_map(|answer| answer.founded.as_ref());
-        let with_metadata = views.filter(|view| view.next_replica > 0);
-        let members = with_metadata.flat_map(|view| &view.members);
+        let members = self.listed_as.values();
         let mut entries = members.filter(|m| m.replica == mine.replica).peekable();
-        let is_undecided = self.former.is_none() && !self.is_rejoining;
-        is_undecided && mine.is_learner && entries.peek().is_some() && entries.all(|m| m.is_new)
+        let has_no_place = self.former.is_none() && !self.is_rejoining;
+        has_no_place && mine.is_learner && entries.peek().is_some() && entries.all(|m| m.is_new)
     }
 
     /// This node can't take its place again yet. If somebody has given up that place, it becomes a new member.

@@ -11,7 +11,7 @@ use corelog_base::{GroupId, Offset, Term};
 use corelog_log::{Kind, Read};
 use corelog_record::BatchHeader;
 
-use super::learner_reads::read_from_learners;
+use super::learner_reads::{LearnerRead, read_from_learners};
 use crate::coordinators::{Saved, Sound};
 use crate::core::core::Core;
 use crate::job::{LoadJob, RescueJob};
@@ -47,7 +47,10 @@ pub(crate) async fn run(here: &Rc<Core>, job: RescueJob) {
             tracing::error!(partition, "a corrupt partition is not rebuilt yet: {why}");
             told = why;
         }
-        here.rt.sleep(RETRY).await;
+        let retry_at = here.rt.now() + RETRY;
+        while here.rt.now() < retry_at && !here.stopping() {
+            here.rt.sleep(POLL).await;
+        }
     }
 }
 
@@ -148,7 +151,7 @@ async fn read_sound(here: &Rc<Core>, job: &RescueJob) -> Result<Option<Sound>, S
                     for batch in corelog_record::batches(chunk) {
                         let (header, batch) = batch.map_err(|e| e.to_string())?;
                         from = header.next_offset();
-                        keep(&mut sound, job, &header, batch);
+                        add_old_batch(&mut sound, job, &header, batch);
                     }
                 }
                 here.rt.yield_now().await;
@@ -176,13 +179,16 @@ async fn fill_from_learners(
     mut lost: Range<Offset>,
 ) -> Result<(), String> {
     while !lost.is_empty() {
-        let found = read_from_learners(here, job.group, &lost).await?;
-        if found.is_empty() {
-            sound.lost.push(lost);
-            break;
+        let LearnerRead {
+            from,
+            batches: found,
+        } = read_from_learners(here, job.group, &lost).await?;
+        if from > lost.start {
+            sound.lost.push(lost.start..from);
+            lost.start = from;
         }
         for (header, batch) in found {
-            keep(sound, job, &header, &batch);
+            add_old_batch(sound, job, &header, &batch);
             lost.start = header.next_offset();
         }
     }
@@ -190,7 +196,7 @@ async fn fill_from_learners(
 }
 
 /// Adds a batch of the old log to what goes into the new one.
-fn keep(sound: &mut Sound, job: &RescueJob, header: &BatchHeader, batch: &[u8]) {
+fn add_old_batch(sound: &mut Sound, job: &RescueJob, header: &BatchHeader, batch: &[u8]) {
     // The coordinator knows its own records before they commit.
     if job.known.is_some() && !header.attributes.is_control() {
         return;

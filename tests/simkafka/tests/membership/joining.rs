@@ -136,7 +136,7 @@ fn a_node_that_is_removed_just_before_it_registers_stays_stopped() {
 /// member has passed on the node's request to be admitted again.
 #[test]
 fn a_node_that_loses_its_disk_while_it_joins_is_admitted_when_the_quorum_returns() {
-    for away_seconds in 10..15 {
+    for away_seconds in 10..18 {
         let world = World::new();
         let ([a, b], join) = world.cluster();
         let new = world.node();
@@ -150,6 +150,10 @@ fn a_node_that_loses_its_disk_while_it_joins_is_admitted_when_the_quorum_returns
         a.kill();
         new.join(&join);
         world.sim.run_for(Duration::from_secs(away_seconds));
+        if away_seconds % 2 == 1 {
+            b.kill();
+            b.join(&join);
+        }
         a.join(&join);
         new.is_ready();
         a.create("wide", 1, 3);
