@@ -18,8 +18,9 @@ use crate::access::{Access, Ground, Needs, Want};
 use crate::audit::{Event, Line, text};
 use crate::connection::Session;
 
-/// How often a read that waits looks whether the ACLs have changed.
-pub(super) const WATCH_EVERY: Duration = Duration::from_secs(1);
+/// How often a read that waits looks whether the ACLs have changed. Its client is to have the
+/// refusal within a second.
+pub(super) const WATCH_EVERY: Duration = Duration::from_millis(900);
 
 /// Where a request came in. It is asked only when a line is written.
 pub(crate) trait Origin {
