@@ -96,7 +96,9 @@ fn a_replica_keeps_what_an_unnoticed_backup_has_voted_away() {
             .disk(|disk| disk.delete("/data/age".as_ref()))
             .unwrap();
         whole.join(&join);
-        whole.says("keeps its log, and refuses its leader");
+        // The history with the higher term may win an election. Then the other one refuses it.
+        let refusal = |node: &Node| node.has_said("keeps its log, and refuses its leader");
+        whole.until(|| refusal(&whole).or_else(|| refusal(&lagging)));
     }
 }
 

@@ -176,8 +176,12 @@ impl Node {
     /// The next log line that has these words.
     #[track_caller]
     pub(crate) fn says(&self, words: &str) -> String {
-        let lines = || std::iter::from_fn(|| self.unread(VecDeque::pop_front));
-        self.until(|| lines().find(|line| line.contains(words)))
+        self.until(|| self.has_said(words))
+    }
+
+    /// The next log line that has these words, if it is written already.
+    pub(crate) fn has_said(&self, words: &str) -> Option<String> {
+        std::iter::from_fn(|| self.unread(VecDeque::pop_front)).find(|line| line.contains(words))
     }
 
     #[track_caller]

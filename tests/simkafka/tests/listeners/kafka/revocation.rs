@@ -146,7 +146,15 @@ fn check_nothing_changes(revocation: PolicyRequest) {
             let controller = revoke_behind(&trio, 2, revocation).await;
             let state = || trio.broker(controller).image(|image| image.snapshot());
             let before = state();
-            let answers = ask_late(&trio, 2, &cases).await;
+            let mut answers = ask_late(&trio, 2, &cases).await;
+            // A request or its answer may be lost while the links come back. Clients then retry.
+            if stays_connected
+                && answers
+                    .iter()
+                    .all(|told| told.contains("REQUEST_TIMED_OUT"))
+            {
+                answers = ask_late(&trio, 2, &cases).await;
+            }
             assert!(state() == before, "{answers:#?}");
             assert!(
                 answers
