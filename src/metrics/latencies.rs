@@ -67,8 +67,10 @@ impl Latencies {
 
     /// How many took at most so many seconds.
     pub fn count_within(&self, seconds: f64) -> u64 {
-        let within = self.buckets.iter();
-        let within = within.take_while(|(micros, _)| *micros as f64 / 1e6 <= seconds);
+        let end = self
+            .buckets
+            .partition_point(|(micros, _)| *micros as f64 / 1e6 <= seconds);
+        let within = self.buckets[..end].iter();
         within.fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 
@@ -93,10 +95,15 @@ impl Latencies {
     }
 
     pub fn merge(&mut self, other: &Self) {
+        // Both lists ascend, so one pass finds the place of each bucket.
+        let mut at = 0;
         for &(micros, count) in &other.buckets {
-            match self.buckets.binary_search_by_key(&micros, |known| known.0) {
-                Ok(at) => self.buckets[at].1 = self.buckets[at].1.saturating_add(count),
-                Err(at) => self.buckets.insert(at, (micros, count)),
+            while at < self.buckets.len() && self.buckets[at].0 < micros {
+                at += 1;
+            }
+            match self.buckets.get_mut(at) {
+                Some(bucket) if bucket.0 == micros => bucket.1 = bucket.1.saturating_add(count),
+                _ => self.buckets.insert(at, (micros, count)),
             }
         }
         self.sum_seconds += other.sum_seconds;

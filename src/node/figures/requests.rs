@@ -1,8 +1,9 @@
 //! The figures of each API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corelog_base::CollectTree;
 use corelog_front::{ApiId, api_name, error_name};
 use corelog_metrics::{Count, Phase, Recorder, RequestFigures, SlowProduce};
 
@@ -31,23 +32,31 @@ pub(super) fn figures(cores: &[Interval]) -> Vec<RequestFigures> {
         for ((api, code), count) in &core.requests.errors {
             *sums.of(*api).errors.entry(*code).or_default() += count;
         }
-        for time in &core.requests.times {
-            let total = time.queue + time.handle + time.send.unwrap_or_default();
-            let sum = sums.of(time.api);
-            sum.record(Phase::Queue, time.queue, time.weight);
-            sum.record(Phase::Handle, time.handle, time.weight);
-            sum.record(Phase::Total, total, time.weight);
-            if let Some(send) = time.send {
-                sum.record(Phase::Send, send, time.weight);
-            }
+        // One phase of one API at a time, so that a histogram is not looked up for each sample.
+        let apis: BTreeSet<ApiId> = core
+            .requests
+            .times
+            .chunk_by(|a, b| a.api == b.api)
+            .map(|run| run[0].api)
+            .collect_tree();
+        for api in apis {
+            let sum = sums.of(api);
+            let times = Vec::from_iter(core.requests.times.iter().filter(|time| time.api == api));
+            sum.record(Phase::Queue, &times, |t| Some((t.queue, t.weight)));
+            sum.record(Phase::Handle, &times, |t| Some((t.handle, t.weight)));
+            sum.record(Phase::Send, &times, |t| Some((t.send?, t.weight)));
+            sum.record(Phase::Total, &times, |t| {
+                Some((t.queue + t.handle + t.send.unwrap_or_default(), t.weight))
+            });
         }
-        if !core.broker.commits.is_empty() {
+        let commits = &core.broker.commits;
+        if !commits.is_empty() {
             let sum = sums.all.entry("Produce".to_owned()).or_default();
-            for commit in &core.broker.commits {
-                sum.record(Phase::Hop, commit.hop, commit.weight);
-                sum.record(Phase::Flush, commit.flush, commit.weight);
-                sum.record(Phase::Replication, commit.replication, commit.weight);
-            }
+            sum.record(Phase::Hop, commits, |c| Some((c.hop, c.weight)));
+            sum.record(Phase::Flush, commits, |c| Some((c.flush, c.weight)));
+            sum.record(Phase::Replication, commits, |c| {
+                Some((c.replication, c.weight))
+            });
         }
     }
     let all = sums.all.into_iter().map(|(api, sum)| {
@@ -97,7 +106,18 @@ impl Sums {
 }
 
 impl Sum {
-    fn record(&mut self, phase: Phase, took: Duration, count: u64) {
-        self.phases.entry(phase).or_default().record(took, count);
+    /// Records one phase of some samples. `time_of` gives its duration and weight, if a sample has it.
+    fn record<T>(
+        &mut self,
+        phase: Phase,
+        samples: &[T],
+        time_of: fn(&T) -> Option<(Duration, u64)>,
+    ) {
+        if samples.iter().any(|sample| time_of(sample).is_some()) {
+            let recorder = self.phases.entry(phase).or_default();
+            for (took, weight) in samples.iter().filter_map(time_of) {
+                recorder.record(took, weight);
+            }
+        }
     }
 }
