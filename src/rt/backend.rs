@@ -89,6 +89,10 @@ pub trait RuntimeBackend: Clone + 'static {
 /// Stands behind a [`File`](crate::File).
 pub trait FileBackend: Clone + 'static {
     fn alignment(&self) -> u32;
+    /// See [`crate::File::is_unlinked`]. False is always safe.
+    fn is_unlinked(&self) -> bool {
+        false
+    }
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static;
     fn read(
         &self,

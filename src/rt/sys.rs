@@ -171,12 +171,20 @@ pub(crate) fn unshare(file: &File) -> io::Result<()> {
 
 /// The length of an open file, in bytes.
 pub(crate) fn file_bytes(file: BorrowedFd<'_>) -> io::Result<u64> {
+    u64::try_from(fstat(file)?.st_size).map_err(io::Error::other)
+}
+
+/// Whether an open file is known to have no name left.
+pub(crate) fn is_unlinked(file: BorrowedFd<'_>) -> bool {
+    fstat(file).is_ok_and(|stat| stat.st_nlink == 0)
+}
+
+fn fstat(file: BorrowedFd<'_>) -> io::Result<libc::stat> {
     let mut stat = MaybeUninit::<libc::stat>::zeroed();
     // SAFETY: the descriptor is open and the result has room for a stat.
     check(unsafe { libc::fstat(file.as_raw_fd(), stat.as_mut_ptr()) })?;
     // SAFETY: every bit pattern is a stat, and it was zeroed before.
-    let stat = unsafe { stat.assume_init() };
-    u64::try_from(stat.st_size).map_err(io::Error::other)
+    Ok(unsafe { stat.assume_init() })
 }
 
 /// A counter that other threads add to, to wake the core that reads it.

@@ -77,6 +77,10 @@ impl FileBackend for SimFile {
         self.alignment
     }
 
+    fn is_unlinked(&self) -> bool {
+        self.rt.host().disk(|disk| disk.is_unlinked(self.inode))
+    }
+
     #[track_caller]
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
         let asked = self.rt.ask(Request::Bytes(self.inode));

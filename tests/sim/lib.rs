@@ -76,7 +76,7 @@ mod crash_test;
 #[cfg(test)]
 mod stream_test;
 
-pub use disk::{Bandwidth, Disk, DiskFaults, Site, Snapshot, StoredFile};
+pub use disk::{Bandwidth, Disk, DiskFaults, DiskProfile, Site, Snapshot, StoredFile};
 pub use executor::Sim;
 pub use host::Host;
 pub use links::{Links, Weather};

@@ -296,6 +296,15 @@ fn latency(world: &mut World, request: &Request) -> Duration {
     }
 }
 
+/// The time that takes the place of [`latency`] on a disk with a profile.
+fn fixed_latency(disk: &Disk, request: &Request) -> Option<Duration> {
+    match request {
+        Request::Bytes(_) | Request::Space => None,
+        Request::Commit { .. } | Request::Flush { .. } | Request::SyncDir(_) => disk.flush_time,
+        _ => Some(disk.flush_time? / 2),
+    }
+}
+
 fn operation(request: &Request) -> &'static str {
     match request {
         Request::Bytes(_) => "measure",
@@ -353,6 +362,7 @@ impl SimRuntime {
                 let (now, latency) = (world.now, latency(world, &request));
                 let disk = &mut world.host(rt.host).disk;
                 let latency = disk.latency_max.map_or(latency, |most| latency.min(most));
+                let latency = fixed_latency(disk, &request).unwrap_or(latency);
                 let busy = transfer(disk, now, &request) + latency * slowness;
                 let delay = disk.serve(now, busy);
                 world.next_operation += 1;

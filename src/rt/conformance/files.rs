@@ -260,3 +260,21 @@ pub(crate) fn many_file_operations_at_once<H: Harness>(harness: &H) {
         }
     });
 }
+
+pub(crate) fn an_open_file_outlives_its_name<H: Harness>(harness: &H) {
+    let folder = harness.folder();
+    harness.run(1, move |rt| {
+        let folder = folder.clone();
+        async move {
+            let path = folder.join("unlinked");
+            rt.create_dir_all(&folder).await.unwrap();
+            let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
+            written(&file, &pattern(1, 1 << 20), 0).await;
+            assert!(!file.is_unlinked());
+            rt.remove_file(&path).await.unwrap();
+            assert!(file.is_unlinked());
+            file.set_len(1 << 16).await.unwrap();
+            assert_eq!(file.bytes().await.unwrap(), 1 << 16);
+        }
+    });
+}

@@ -69,6 +69,7 @@ macro_rules! conformance_tests {
             files_change_their_length
             opening_keeps_its_promises
             names_come_and_go
+            an_open_file_outlives_its_name
             small_files_are_replaced
             many_file_operations_at_once
             bytes_come_back_in_order

@@ -139,6 +139,10 @@ impl<R: Reactor> FileBackend for DirectFile<R> {
         self.alignment
     }
 
+    fn is_unlinked(&self) -> bool {
+        sys::is_unlinked(self.file.as_fd())
+    }
+
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
         // Of an open file the length is in memory.
         std::future::ready(sys::file_bytes(self.file.as_fd()))

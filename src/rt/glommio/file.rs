@@ -168,6 +168,10 @@ impl FileBackend for GlommioFile {
         self.alignment
     }
 
+    fn is_unlinked(&self) -> bool {
+        crate::sys::is_unlinked(std::os::fd::AsFd::as_fd(&*self.plain))
+    }
+
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
         std::future::ready(self.plain.metadata().map(|meta| meta.len()))
     }

@@ -39,6 +39,11 @@ impl File {
         self.erased().bytes()
     }
 
+    /// Whether the file is known to have no name left in any folder.
+    pub fn is_unlinked(&self) -> bool {
+        self.erased().is_unlinked()
+    }
+
     /// Reads up to `buf.capacity()` bytes and sets `buf`'s length to what was read; fewer than
     /// the capacity only at the end of the file.
     #[inline]
@@ -96,6 +101,7 @@ impl File {
 /// [`FileBackend`] as a trait object.
 trait DynFile {
     fn alignment(&self) -> u32;
+    fn is_unlinked(&self) -> bool;
     #[track_caller]
     fn bytes(&self) -> Boxed<io::Result<u64>>;
     #[track_caller]
@@ -115,6 +121,10 @@ trait DynFile {
 impl<B: FileBackend> DynFile for B {
     fn alignment(&self) -> u32 {
         FileBackend::alignment(self)
+    }
+
+    fn is_unlinked(&self) -> bool {
+        FileBackend::is_unlinked(self)
     }
 
     fn bytes(&self) -> Boxed<io::Result<u64>> {

@@ -67,6 +67,8 @@ pub struct Disk {
     pub bandwidth: Option<Bandwidth>,
     /// Cuts off the outliers: one operation in a hundred takes up to twenty times as long as others, which hides a p99.
     pub latency_max: Option<Duration>,
+    /// Replaces the random time of each operation: see [`super::DiskProfile`].
+    pub(crate) flush_time: Option<Duration>,
     /// When each of the threads that serve it is free. An operation waits for the first one. Empty if none has to.
     pub threads: Vec<Monotonic>,
     /// Its file system needs space for its own records, as a thin volume or one that copies on write does. So without
@@ -96,6 +98,7 @@ impl Default for Disk {
             faults: DiskFaults::default(),
             bandwidth: None,
             latency_max: None,
+            flush_time: None,
             threads: Vec::new(),
             is_thin: false,
             held: Vec::new(),
@@ -125,6 +128,10 @@ impl Disk {
     pub(crate) fn holds_up(&self, file: Inode) -> bool {
         let mut held = self.held.iter().flat_map(|top| self.tree.walk_below(top));
         held.any(|(_, inode)| inode == file)
+    }
+
+    pub(crate) fn is_unlinked(&self, file: Inode) -> bool {
+        self.tree.named().all(|inode| inode.0 != file.0)
     }
 
     fn file(&mut self, inode: Inode) -> &mut Content {

@@ -5,6 +5,7 @@ mod bandwidth;
 mod content;
 mod device;
 mod image;
+mod profile;
 mod snapshot;
 mod tree;
 
@@ -15,5 +16,6 @@ pub use bandwidth::Bandwidth;
 pub(crate) use device::broken;
 pub use device::{Disk, DiskFaults, Site};
 pub(crate) use image::Data;
+pub use profile::DiskProfile;
 pub use snapshot::{Snapshot, StoredFile};
 pub(crate) use tree::Inode;
