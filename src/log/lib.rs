@@ -13,6 +13,7 @@
 //! | folder | job |
 //! |---|---|
 //! | `disk` | names of files, and durable steps on them |
+//! | `scheduler` | the pace of all background work on the disk |
 //! | `segment`, `journal` | the two formats, and the state that belongs to each |
 //! | `state` | the groups in memory, the budgets, the queues of work |
 //! | `read`, `write` | fetches and appends |
@@ -35,6 +36,7 @@ pub mod planted;
 mod read;
 mod recovery;
 mod repair;
+mod scheduler;
 mod segment;
 mod settle;
 mod space_monitor;
@@ -54,6 +56,7 @@ pub use repair::blocks::Hole;
 pub use repair::kept_logs::{KeptLog, LogEnd, has_unconfirmed_logs};
 pub use repair::placed::CorruptBatch;
 pub use repair::segment_copy::{SegmentCopy, SegmentFile};
+pub use scheduler::{Urgency, WorkKind, WorkSample};
 pub use settle::retention::Ages;
 pub use state::disk_status::Fill;
 pub use state::flush_times::FlushTimes;

@@ -77,7 +77,7 @@ impl Default for BulkOptions {
 /// How old data is looked at for corruption.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ScrubOptions {
-    /// At most so much is read; about a quarter of it while producers write. 0 looks at nothing.
+    /// At most so much is read. 0 looks at nothing.
     pub bytes_per_second: u64,
     /// From the start of a pass to that of the next one, if the pass takes no longer.
     pub every: Duration,

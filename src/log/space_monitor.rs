@@ -9,6 +9,7 @@ use corelog_rt::{Runtime, Space, timeout};
 
 use crate::disk::files::open_or_create;
 use crate::journal::file_io::write_zeros;
+use crate::scheduler::{Urgency, WorkKind};
 use crate::state::core::Core;
 use crate::state::disk_status::Distance;
 use crate::{Error, JournalOptions, Kind, Log};
@@ -17,9 +18,8 @@ use crate::{Error, JournalOptions, Kind, Log};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The same while little is left above what is needed.
 const LOOK_EVERY_NEAR: Duration = Duration::from_millis(100);
-/// How often a disk that has refused a write is probed, and how much of a probe is written at a time.
+/// How often a disk that has refused a write is probed.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-const PROBE_PIECE_BYTES: u64 = 1 << 20;
 /// All journals of a node together take at most one of so many parts of the file system.
 const JOURNALS_SHARE: u64 = 4;
 /// Journal files are no smaller than this, unless the options say so.
@@ -80,7 +80,7 @@ pub(crate) async fn monitor_space(log: Log) {
                 if log.rt.now().since(probed) >= PROBE_EVERY
                     && let Some(bytes) = log.with(|c| c.probe_bytes(space))
                 {
-                    if probe(&log.rt, &dir, bytes).await.is_ok() {
+                    if probe(&log, &dir, bytes).await.is_ok() {
                         log.with(|c| c.disk.note_probed());
                     }
                     probed = log.rt.now();
@@ -119,11 +119,15 @@ pub(crate) async fn monitor_space(log: Log) {
 }
 
 /// Whether the disk takes a new file of this size. The file loses its name first, so a kill leaves an empty one at most.
-async fn probe(rt: &Runtime, dir: &Path, bytes: u64) -> io::Result<()> {
+async fn probe(log: &Log, dir: &Path, bytes: u64) -> io::Result<()> {
+    let rt = &log.rt;
     let path = dir.join(format!(".space-probe-{}", rt.core().0));
     let file = open_or_create(rt, &path, true).await?;
     rt.remove_file(&path).await?;
-    write_zeros(&file, 0..bytes, PROBE_PIECE_BYTES).await
+    let job = log
+        .scheduler
+        .job(WorkKind::JournalGrowth, None, Urgency::Awaited);
+    write_zeros(&file, 0..bytes, &job).await
 }
 
 /// Says what the journal waits for once that has lasted; returns since when.

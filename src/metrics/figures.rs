@@ -2,7 +2,7 @@
 //!
 //! A count is that of the interval, not a total since the start. All else is the state at the interval's end.
 
-use crate::{Disk, Group, Hint, Latencies, Mirror, SlowProduce};
+use crate::{BackgroundFigures, Disk, Group, Hint, Latencies, Mirror, SlowProduce};
 
 /// So many topics, groups and clients are named. The rest of each is summed up in one row.
 pub const NAMED_MAX: usize = 1_000;
@@ -32,6 +32,7 @@ pub struct Figures {
     pub flushes: Latencies,
     /// For how long the oldest flush has run that has not ended yet.
     pub flush_running_seconds: f64,
+    pub background: Vec<BackgroundFigures>,
     /// The largest first, and [`REST`] last.
     pub topics: Vec<TopicFigures>,
     /// The busiest first. Only partitions that this node leads, and that had traffic.

@@ -5,6 +5,7 @@
 //! one node, and a [`Status`] merges the reports of all nodes. The crate does no I/O, and reads no clock.
 
 mod arrivals;
+mod background;
 mod figures;
 mod lag;
 mod latencies;
@@ -20,6 +21,7 @@ mod window;
 pub mod words;
 
 pub use arrivals::Arrivals;
+pub use background::BackgroundFigures;
 pub use figures::{
     ClientFigures, ClusterFigures, CoreFigures, Count, Degraded, Figures, HOT_PARTITIONS_MAX,
     NAMED_MAX, PartitionFigures, PeerFigures, Phase, REST, RequestFigures, TopicFigures,

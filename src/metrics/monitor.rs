@@ -25,6 +25,7 @@ impl Monitor {
         figures: Figures,
     ) -> (Arc<Figures>, Report, Vec<HintChange>) {
         self.history.set_node_count(figures.cluster.nodes as usize);
+        self.history.observe_background(second, &figures.background);
         let changes = self
             .history
             .observe(second, figures.at_ms, self.window.add(figures));
@@ -33,5 +34,43 @@ impl Monitor {
         (judged.hints, judged.disk) =
             (self.history.hints().cloned().collect(), report.figures.disk);
         (Arc::clone(latest), report, changes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::BackgroundFigures;
+
+    /// The hints that begin within ten minutes, with so many MB of backlog in each second.
+    fn hints(backlog_mb: fn(u64) -> u64) -> Vec<String> {
+        let mut monitor = Monitor::new(3);
+        let changes = (0..600).flat_map(|second| {
+            let background = vec![BackgroundFigures {
+                kind: "compaction",
+                backlog_bytes: backlog_mb(second) * 1_000_000,
+                ..BackgroundFigures::default()
+            }];
+            let figures = Figures {
+                background,
+                ..Figures::default()
+            };
+            monitor.observe(second, figures).2
+        });
+        let message = |(HintChange::Began(hint) | HintChange::Ended(hint))| hint.message;
+        changes.map(message).collect()
+    }
+
+    #[test]
+    fn a_backlog_that_grows_for_minutes_is_named() {
+        let expected =
+            "node 3: compaction falls behind, its backlog has grown for 5 minutes to 300 MB";
+        assert_eq!(hints(|second| second + second % 20 * 50), [expected]);
+    }
+
+    #[test]
+    fn bursts_and_a_level_backlog_are_no_trouble() {
+        assert_eq!(hints(|second| second % 200 * 50), [""; 0]);
+        assert_eq!(hints(|second| 5_000 + second / 60), [""; 0]);
     }
 }

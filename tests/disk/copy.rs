@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::{Entry, HardState, LogIndex, LogStart, Offset, Term, TimestampMs};
-use corelog_log::{Entries, GroupConfig, Kind, Log, SegmentFile, verify};
+use corelog_log::{Entries, GroupConfig, Kind, Log, SegmentFile, Urgency, verify};
 use corelog_rt::Runtime;
 use corelog_sim::Simulated;
 
@@ -40,7 +40,7 @@ async fn copy(from: &Log, to: &Log, file: SegmentFile) {
     let map = from.segment_to_copy(GROUP, file).await.unwrap();
     let mut copy = to.copy_segment(GROUP, &map).await.unwrap();
     loop {
-        let read = from.read_to_copy(GROUP, file, copy.position(), PIECE_BYTES);
+        let read = from.read_to_copy(GROUP, file, copy.position(), PIECE_BYTES, Urgency::Awaited);
         let bytes = read.await.unwrap();
         if bytes.is_empty() {
             return copy.finish().await.unwrap();
@@ -107,7 +107,9 @@ fn check(compacts: bool) {
             generation: files[0].generation + 1,
             ..files[0]
         };
-        let gone = from.read_to_copy(GROUP, replaced, 0, 1).await;
+        let gone = from
+            .read_to_copy(GROUP, replaced, 0, 1, Urgency::Awaited)
+            .await;
         assert_eq!(gone.unwrap_err().kind, Kind::OutOfRange);
         from.close().await.unwrap();
     });

@@ -23,6 +23,7 @@ mod bulk;
 mod common;
 mod compact;
 mod copy;
+mod deletion;
 mod fillers;
 mod hole;
 mod mend;

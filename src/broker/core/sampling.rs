@@ -23,6 +23,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 pub(crate) async fn core(here: &Core) -> CoreSample {
     let (mut sample, groups) = here.shard.with(|shard| shard.begin_sample());
     sample.flushes = here.log.take_flush_times();
+    sample.background = here.log.take_work_samples();
     sample.replicas.reserve(groups.len());
     let mut slices = Slices::default();
     for group in groups {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, NodeId};
-use corelog_log::{Fill, Kind, Log, SegmentFile};
+use corelog_log::{Fill, Kind, Log, SegmentFile, Urgency};
 use corelog_rt::timeout;
 use futures_lite::future::zip;
 
@@ -76,7 +76,8 @@ pub(crate) async fn serve(core: &impl Driver, job: ServeSegmentJob) {
         room = room::enter_for_segment(core, (job.group, node), PIECE_BYTES).await;
     }
     let bytes_max = room.as_ref().map_or(PIECE_BYTES, Room::bytes_max);
-    if let Some(told) = read_in_time(core, (&job, node), bytes_max, until).await {
+    let urgency = room.as_ref().map_or(Urgency::Awaited, Room::urgency);
+    if let Some(told) = read_in_time(core, (&job, node), bytes_max, urgency, until).await {
         if let (Some(turn), Ok(SegmentPiece::Data(bytes))) = (&mut turn, &told) {
             turn.used(bytes.len() as u64);
             // No question follows the empty piece at the end.
@@ -97,6 +98,7 @@ async fn read_in_time(
     core: &impl Driver,
     (job, node): (&ServeSegmentJob, NodeId),
     bytes_max: u32,
+    urgency: Urgency,
     until: Monotonic,
 ) -> Option<Result<SegmentPiece, corelog_log::Error>> {
     let (rt, reading) = (core.rt(), core.replication_turns().take(node));
@@ -104,7 +106,7 @@ async fn read_in_time(
         return None;
     }
     let _reading = timeout(rt, until.since(rt.now()), reading).await.ok()?;
-    Some(read(core.log(), job.group, job.part, bytes_max).await)
+    Some(read(core.log(), job.group, job.part, bytes_max, urgency).await)
 }
 
 async fn read(
@@ -112,6 +114,7 @@ async fn read(
     group: GroupId,
     part: SegmentPart,
     bytes_max: u32,
+    urgency: Urgency,
 ) -> Result<SegmentPiece, corelog_log::Error> {
     let data = match part {
         SegmentPart::List => {
@@ -121,7 +124,7 @@ async fn read(
         }
         SegmentPart::Map(file) => log.segment_to_copy(group, file).await?,
         SegmentPart::Bytes(file, position) => {
-            let read = log.read_to_copy(group, file, position, bytes_max);
+            let read = log.read_to_copy(group, file, position, bytes_max, urgency);
             read.await?
         }
         SegmentPart::Aside(name) => match log.read_aside(group, name).await {

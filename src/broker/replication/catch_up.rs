@@ -73,8 +73,7 @@ async fn read<D: Driver>(core: &D, job: &CatchUpJob, to: NodeId, room: &Room<'_,
     match log.entries(group, from, last.next(), room.bytes_max()) {
         Ok(Entries::Ready(entries)) => entries,
         Ok(Entries::Disk(mut plan)) => {
-            // This node's own flushes would wait for the large pieces.
-            plan.may_read_ahead = !room.yields();
+            plan.urgency = room.urgency();
             plan.run(log).await.unwrap_or_default()
         }
         Err(_) => Vec::new(),

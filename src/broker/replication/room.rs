@@ -1,6 +1,7 @@
 //! How a task gets room for a piece of a repair: in the window to its node, and at the pace of that window.
 
 use corelog_base::{GroupId, NodeId};
+use corelog_log::Urgency;
 
 use super::cx::Driver;
 use super::throttle;
@@ -76,9 +77,13 @@ impl<D: Driver> Room<'_, D> {
         self.bytes_max
     }
 
-    /// Whether the read yields to producers.
-    pub(super) fn yields(&self) -> bool {
-        self.yields
+    /// Whether the disk's scheduler may pace the read.
+    pub(crate) fn urgency(&self) -> Urgency {
+        if self.yields {
+            Urgency::Background
+        } else {
+            Urgency::Awaited
+        }
     }
 
     /// Waits until so many bytes may leave. The caller sends them at once then.

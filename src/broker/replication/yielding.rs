@@ -117,7 +117,9 @@ impl Yielding {
     /// The nodes that get a repair slower than they would without producers.
     pub(crate) fn held_back(&self) -> impl Iterator<Item = NodeId> {
         let paces = self.paces.iter();
-        paces.filter_map(|(node, pace)| (pace.bytes < WINDOW_BYTES_MIN).then_some(*node))
+        // Beside this node's own producers, the disk's scheduler paces the reads whatever the window is.
+        let is_slower = |pace: &Pace| pace.bytes < WINDOW_BYTES_MIN || self.own != Strain::Idle;
+        paces.filter_map(move |(node, pace)| is_slower(pace).then_some(*node))
     }
 
     /// Gives this core's users of the disk if an interval is over. [`Yielding::adjust`] must follow then.

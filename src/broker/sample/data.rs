@@ -8,7 +8,7 @@ use corelog_base::{IdMap, NodeId, Offset, TopicId};
 use corelog_cluster::Image;
 use corelog_consensus::ElectionReason;
 use corelog_coordinator::Progress;
-use corelog_log::FlushTimes;
+use corelog_log::{FlushTimes, WorkKind, WorkSample};
 
 use crate::api::{PartitionKey, ReplicaTraffic};
 
@@ -21,6 +21,8 @@ pub struct CoreSample {
     pub lags: BTreeMap<NodeId, PeerLag>,
     pub commits: Vec<CommitTime>,
     pub flushes: FlushTimes,
+    /// The disk's background work, in the order of [`WorkKind::ALL`].
+    pub background: [WorkSample; WorkKind::ALL.len()],
     /// Leaderships won.
     pub elections: BTreeMap<ElectionReason, u64>,
     /// Only from the metadata's core.

@@ -14,6 +14,7 @@ use super::key_hash::siphash;
 use super::key_table::KeyTable;
 use super::plan::Plan;
 use super::time_slice::TimeSlice;
+use crate::scheduler::DiskJob;
 use crate::{AbortedRange, LastOf, Log};
 
 /// A batch that decompresses to more than this is kept as it is; a compacted topic takes no such one.
@@ -164,6 +165,7 @@ impl Sieve {
 pub(super) struct Worker {
     pub log: Log,
     pub pace: TimeSlice,
+    pub job: DiskJob,
     pub sieve: Sieve,
     plan: Plan,
 }
@@ -185,10 +187,11 @@ impl From<std::io::Error> for Unreadable {
 }
 
 impl Worker {
-    pub(super) fn new(log: &Log, plan: &Plan, sieve: Sieve) -> Self {
+    pub(super) fn new(log: &Log, plan: &Plan, sieve: Sieve, job: DiskJob) -> Self {
         Self {
             log: log.clone(),
             pace: TimeSlice::new(log),
+            job,
             sieve,
             plan: plan.clone(),
         }

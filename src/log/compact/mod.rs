@@ -10,7 +10,7 @@ mod key_hash;
 mod key_table;
 mod pass;
 mod plan;
-mod scheduler;
+mod requests;
 mod sink;
 mod source;
 mod swap;

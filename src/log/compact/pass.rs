@@ -13,18 +13,19 @@ use super::sink::Sink;
 use super::source::Source;
 use super::swap::replace;
 use crate::disk::files::open_or_create;
+use crate::scheduler::DiskJob;
 use crate::segment::map::SegmentMap;
 use crate::segment::meta::{SegmentEnd, SegmentMeta};
 use crate::{Error, Kind, Log};
 
 /// Runs a pass to its end, or up to where the table of keys was full.
-pub(super) async fn run(log: &Log, plan: &Plan) -> Result<(), Error> {
+pub(super) async fn run(log: &Log, plan: &Plan, job: DiskJob) -> Result<(), Error> {
     let bytes_max = log.with(|c| c.options.compaction_bytes_max);
     let keys = plan.end.0.saturating_sub(plan.clean.0);
     let keys = u64::try_from(keys).unwrap_or(0);
     let hash_key = HashKey(log.rt.random(), log.rt.random());
     let table = KeyTable::new(keys, bytes_max, hash_key);
-    let mut worker = Worker::new(log, plan, Sieve::new(plan, table));
+    let mut worker = Worker::new(log, plan, Sieve::new(plan, table), job);
     let outcome = both_steps(&mut worker, plan).await;
     let Worker {
         mut pace, sieve, ..
@@ -103,12 +104,11 @@ async fn open(worker: &mut Worker, plan: &Plan, segment: &SegmentMeta) -> Result
         }
     }
     worker.sieve.set_aborted(aborted);
-    Ok(Source::new(&log, opened))
+    Ok(Source::new(&log, opened.with_job(Some(&worker.job))))
 }
 
 async fn note_keys(worker: &mut Worker, plan: &Plan) -> Result<(), Error> {
-    let dirty = |s: &&SegmentMeta| s.end.is_some_and(|e| e.last.next_offset > plan.clean);
-    for segment in plan.segments.iter().filter(dirty) {
+    for segment in plan.dirty_segments() {
         match note_segment(worker, plan, segment).await {
             Ok(ControlFlow::Break(())) => break,
             Err(error) if !is_deleted(&worker.log, plan, segment) => return Err(error),
@@ -158,7 +158,7 @@ async fn rewrite(
     let map = SegmentMap::begin_compacted(&first_map, &last_map, generation, clean);
     let path = plan.folder.segment(first.base_offset, generation);
     let file = create(worker, plan, parts, &path).await?;
-    let mut sink = Sink::new(&log, map, file, path.clone());
+    let mut sink = Sink::new(&log, worker.job.clone(), map, file, path.clone());
     let written = match fill(worker, plan, parts, &mut sink).await {
         Ok(()) => {
             let block = log.with(|c| c.block);
@@ -172,7 +172,7 @@ async fn rewrite(
     };
     if let Err(error) = replaced {
         // Another log may have taken the group's place, with a file of this name.
-        let hold = worker.pace.away(log.hold(plan.group)).await;
+        let hold = worker.pace.away(log.hold_in_background(plan.group)).await;
         let is_left = log.with(|c| {
             let state = c.groups.get(&plan.group);
             let named = state.and_then(|g| g.segments.find(first.base_offset));
@@ -196,7 +196,7 @@ async fn create(
     path: &std::path::Path,
 ) -> Result<File, Error> {
     let log = worker.log.clone();
-    let hold = worker.pace.away(log.hold(plan.group)).await;
+    let hold = worker.pace.away(log.hold_in_background(plan.group)).await;
     let known = log.with(|c| c.still_there(plan.group, parts));
     let made = match known {
         Ok(()) => worker

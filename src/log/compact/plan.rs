@@ -146,6 +146,18 @@ impl Group {
 }
 
 impl Plan {
+    /// The segments with records that no earlier pass has seen.
+    pub(super) fn dirty_segments(&self) -> impl Iterator<Item = &SegmentMeta> {
+        let is_dirty = |s: &&SegmentMeta| s.end.is_some_and(|e| e.last.next_offset > self.clean);
+        self.segments.iter().filter(is_dirty)
+    }
+
+    /// The most that the pass reads and writes: the dirty segments for their keys, and then all.
+    pub(super) fn disk_bytes_max(&self) -> u64 {
+        let dirty_bytes: u64 = self.dirty_segments().map(|segment| segment.bytes).sum();
+        dirty_bytes + 2 * self.segments.iter().map(|s| s.bytes).sum::<u64>()
+    }
+
     /// Neighbours that become one segment.
     pub(super) fn parts(&self, mapped: Offset) -> Vec<Vec<SegmentMeta>> {
         let mut all: Vec<Vec<SegmentMeta>> = Vec::new();

@@ -8,6 +8,7 @@ use corelog_rt::{AlignedBuf, File};
 use super::time_slice::TimeSlice;
 use crate::codec::{count, index};
 use crate::disk::files::seal;
+use crate::scheduler::DiskJob;
 use crate::segment::framing::Framing;
 use crate::segment::map::SegmentMap;
 use crate::{Error, Log};
@@ -17,6 +18,7 @@ const PIECE_BYTES: usize = 256 << 10;
 
 pub(super) struct Sink {
     log: Log,
+    job: DiskJob,
     pub path: PathBuf,
     file: File,
     pub map: SegmentMap,
@@ -27,9 +29,10 @@ pub(super) struct Sink {
 
 impl Sink {
     /// `map`: of a segment in which nothing is yet. The file is empty.
-    pub(super) fn new(log: &Log, map: SegmentMap, file: File, path: PathBuf) -> Self {
+    pub(super) fn new(log: &Log, job: DiskJob, map: SegmentMap, file: File, path: PathBuf) -> Self {
         Self {
             log: log.clone(),
+            job,
             path,
             file,
             map,
@@ -64,7 +67,9 @@ impl Sink {
 
     async fn write_out(&mut self, buf: AlignedBuf, pace: &mut TimeSlice) -> Result<(), Error> {
         let bytes = count(buf.len());
-        let (result, mut buf) = pace.away(self.file.write(buf, self.written)).await;
+        let (result, mut buf) = pace
+            .away(self.job.write(&self.file, buf, self.written))
+            .await;
         result.map_err(|e| self.failed(e))?;
         self.written += bytes;
         self.log.with(|c| c.stats.compaction.written_bytes += bytes);

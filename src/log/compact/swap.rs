@@ -7,6 +7,7 @@ use super::time_slice::TimeSlice;
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::{put_in_place, write_beside};
 use crate::segment::meta::SegmentMeta;
+use crate::settle::deletion::SegmentDeletion;
 use crate::state::core::Core;
 use crate::{Error, Kind, Log};
 
@@ -19,7 +20,7 @@ pub(super) async fn replace(
     map: SegmentMap,
     pace: &mut TimeSlice,
 ) -> Result<(), Error> {
-    let hold = pace.away(log.hold(plan.group)).await;
+    let hold = pace.away(log.hold_in_background(plan.group)).await;
     let replaced = replace_held(log, plan, parts, map, pace).await;
     log.release_hold(hold);
     replaced
@@ -48,13 +49,14 @@ async fn replace_held(
         return Err(error);
     }
     log.with(|c| c.apply_compacted(plan.group, parts, map));
+    let deletion = SegmentDeletion::begin(log, plan.group, parts);
     for (at, part) in parts.iter().enumerate() {
         if at > 0 {
             let map = plan.folder.map(part.base_offset);
             pace.away(log.unlink(&map)).await;
         }
         let segment = plan.folder.segment(part.base_offset, part.generation);
-        pace.away(log.unlink(&segment)).await;
+        pace.away(deletion.delete(&segment, part.bytes)).await;
     }
     Ok(())
 }

@@ -1,14 +1,12 @@
 //! How long a pass holds the core: a slice, then everybody else's turn.
 
 use std::future::Future;
-use std::time::Duration;
 
 use corelog_base::Monotonic;
 
 use crate::Log;
+use crate::scheduler::TIME_SLICE;
 
-/// A fifth of what is promised: a look at the clock may come late.
-const SLICE: Duration = Duration::from_micros(200);
 /// The clock is looked at once in so many steps: a step takes a microsecond, more or less.
 const STEPS_A_LOOK: u32 = 16;
 /// Where no time passes, as in the simulator, this many end a slice.
@@ -33,7 +31,9 @@ impl TimeSlice {
     #[must_use]
     pub(super) fn is_over(&mut self) -> bool {
         self.steps += 1;
-        if self.steps.is_multiple_of(STEPS_A_LOOK) && self.log.rt.now().since(self.since) >= SLICE {
+        if self.steps.is_multiple_of(STEPS_A_LOOK)
+            && self.log.rt.now().since(self.since) >= TIME_SLICE
+        {
             return true;
         }
         self.steps >= STEPS_MAX
@@ -42,7 +42,7 @@ impl TimeSlice {
     /// The same after a step that takes long by itself.
     #[must_use]
     pub(super) fn is_late(&self) -> bool {
-        self.log.rt.now().since(self.since) >= SLICE
+        self.log.rt.now().since(self.since) >= TIME_SLICE
     }
 
     /// Lets others run.

@@ -16,9 +16,6 @@ use super::state::{Frame, Journal};
 
 /// Frames count as large from this mean size on, and until it has fallen to half of it.
 const LARGE_BYTES: u64 = 128 << 10;
-/// The smallest piece of zeros, which is a multiple of every alignment, and the largest.
-const ZEROS_BYTES_MIN: u64 = 64 << 10;
-const ZEROS_BYTES_MAX: u64 = 1 << 20;
 /// The mean follows about so many frames.
 const MEAN_FRAMES: u64 = 8;
 /// After so long without a frame, the next one is expected to be small.
@@ -58,14 +55,9 @@ impl Journal {
         self.sizes.note(bytes, large_bytes);
     }
 
-    /// How many zeros are written at a time. A frame may have to wait for one piece, so pieces are only as large as is
-    /// needed to outrun the frames. Before the first frame, and while one waits for the zeros, they are large.
-    pub(crate) fn zeros_piece_bytes(&self) -> u64 {
-        if self.files.is_empty() || self.is_blocked() {
-            return ZEROS_BYTES_MAX;
-        }
-        let bytes = (2 * self.sizes.mean_bytes).next_power_of_two();
-        bytes.clamp(ZEROS_BYTES_MIN, ZEROS_BYTES_MAX)
+    /// The mean size of the latest frames that had entries.
+    pub(crate) fn mean_frame_bytes(&self) -> u64 {
+        self.sizes.mean_bytes
     }
 
     pub(super) fn forget_sizes_if_idle(&mut self, now: Monotonic) {

@@ -8,7 +8,11 @@ use std::path::Path;
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
 use super::state::{Frame, JournalFile};
-use crate::codec::{count, index};
+use crate::codec::index;
+use crate::scheduler::{DiskJob, Operation};
+
+/// The most zeros that are written at a time. Larger writes are no faster.
+const ZEROS_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) async fn write_once(frame: &Frame, buf: AlignedBuf) -> (io::Result<()>, AlignedBuf) {
     if !frame.attached.flush {
@@ -45,7 +49,7 @@ pub(crate) async fn create(
     path: &Path,
     number: u32,
     bytes: u64,
-    piece_bytes: u64,
+    job: &DiskJob,
 ) -> io::Result<JournalFile> {
     let file = match rt.open(path, OpenMode::CreateNew).await {
         // Left by an attempt that ran out of space: it was never used.
@@ -54,7 +58,7 @@ pub(crate) async fn create(
         }
         other => other?,
     };
-    if let Err(error) = write_zeros(&file, 0..bytes, piece_bytes).await {
+    if let Err(error) = write_zeros(&file, 0..bytes, job).await {
         drop(file);
         // It was never used. If it stays, the next attempt takes it.
         drop(rt.remove_file(path).await);
@@ -74,21 +78,24 @@ pub(crate) async fn create(
 }
 
 /// Writes one piece at a time, and flushes the file.
-pub(crate) async fn write_zeros(
-    file: &File,
-    range: Range<u64>,
-    piece_bytes: u64,
-) -> io::Result<()> {
-    let (from, to) = (range.start, range.end);
-    let mut buf = AlignedBuf::with_capacity(index(piece_bytes.min(to - from)));
-    let mut at = from;
-    while at < to {
-        buf.set_len(index(piece_bytes.min(to - at)));
-        let bytes = count(buf.len());
-        let (result, back) = file.write(buf, at).await;
+pub(crate) async fn write_zeros(file: &File, range: Range<u64>, job: &DiskJob) -> io::Result<()> {
+    job.raise_backlog_to(range.end - range.start);
+    let mut buf = AlignedBuf::uncleared(index(ZEROS_BYTES_MAX.min(range.end - range.start)));
+    let mut at = range.start;
+    while at < range.end {
+        let turn = job
+            .turn(Operation::Write, ZEROS_BYTES_MAX.min(range.end - at))
+            .await;
+        let bytes = turn.bytes();
+        buf.extend_zeros(index(bytes).saturating_sub(buf.len()));
+        buf.set_len(index(bytes));
+        let (result, back) = turn.run(file.write(buf, at)).await;
         result?;
         buf = back;
         at += bytes;
     }
-    file.sync_all().await
+    job.turn(Operation::Metadata, 0)
+        .await
+        .run(file.sync_all())
+        .await
 }

@@ -96,6 +96,31 @@ impl Journal {
         self.room.is_short
     }
 
+    /// How far new entries may fill the current file while there is no free one.
+    pub(super) fn end_of_new_entries(&self, current: &JournalFile) -> u64 {
+        self.file_bytes().max(current.prewritten) / 8 * 5
+    }
+
+    /// About how many bytes of new entries find room without more zeros, or another file.
+    pub(crate) fn room_bytes(&self) -> u64 {
+        let Some(current) = self.files.back() else {
+            return 0;
+        };
+        let end = match self.free.first() {
+            Some(next) if current.prewritten >= self.file_bytes() => {
+                current.prewritten + next.prewritten
+            }
+            Some(_) => current.prewritten,
+            None => {
+                let end = self.end_of_new_entries(current);
+                current
+                    .prewritten
+                    .min(end.saturating_sub(self.frame_bytes_max()))
+            }
+        };
+        end.saturating_sub(current.used)
+    }
+
     /// Whether an entry of `bytes` has a place: one that is larger than a file makes that one longer,
     /// for which a short disk has no room.
     pub(crate) fn can_hold(&self, bytes: u64) -> bool {
@@ -141,15 +166,28 @@ impl Journal {
 
     /// The oldest file, if it is time to release it.
     pub(crate) fn release_due(&self) -> Option<u64> {
-        let kept = match self.room.is_short {
-            true => 1,
-            false => u64::from(self.options.files_max).saturating_sub(2).max(1),
-        };
         let is_left = self.rolled() > 0 && self.is_corrupt(self.files.front());
-        if self.rolled() < kept + self.room.held_files && !is_left {
+        if self.rolled() < self.rolled_max() && !is_left {
             return None;
         }
         self.files.front().map(|f| f.last_sequence)
+    }
+
+    /// The oldest file, if its release is due within half a file of further frames.
+    pub(crate) fn release_soon(&self) -> Option<u64> {
+        let is_next = self.rolled() > 0 && self.rolled() + 1 == self.rolled_max();
+        let is_soon = is_next && self.files.back()?.used >= self.file_bytes() / 2;
+        is_soon.then_some(self.files.front()?.last_sequence)
+    }
+
+    /// With so many rolled files, the oldest is released.
+    fn rolled_max(&self) -> u64 {
+        let kept = if self.room.is_short {
+            1
+        } else {
+            u64::from(self.options.files_max).saturating_sub(2).max(1)
+        };
+        kept + self.room.held_files
     }
 
     /// Files behind which another one is being filled.
@@ -274,12 +312,19 @@ impl Journal {
         // Large frames need a free file to get by without zeros. A release brings one soon.
         let is_early = |f: &JournalFile| {
             let lacks_zeros = self.sizes.are_large && f.prewritten < self.file_bytes();
-            f.used < self.file_bytes() / 2 && (!lacks_zeros || self.releases())
+            f.used < self.add_from_bytes() && (!lacks_zeros || self.releases())
         };
         let is_early = !self.is_blocked() && current.is_some_and(is_early);
         let is_early = is_early && !self.is_corrupt(current);
         let has_place = self.free.is_empty() && count(self.file_count()) < self.files_max();
         !is_early && has_place && self.may_take(self.first_bytes())
+    }
+
+    /// The next file is created once the current one is this full. New entries need it from five
+    /// eighths on, and its zeros are paced. So it comes earlier if they are a large part of a file.
+    fn add_from_bytes(&self) -> u64 {
+        let half = self.file_bytes() / 2;
+        half.saturating_sub(self.first_bytes()).max(half / 2)
     }
 
     pub(super) fn may_take(&self, bytes: u64) -> bool {

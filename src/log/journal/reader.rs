@@ -7,6 +7,7 @@ use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 use super::frame::{FrameHeader, Parsed, parse_frame, parse_header};
 use crate::codec::{count, index, round_down, round_up};
 use crate::disk::bad_blocks::read_around;
+use crate::scheduler::{DiskJob, read_for};
 use crate::{Error, JournalId};
 
 /// Frames are looked for at multiples of this, whatever the file's alignment is: it may have been
@@ -24,6 +25,8 @@ pub(crate) struct Window {
     window_bytes: u64,
     /// Blocks that the disk has lost; None if the first of them is an error.
     lost: Option<Vec<u64>>,
+    /// The job whose turns its reads take. None if they are no background work.
+    job: Option<DiskJob>,
 }
 
 impl Window {
@@ -44,7 +47,13 @@ impl Window {
             buf: AlignedBuf::with_capacity(1),
             window_bytes,
             lost: None,
+            job: None,
         })
+    }
+
+    /// Makes its reads part of a job of the scheduler.
+    pub(crate) fn set_job(&mut self, job: DiskJob) {
+        self.job = Some(job);
     }
 
     /// From now on zeros stand for what the disk has lost.
@@ -94,10 +103,7 @@ impl Window {
             }
             let (result, buf) = match &mut self.lost {
                 Some(lost) => read_around(&self.file, buf, start, lost).await,
-                None => {
-                    let (result, buf) = self.file.read(buf, start).await;
-                    (result.map(drop), buf)
-                }
+                None => read_for(self.job.as_ref(), &self.file, buf, start).await,
             };
             self.buf = buf;
             self.start = start;

@@ -30,8 +30,6 @@ const SLACK_BYTES: u64 = 8 << 10;
 const BUFFER_BYTES: usize = 256 << 10;
 /// What any frame but that of one large entry needs, with its directory. Larger ones are not kept.
 const SPARE_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX as usize;
-/// Producers are not done until they have been silent for this long.
-const QUIET_AFTER: Duration = Duration::from_millis(10);
 
 /// A write that takes longer is no slow one: the disk hangs.
 pub(crate) const HANGS_AFTER: Duration = Duration::from_secs(1);
@@ -200,8 +198,9 @@ impl Journal {
                 || self.open.is_none() && self.prepare_for(data);
         }
         let bytes = self.frame_bytes_max().max(data + SLACK_BYTES);
-        let end = |f: &JournalFile| self.file_bytes().max(f.prewritten) / 8 * 5;
-        self.files.back().is_some_and(|f| f.used + bytes <= end(f))
+        self.files
+            .back()
+            .is_some_and(|f| f.used + bytes <= self.end_of_new_entries(f))
             && self.has_headroom(data, Purpose::Records)
     }
 
@@ -232,11 +231,6 @@ impl Journal {
             .unwrap_or_else(|| AlignedBuf::uncleared(BUFFER_BYTES));
         self.open = Some(Builder::new(buf, self.generation, self.next_sequence));
         self.next_sequence += 1;
-    }
-
-    /// Nobody waits for the disk, or has a moment ago.
-    pub(crate) fn is_quiet(&self, now: Monotonic) -> bool {
-        !self.in_flight && now.since(self.busy_at) > QUIET_AFTER
     }
 
     /// The first frame that is not written yet, and the bytes of all such frames.

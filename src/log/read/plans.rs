@@ -5,6 +5,7 @@ use corelog_base::{Entry, GroupId, LogIndex, Offset};
 
 use super::segment_reader::{Cursor, Segment, nothing};
 use crate::codec::{count, count_u32, index};
+use crate::scheduler::{DiskJob, Urgency, WorkKind};
 use crate::segment::fillers::Fillers;
 use crate::state::core::Core;
 use crate::{Error, Kind, Log};
@@ -41,7 +42,26 @@ impl ReadPlan {
     /// `Corrupt` with the range if the bytes are not what was written; `NoSuchGroup` if the group
     /// was removed meanwhile; `OutOfRange` if the start moved past `from`.
     pub async fn run(self, log: &Log) -> Result<Vec<Bytes>, Error> {
-        let found = log.settled_read(self.group, async || self.read(log, Fillers::Last).await);
+        self.run_as(log, None).await
+    }
+
+    /// Reads for a consumer, at the pace that the disk's scheduler sets beside producers.
+    ///
+    /// # Errors
+    /// As [`ReadPlan::run`].
+    pub async fn run_paced(self, log: &Log) -> Result<Vec<Bytes>, Error> {
+        let job = log
+            .scheduler
+            .job(WorkKind::ColdRead, Some(self.group), Urgency::Background);
+        log.scheduler
+            .timed(job.kind(), self.run_as(log, Some(&job)))
+            .await
+    }
+
+    async fn run_as(self, log: &Log, job: Option<&DiskJob>) -> Result<Vec<Bytes>, Error> {
+        let found = log.settled_read(self.group, async || {
+            self.read(log, Fillers::Last, job).await
+        });
         let found = found.await;
         let start = log.with(|c| c.group(self.group).map(|g| g.start.offset))?;
         if self.from < start {
@@ -51,11 +71,16 @@ impl ReadPlan {
     }
 
     /// From the segment that has the offset on, or from the first behind it in which something is left.
-    pub(crate) async fn read(&self, log: &Log, fillers: Fillers) -> Result<Vec<Bytes>, Error> {
+    pub(crate) async fn read(
+        &self,
+        log: &Log,
+        fillers: Fillers,
+        job: Option<&DiskJob>,
+    ) -> Result<Vec<Bytes>, Error> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         let mut rest = *self;
         loop {
-            let walk = match rest.walk(log, fillers.after(bytes)).await {
+            let walk = match rest.walk(log, fillers.after(bytes), job).await {
                 Ok(walk) => walk,
                 // What is sound before the corruption is served.
                 Err(_) if !found.is_empty() => return Ok(found),
@@ -109,7 +134,12 @@ impl ReadPlan {
     }
 
     /// Reads the segment that has the offset.
-    async fn walk(&self, log: &Log, fillers: Fillers) -> Result<Walk, Error> {
+    async fn walk(
+        &self,
+        log: &Log,
+        fillers: Fillers,
+        job: Option<&DiskJob>,
+    ) -> Result<Walk, Error> {
         let (base, ahead) = log.with(|c| {
             let state = c.group(self.group)?;
             let base = state.segments.holding(self.from).map(|s| s.base_offset);
@@ -123,7 +153,7 @@ impl ReadPlan {
                 false => log.lost_behind(self.group, self.from)?,
             });
         };
-        let segment = log.segment(self.group, base).await?;
+        let segment = log.segment(self.group, base).await?.with_job(job);
         self.read_segment(&segment, fillers, ahead).await
     }
 
@@ -255,8 +285,8 @@ pub struct EntriesPlan {
     /// Exclusive.
     pub to: LogIndex,
     pub bytes_max: u32,
-    /// If it goes on where the last read has ended, what follows is read meanwhile, in large pieces.
-    pub may_read_ahead: bool,
+    /// `Background` for a follower that no quorum waits for.
+    pub urgency: Urgency,
 }
 
 impl EntriesPlan {
@@ -265,8 +295,11 @@ impl EntriesPlan {
     /// # Errors
     /// As [`ReadPlan::run`].
     pub async fn run(self, log: &Log) -> Result<Vec<Entry>, Error> {
-        let found = log.settled_read(self.group, async || self.read(log).await);
-        let found = found.await;
+        let job = log
+            .scheduler
+            .job(WorkKind::Repair, Some(self.group), self.urgency);
+        let found = log.settled_read(self.group, async || self.read(log, &job).await);
+        let found = log.scheduler.timed(job.kind(), found).await;
         let start = log.with(|c| c.group(self.group).map(|g| g.start.index))?;
         if self.from < start {
             return Err(Error::new(Kind::OutOfRange, "read entries").group(self.group));
@@ -274,8 +307,8 @@ impl EntriesPlan {
         found
     }
 
-    async fn read(&self, log: &Log) -> Result<Vec<Entry>, Error> {
-        let segment = self.find(log).await?;
+    async fn read(&self, log: &Log, job: &DiskJob) -> Result<Vec<Entry>, Error> {
+        let segment = self.find(log).await?.with_job(Some(job));
         let map = &segment.map;
         let start = Cursor {
             position: 0,
@@ -287,7 +320,6 @@ impl EntriesPlan {
         if ahead {
             log.with(|c| c.cache.forget_passed(map.id(), cursor.position));
         }
-        let ahead = ahead && self.may_read_ahead;
         let mut held = nothing();
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
@@ -426,7 +458,7 @@ impl Log {
                 from,
                 to,
                 bytes_max,
-                may_read_ahead: true,
+                urgency: Urgency::Awaited,
             }))
         })
     }

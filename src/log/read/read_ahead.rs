@@ -7,14 +7,13 @@ use corelog_rt::Notify;
 
 use super::segment_reader::Segment;
 use crate::codec::{count, index};
+use crate::scheduler::{DiskJob, WorkKind};
 use crate::segment::cache::Block;
 use crate::segment::map::CHUNK_BYTES;
 
 /// So many of a segment at a time keep the disk busy. With more, the first lands hardly sooner than
 /// the last, because the disk serves all of them, and so does what producers wait for.
 const FLIGHTS_MAX: usize = 2;
-/// While this core's producers wait for the disk, too.
-const FLIGHTS_BESIDE_WRITES: usize = 1;
 /// As far ahead of a reader as its reads are long, but no less and no more than this.
 const AHEAD_BYTES_MIN: u64 = 4 << 20;
 const AHEAD_BYTES_MAX: u64 = 8 << 20;
@@ -25,19 +24,16 @@ impl Segment {
         let ahead = (end - position).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX);
         let upto = end + ahead;
         while let Some(range) = self.begin_flight(position, upto) {
-            self.log.start(fly(self.clone(), range, upto));
+            let kind = self.job.as_ref().map_or(WorkKind::ColdRead, DiskJob::kind);
+            self.log.start_work(kind, fly(self.clone(), range, upto));
         }
     }
 
     fn begin_flight(&self, position: u64, upto: u64) -> Option<Range<u64>> {
         let place = (position, upto, self.map.bytes);
-        let (id, now) = (self.map.id(), self.log.rt.now());
+        let id = self.map.id();
         self.log.with(|c| {
-            let flights_max = match c.journal.is_quiet(now) {
-                true => FLIGHTS_MAX,
-                false => FLIGHTS_BESIDE_WRITES,
-            };
-            let is_wanted = !c.disk.is_closing() && c.cache.flights.count(id) < flights_max;
+            let is_wanted = !c.disk.is_closing() && c.cache.flights.count(id) < FLIGHTS_MAX;
             is_wanted.then(|| c.cache.begin_flight(id, place))?
         })
     }
@@ -62,6 +58,9 @@ impl Segment {
             let mut block = self.log.with(|c| c.cache.block(id, at));
             if block.is_none() {
                 let landing = self.log.with(|c| c.cache.flights.landing(id, at))?;
+                // A consumer may have started that flight, at its own pace.
+                let is_awaited = !self.job.as_ref().is_some_and(DiskJob::is_in_background);
+                let _hurry = is_awaited.then(|| self.log.scheduler.hurry(id.group));
                 landing.notified().await;
                 block = self.log.with(|c| c.cache.block(id, at));
             }

@@ -9,6 +9,7 @@ use corelog_rt::{AlignedBuf, File, OpenMode};
 
 use crate::codec::{count, index, round_up};
 use crate::error::is_lost;
+use crate::scheduler::{DiskJob, read_for};
 use crate::segment::cache::{Block, start_of};
 use crate::segment::flights::FLIGHT_BYTES_MAX;
 use crate::segment::framing::{Framing, Unit};
@@ -17,21 +18,14 @@ use crate::segment::map_file::read_map;
 use crate::{Error, Kind, Log};
 
 /// One segment, opened for reading.
+#[derive(Clone)]
 pub(crate) struct Segment {
     pub log: Log,
     pub map: Arc<SegmentMap>,
     /// None if everything settled is still in the map's tail.
     file: Option<File>,
-}
-
-impl Clone for Segment {
-    fn clone(&self) -> Self {
-        Self {
-            log: self.log.clone(),
-            map: self.map.clone(),
-            file: self.file.clone(),
-        }
-    }
+    /// The job whose turns its reads take. None if they are no background work.
+    pub(super) job: Option<DiskJob>,
 }
 
 /// Where a walk stands: the next entry's place.
@@ -104,6 +98,7 @@ impl Log {
             log: self.clone(),
             map,
             file,
+            job: None,
         })
     }
 
@@ -159,6 +154,7 @@ impl Log {
             log: self.clone(),
             map,
             file,
+            job: None,
         })
     }
 
@@ -218,6 +214,12 @@ impl Log {
 }
 
 impl Segment {
+    /// Makes its reads part of a job of the scheduler.
+    pub(crate) fn with_job(mut self, job: Option<&DiskJob>) -> Self {
+        self.job = job.cloned();
+        self
+    }
+
     /// The bytes at `position`: at least `least` and about `length`, if there are so many. With
     /// `ahead`, what follows is read meanwhile, for the next read.
     ///
@@ -303,10 +305,14 @@ impl Segment {
         };
         let block = u64::from(file.alignment());
         let buf = AlignedBuf::uncleared(index(round_up(length, block)));
-        let (result, buf) = file.read(buf, position).await;
+        let (result, buf) = read_for(self.job.as_ref(), file, buf, position).await;
         if let Err(error) = result {
             let path = self.path();
             return Err(Error::io("read segment", &path, error).group(self.map.group));
+        }
+        // The file of a deleted segment is truncated, which is no corruption.
+        if count(buf.len()) < length && !self.log.with(|c| c.has(&self.map)) {
+            return Err(Error::new(Kind::OutOfRange, "read segment").group(self.map.group));
         }
         let mut bytes = buf.into_bytes();
         bytes.truncate(index(length));

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::Arc;
 
 use corelog_base::{ColdSort, CollectTree};
 use corelog_rt::{File, OpenMode, Runtime};
@@ -18,6 +19,7 @@ use crate::disk::folders::make_folder;
 use crate::disk::layout::journal_folder;
 use crate::journal::file_io::create;
 use crate::journal::state::{Journal, JournalFile};
+use crate::scheduler::{DiskScheduler, Urgency, WorkKind};
 use crate::space_monitor::{fitting_file_bytes, wait_for_space};
 use crate::{Error, JournalId, Options, Scan, Share};
 
@@ -41,11 +43,14 @@ pub(crate) async fn open_journal(
     if let Some(found) = &share.found {
         continue_journal(rt, &mut journal, found, options.journal.files_max).await?;
     }
+    // The log and its scheduler don't exist yet.
+    let scheduler = DiskScheduler::new(rt.clone(), Arc::default());
+    let job = scheduler.job(WorkKind::JournalGrowth, None, Urgency::Awaited);
     while journal.file_count() == 0 {
         let number = journal.next_number();
         let path = journal.path(number);
         let bytes = journal.first_bytes();
-        match create(rt, &path, number, bytes, journal.zeros_piece_bytes()).await {
+        match create(rt, &path, number, bytes, &job).await {
             Ok(file) => journal.created(file),
             Err(error) => {
                 let error = Error::io("create journal file", &path, error);

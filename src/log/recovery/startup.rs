@@ -16,10 +16,11 @@ use crate::journal::intake::Item;
 use crate::journal::reference::Place;
 use crate::repair::kept_logs::set_forks_aside;
 use crate::repair::snapshot::take_place_again;
+use crate::scheduler::WorkKind;
 use crate::segment::files::Found;
 use crate::settle::journal_release::release_files;
 use crate::settle::reflush::flush_newest;
-use crate::settle::settler::settle_due;
+use crate::settle::settler::Settler;
 use crate::space_monitor::{monitor_space, wait_for_space};
 use crate::state::core::Core;
 use crate::state::group::{Group, TailEntry, UNFRAMED, memory_of};
@@ -97,11 +98,17 @@ async fn open(
         }
     }
     log.start_journal(write_frames(log.clone()));
-    log.start_journal(grow_files(log.clone()));
+    log.start_journal(
+        log.scheduler
+            .timed(WorkKind::JournalGrowth, grow_files(log.clone())),
+    );
     rewritten(&log).await?;
     log.start(write_bulk(log.clone()));
-    log.start(settle_due(log.clone()));
-    log.start_journal(release_files(log.clone()));
+    log.start_work(WorkKind::Settling, Settler::new(log.clone()).run());
+    log.start_journal(
+        log.scheduler
+            .timed(WorkKind::Settling, release_files(log.clone())),
+    );
     for group in whole {
         log.with(|c| c.forget_former(group));
         log.drop_former(group);

@@ -258,7 +258,7 @@ impl Log {
             bytes_max: READ_BYTES,
             first_whole: true,
         };
-        self.settled_read(group, async || plan.read(self, Fillers::All).await)
+        self.settled_read(group, async || plan.read(self, Fillers::All, None).await)
             .await
     }
 

@@ -49,6 +49,7 @@ impl Scrub {
         let Ok(mut window) = Window::open(&self.log.rt, path, PIECE_BYTES).await else {
             return Ok(());
         };
+        window.set_job(self.job.clone());
         let (mut at, mut looked_at) = (0, 0);
         while at < end {
             match window.frame(at, written.id).await {

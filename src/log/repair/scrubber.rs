@@ -14,6 +14,7 @@ use corelog_rt::timeout;
 use crate::codec::{count, index};
 use crate::error::is_lost;
 use crate::read::segment_reader::Segment;
+use crate::scheduler::{DiskJob, Urgency, WorkKind};
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::{MapRead, parse_map};
 use crate::segment::map_file::{put_in_place, read_map_file, write_beside};
@@ -21,12 +22,10 @@ use crate::state::core::Core;
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, ScrubOptions};
 
-/// Of a segment, read at once: small, because a producer's flush may wait behind it.
+/// How much is read and checked between two pauses.
 pub(crate) const PIECE_BYTES: u64 = 256 << 10;
 /// What the look at a map counts: it is small, and the disk has to find it.
 const MAP_BYTES: u64 = 64 << 10;
-/// While producers write, a piece waits for so many times as long as otherwise.
-const PATIENCE: u32 = 4;
 
 /// A segment's map, as far as this core knows it.
 struct KnownMap {
@@ -72,7 +71,7 @@ impl Log {
         if !self.with(|c| c.disk.is_closing()) {
             self.with(Core::tell_missing);
             self.wake.events.notify();
-            self.start(scrub(self.clone()));
+            self.start_work(WorkKind::Scrubbing, scrub(self.clone()));
         }
     }
 }
@@ -85,16 +84,21 @@ async fn scrub(log: Log) {
     if options.bytes_per_second == 0 {
         return;
     }
-    let scrub = Scrub { log, options };
     loop {
-        let begun = scrub.log.rt.now();
+        let begun = log.rt.now();
+        let scrub = Scrub {
+            log: log.clone(),
+            job: log
+                .scheduler
+                .job(WorkKind::Scrubbing, None, Urgency::Background),
+            options: options.clone(),
+        };
         if scrub.pass().await.is_err() {
             return;
         }
-        scrub.log.with(|c| c.stats.scrub.passes += 1);
-        let took = scrub.log.rt.now().since(begun);
-        let left = scrub.options.every.saturating_sub(took);
-        if scrub.rest(left).await.is_err() {
+        log.with(|c| c.stats.scrub.passes += 1);
+        let left = options.every.saturating_sub(log.rt.now().since(begun));
+        if rest(&log, left).await.is_err() {
             return;
         }
     }
@@ -107,8 +111,10 @@ enum Looked {
     TooMuch,
 }
 
+/// One pass of the scrubber.
 pub(crate) struct Scrub {
     pub log: Log,
+    pub job: DiskJob,
     options: ScrubOptions,
 }
 
@@ -117,8 +123,12 @@ impl Scrub {
     ///
     /// # Errors
     /// `Closed` if the log takes no more work.
-    async fn pass(&self) -> Result<(), Error> {
+    async fn pass(self) -> Result<(), Error> {
         self.scrub_journal().await?;
+        let bytes = self
+            .log
+            .with(|c| c.groups.values().map(|g| g.segments.bytes()).sum());
+        self.job.raise_backlog_to(bytes);
         let mut groups: Vec<GroupId> = self.log.with(|c| {
             let groups = c.groups.iter();
             let has_files = groups.filter(|(_, state)| !state.segments.list().is_empty());
@@ -171,13 +181,13 @@ impl Scrub {
     }
 
     async fn scrub_segment(&self, group: GroupId, base_offset: Offset) -> Result<(), Error> {
-        let hold = self.log.hold(group).await;
+        let hold = self.log.hold_in_background(group).await;
         let map = self.scrub_map(&hold, base_offset).await;
         self.log.release_hold(hold);
         self.pause(MAP_BYTES).await?;
         let map = map?;
         let opened = self.log.open_segment(map.clone()).await;
-        let segment = self.unless_gone(&map, opened)?;
+        let segment = self.unless_gone(&map, opened)?.with_job(Some(&self.job));
         let (mut position, mut piece, mut looked) = (0, PIECE_BYTES, Ok(()));
         while position < segment.map.bytes {
             let length = piece.min(segment.map.bytes - position);
@@ -328,26 +338,19 @@ impl Scrub {
         Ok(map)
     }
 
-    /// Waits for as long as so many bytes may take, and longer while producers wait for the disk.
+    /// Waits for as long as so many bytes take at `log.scrub_bytes_per_second`.
     pub(crate) async fn pause(&self, bytes: u64) -> Result<(), Error> {
         self.log.with(|c| c.stats.scrub.read_bytes += bytes);
         let cost = Duration::from_micros(bytes * 1_000_000 / self.options.bytes_per_second);
-        for _ in 0..PATIENCE {
-            self.rest(cost).await?;
-            let now = self.log.rt.now();
-            if self.log.with(|c| c.journal.is_quiet(now)) {
-                break;
-            }
-        }
-        Ok(())
+        rest(&self.log, cost).await
     }
+}
 
-    async fn rest(&self, time: Duration) -> Result<(), Error> {
-        // Notified when the log closes.
-        let _ = timeout(&self.log.rt, time, self.log.wake.scrub.notified()).await;
-        match self.log.with(|c| c.disk.is_stopping()) {
-            true => Err(Error::new(Kind::Closed, "scrub")),
-            false => Ok(()),
-        }
+/// Sleeps, and fails with `Closed` as soon as the log stops.
+async fn rest(log: &Log, time: Duration) -> Result<(), Error> {
+    let _ = timeout(&log.rt, time, log.wake.scrub.notified()).await;
+    if log.with(|c| c.disk.is_stopping()) {
+        return Err(Error::new(Kind::Closed, "scrub"));
     }
+    Ok(())
 }

@@ -12,11 +12,13 @@ use crate::disk::files::{open_or_create, seal};
 use crate::disk::folders::make_folder;
 use crate::disk::layout::beside;
 use crate::read::segment_reader::Segment;
+use crate::scheduler::{DiskJob, Urgency, WorkKind};
 use crate::segment::files::Folder;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::replace_map;
 use crate::segment::meta::{SegmentEnd, SegmentMeta};
+use crate::settle::job::SettleJob;
 use crate::state::core::Core;
 use crate::state::group::Group;
 use crate::state::segments::Copied;
@@ -130,7 +132,7 @@ impl Log {
         })?;
         if rolls && self.fill() == Fill::Free && !self.with(|c| c.disk.is_stopping()) {
             let hold = self.hold(group).await;
-            self.settle(&hold).await;
+            SettleJob::awaited(self).settle(&hold).await;
             self.release_hold(hold);
         }
         self.load_ends(group).await.ok()?;
@@ -183,8 +185,10 @@ impl Log {
         file: SegmentFile,
         position: u64,
         bytes_max: u32,
+        urgency: Urgency,
     ) -> Result<Bytes, Error> {
-        let segment = self.find_to_copy(group, file).await?;
+        let job = self.scheduler.job(WorkKind::Repair, None, urgency);
+        let segment = self.find_to_copy(group, file).await?.with_job(Some(&job));
         if position == segment.map.bytes {
             return Ok(Bytes::new());
         }
@@ -294,7 +298,11 @@ impl Log {
         })?;
         let path = folder.segment_of(&map);
         let made = open_or_create(&self.rt, &path, true).await;
+        // Only the sender can tell whether a quorum waits for this replica, so it sets the pace.
+        let job = self.scheduler.job(WorkKind::Repair, None, Urgency::Awaited);
+        job.raise_backlog_to(map.bytes);
         Ok(SegmentCopy {
+            job,
             log: self.clone(),
             file: made.map_err(|e| Error::io("create copied segment", &path, e))?,
             folder,
@@ -306,6 +314,7 @@ impl Log {
 
 /// A segment that is being copied.
 pub struct SegmentCopy {
+    job: DiskJob,
     log: Log,
     file: File,
     folder: Folder,
@@ -338,7 +347,7 @@ impl SegmentCopy {
         buf.extend_from_slice(bytes);
         buf.pad_to(block);
 
-        let written = self.file.write(buf, self.written).await.0;
+        let written = self.job.write(&self.file, buf, self.written).await.0;
         written.map_err(|e| Error::io("write copied segment", &self.folder, e))?;
         self.written += count(bytes.len());
         Ok(())

@@ -20,6 +20,7 @@ use crate::segment::files::{Folder, Found};
 use crate::segment::map::{SegmentMap, term_at};
 use crate::segment::map_file::replace_map;
 use crate::segment::meta::SegmentMeta;
+use crate::settle::job::SettleJob;
 use crate::state::core::Core;
 use crate::state::group::{Group, Journaled};
 use crate::state::holds::Hold;
@@ -256,7 +257,7 @@ impl Log {
     async fn install_held(&self, hold: &Hold, begin: &mut Snapshot) -> Result<(), Error> {
         let group = hold.group();
         if self.with(|c| c.settles_before_install(group)) {
-            self.settle(hold).await;
+            SettleJob::awaited(self).settle(hold).await;
         }
         let now = self.stamp();
         let (folder, now) = self.with(|c| c.close_to_appends(group, now))?;

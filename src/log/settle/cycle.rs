@@ -1,9 +1,12 @@
 //! One settle cycle of a group: what goes into its newest segment, decided without I/O.
 //!
-//! A cycle is planned from the core's state, run by `settler.rs`, and applied when everything is
+//! A cycle is planned from the core's state, run by `job.rs`, and applied when everything is
 //! flushed. See *Segment* and *Map* in the formats.
 
+use std::collections::VecDeque;
+use std::iter::Zip;
 use std::path::PathBuf;
+use std::vec::IntoIter;
 
 use bytes::Bytes;
 use corelog_base::{Entry, GroupId, TimestampMs};
@@ -39,8 +42,8 @@ pub(crate) struct Cycle {
     pub placed: Option<u64>,
     /// Of these data, if they are known.
     pub sums: Option<Vec<ChunkSum>>,
-    /// What the journal has summed of the bytes that `data` gives behind the head.
-    pub known: Vec<KnownSum>,
+    /// The CRC32C of each entry's data, where the journal has kept it.
+    pub crcs: Vec<Option<u32>>,
 }
 
 impl Cycle {
@@ -65,39 +68,12 @@ impl Cycle {
         end.saturating_sub(self.map.bytes)
     }
 
-    /// Everything behind what is in the file, with zeros up to the block. `head` is what the file has
-    /// before it of the same block.
-    pub(crate) fn data(&self, mut buf: AlignedBuf, head: &[u8], block: u32) -> AlignedBuf {
-        buf.set_len(0);
-        buf.extend_from_slice(head);
-        buf.extend_from_slice(&self.map.tail);
-        for entry in self.entries.iter().filter(|e| !is_bare(e)) {
-            if let Some(prefix) = self.map.framing.prefix(entry) {
-                buf.extend_from_slice(&prefix);
-            }
-            buf.extend_from_slice(&entry.data);
-        }
-        debug_assert_eq!(count(buf.len() - head.len()), self.data_bytes());
-        buf.pad_to(block as usize);
-        buf
-    }
-
-    /// How many bytes `data` gives, without padding.
+    /// How many bytes follow those that the segment's file has, without padding.
     pub(crate) fn data_bytes(&self) -> u64 {
         self.end - self.map.bytes
     }
 
-    /// Brings the map up to what is about to be written; `data` is what `data` returned, behind the
-    /// head. Says how much of it belongs in the file.
-    pub(crate) fn advance(&mut self, data: &[u8], block: u32) -> usize {
-        let (bytes, file_bytes) = (index(self.data_bytes()), index(self.file_bytes(block)));
-        self.map.extend_known(&data[..file_bytes], &self.known);
-        self.map.tail = Bytes::copy_from_slice(&data[file_bytes..bytes]);
-        self.finish();
-        file_bytes
-    }
-
-    /// The same for entries that were placed.
+    /// Brings the map up to entries that were placed.
     pub(crate) fn advance_placed(&mut self, block: u32) {
         let file_bytes = self.file_bytes(block);
         let sums = self.sums.take();
@@ -131,6 +107,71 @@ impl Cycle {
     }
 }
 
+/// The bytes of a cycle that are still to be copied: the map's tail, and then the entries.
+///
+/// The map grows with each copy, so no step takes longer than its bytes need.
+pub(super) struct CycleData {
+    entries: Zip<IntoIter<Entry>, IntoIter<Option<u32>>>,
+    /// The rest of the entry that was begun last. A part that is still whole may have its CRC32C.
+    parts: VecDeque<(Bytes, Option<u32>)>,
+}
+
+impl CycleData {
+    /// Moves the entries out of a cycle that was not placed.
+    pub(super) fn take(cycle: &mut Cycle) -> Self {
+        assert_eq!(cycle.entries.len(), cycle.crcs.len());
+        let entries = std::mem::take(&mut cycle.entries).into_iter();
+        Self {
+            entries: entries.zip(std::mem::take(&mut cycle.crcs)),
+            parts: VecDeque::from([(cycle.map.tail.clone(), None)]),
+        }
+    }
+
+    /// Appends the next `bytes` to `buf`, and adds them to the map as bytes of the segment's file.
+    pub(super) fn copy_to(&mut self, buf: &mut AlignedBuf, bytes: usize, map: &mut SegmentMap) {
+        let start = buf.len();
+        let mut known = Vec::new();
+        while buf.len() < start + bytes {
+            let done = buf.len() - start;
+            let (mut part, crc) = self.next_part(map).expect("the cycle has so many bytes");
+            if done + part.len() > bytes {
+                self.parts.push_front((part.split_off(bytes - done), None));
+            } else {
+                let range = done..done + part.len();
+                known.extend(crc.map(|crc| KnownSum { range, crc }));
+            }
+            buf.extend_from_slice(&part);
+        }
+        map.extend_known(&buf[start..], &known);
+    }
+
+    /// Makes the bytes that were not copied the map's tail.
+    pub(super) fn finish(mut self, cycle: &mut Cycle) {
+        let mut tail = Vec::new();
+        while let Some((part, _)) = self.next_part(&mut cycle.map) {
+            tail.extend_from_slice(&part);
+        }
+        assert_eq!(cycle.map.bytes + count(tail.len()), cycle.end);
+        cycle.map.tail = tail.into_boxed_slice().into();
+        cycle.finish();
+    }
+
+    fn next_part(&mut self, map: &mut SegmentMap) -> Option<(Bytes, Option<u32>)> {
+        while self.parts.is_empty() {
+            let (entry, crc) = self.entries.next()?;
+            map.add(&entry);
+            if let Some(prefix) = map.framing.prefix(&entry) {
+                self.parts
+                    .push_back((Bytes::copy_from_slice(&prefix), None));
+            }
+            if !is_bare(&entry) {
+                self.parts.push_back((entry.data, crc));
+            }
+        }
+        self.parts.pop_front()
+    }
+}
+
 /// What [`Group::settleable`] finds.
 struct Settleable {
     entries: Vec<Entry>,
@@ -142,7 +183,7 @@ impl Group {
     /// The committed entries after the settled ones, without a gap, of at most about `bytes_max`;
     /// where the first one's data are in the segment already, which is so for all or none; and the
     /// sums of these data, if all are known.
-    fn settleable(&self, bytes_max: u64) -> Settleable {
+    fn settleable(&self, bytes_max: u64, entries_max: usize) -> Settleable {
         let from = self.place(self.settled.index.next());
         let to = self.place(self.committed.next());
         let mut next = self.settled.index.next();
@@ -157,7 +198,7 @@ impl Group {
         // A run may be taking these entries to the segment, whose file and end belong to the task that writes it.
         let is_underway = first.is_none() && self.is_in_bulk();
         let to = if is_underway { from } else { to };
-        for t in self.tail.range(from..to) {
+        for t in self.tail.range(from..to).take(entries_max) {
             let differs = t.place.is_some() != first.is_some();
             let is_corrupt = t.place.is_some_and(|place| place.stored != Stored::Sound);
             if t.entry.index != next || bytes > bytes_max || differs || is_corrupt {
@@ -190,21 +231,17 @@ impl Group {
         last.map_or(0, |place| place.written)
     }
 
-    /// The sums that the journal has kept of so many unsettled entries, by their places behind the bytes in the file.
-    fn known_sums(&self, map: &SegmentMap, entries: usize) -> Vec<KnownSum> {
+    /// The sums that the journal has kept of the first unsettled entries.
+    fn known_crcs(&self, entries: usize) -> Vec<Option<u32>> {
         let from = self.place(self.settled.index.next());
-        let mut end = index(map.whole - map.bytes);
-        let stored = self.tail.range(from..from + entries);
-        let known = stored.filter(|t| !is_bare(&t.entry)).filter_map(|t| {
-            end += index(map.framing.bytes_of(&t.entry));
-            let range = end - t.entry.data.len()..end;
-            t.crc.map(|crc| KnownSum { range, crc })
-        });
-        known.collect()
+        self.tail
+            .range(from..from + entries)
+            .map(|t| t.crc)
+            .collect()
     }
 
     /// The next cycle; None if there is nothing to do.
-    fn cycle(&self, group: GroupId, now: TimestampMs) -> Option<Cycle> {
+    fn cycle(&self, group: GroupId, now: TimestampMs, entries_max: usize) -> Option<Cycle> {
         let framing = Framing::of(group);
         let current = self.segments.active();
         let is_new = current.is_none();
@@ -219,7 +256,7 @@ impl Group {
             mut entries,
             place,
             mut sums,
-        } = self.settleable(CYCLE_BYTES_MAX);
+        } = self.settleable(CYCLE_BYTES_MAX, entries_max);
         if let Some(place) = place {
             let place = (place.base_offset, place.position);
             assert_eq!(
@@ -254,7 +291,7 @@ impl Group {
         let placed = place.is_some().then(|| self.placed_upto(&entries));
         Some(Cycle {
             group,
-            known: self.known_sums(&map, entries.len()),
+            crcs: self.known_crcs(entries.len()),
             folder: self.segments.folder(),
             is_first: self.segments.list().is_empty(),
             map,
@@ -278,11 +315,21 @@ impl Group {
 impl Core {
     /// The next cycle of a group that no other job works on.
     pub(crate) fn plan(&self, group: GroupId, now: TimestampMs) -> Option<Cycle> {
+        self.plan_up_to(group, now, usize::MAX)
+    }
+
+    /// The next cycle of a group, with a limit on its entries.
+    pub(super) fn plan_up_to(
+        &self,
+        group: GroupId,
+        now: TimestampMs,
+        entries_max: usize,
+    ) -> Option<Cycle> {
         let state = self.groups.get(&group).filter(|g| !g.removed)?;
         if state.needs_cut_off(self.journal.flushed_through()) {
             return None;
         }
-        state.cycle(group, now)
+        state.cycle(group, now, entries_max)
     }
 
     /// An empty segment behind the newest one, which is sealed and lies below the log start.
@@ -304,7 +351,7 @@ impl Core {
             seals: false,
             placed: None,
             sums: None,
-            known: Vec::new(),
+            crcs: Vec::new(),
         })
     }
 

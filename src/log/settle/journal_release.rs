@@ -3,6 +3,7 @@
 use corelog_base::{Entry, GroupId};
 use corelog_rt::oneshot;
 
+use super::job::SettleJob;
 use super::reflush::flush_newest;
 use crate::Log;
 use crate::codec::count;
@@ -58,7 +59,7 @@ impl Core {
 
     /// Groups to settle before the file that ends with `sequence` is released: those with much in
     /// it, and the largest of the others until the rest may be carried.
-    fn worth_settling(&self, sequence: u64) -> Vec<GroupId> {
+    pub(super) fn worth_settling(&self, sequence: u64) -> Vec<GroupId> {
         let mut live: Vec<(u64, GroupId)> = Vec::new();
         for (id, group) in self.groups.iter().filter(|(_, g)| !g.removed) {
             let bytes: u64 = live_upto(group, sequence)
@@ -210,7 +211,7 @@ async fn settle_all(log: &Log, groups: &[GroupId]) {
         let worker = log.clone();
         log.start_journal(async move {
             let hold = worker.hold(group).await;
-            worker.settle(&hold).await;
+            SettleJob::awaited(&worker).settle(&hold).await;
             worker.release_hold(hold);
             // The one who waits may be gone.
             let _ = sender.send(());

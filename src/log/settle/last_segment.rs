@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use corelog_base::GroupId;
 
+use super::job::SettleJob;
 use super::reflush::reflush;
 use crate::Log;
 use crate::state::core::Core;
@@ -65,7 +66,7 @@ impl Log {
         }
         let plan = |c: &mut Core| c.plan(hold.group(), self.rt.wall());
         while let Some(cycle) = self.with(plan).filter(|cycle| cycle.placed.is_some()) {
-            if !self.run_cycle(hold, cycle).await {
+            if !SettleJob::awaited(self).run_cycle(hold, cycle).await {
                 return false;
             }
         }

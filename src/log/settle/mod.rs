@@ -4,6 +4,8 @@
 //! that is not committed, and never moves a log start by itself.
 
 mod cycle;
+pub(crate) mod deletion;
+pub(crate) mod job;
 pub(crate) mod journal_release;
 mod last_segment;
 mod missing_files;
@@ -12,4 +14,3 @@ mod removal;
 pub(crate) mod retention;
 pub(crate) mod rollover;
 pub(crate) mod settler;
-mod slices;

@@ -2,6 +2,8 @@
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
+use super::deletion::SegmentDeletion;
+use super::job::SettleJob;
 use super::reflush::reflush;
 use super::rollover::before;
 use crate::journal::intake::Item;
@@ -267,6 +269,7 @@ impl Log {
         }) else {
             return;
         };
+        let deletion = SegmentDeletion::begin(self, id, &below);
         for segment in below {
             self.with(|c| {
                 c.cache.forget(segment.id(id));
@@ -276,8 +279,8 @@ impl Log {
             });
             let base_offset = segment.base_offset;
             self.unlink(&folder.map(base_offset)).await;
-            self.unlink(&folder.segment(base_offset, segment.generation))
-                .await;
+            let path = folder.segment(base_offset, segment.generation);
+            deletion.delete(&path, segment.bytes).await;
         }
     }
 
@@ -301,12 +304,12 @@ impl Log {
         let now = self.stamp();
         if seals
             && let Some(cycle) = self.with(|c| c.plan(id, now))
-            && !self.run_cycle(hold, cycle).await
+            && !SettleJob::awaited(self).run_cycle(hold, cycle).await
         {
             return false;
         }
         match self.with(|c| c.plan_successor(id, now)) {
-            Some(cycle) => self.run_cycle(hold, cycle).await,
+            Some(cycle) => SettleJob::awaited(self).run_cycle(hold, cycle).await,
             None => true,
         }
     }

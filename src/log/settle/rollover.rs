@@ -7,13 +7,14 @@ use std::time::Duration;
 use corelog_base::{GroupId, Offset, TimestampMs};
 
 use crate::Log;
+use crate::scheduler::WorkKind;
 use crate::segment::framing::{Framing, is_bare, max_timestamp};
 use crate::state::group::Group;
 
 /// One that keeps less is closed at this size: each closing costs some ten flushes.
 const KEPT_BYTES_MIN: u64 = 1 << 20;
 /// No group is closed while so many wait to be settled: those that were created together grow old
-/// together, and producers wait for the same disk.
+/// together. While settling is paced, the scheduler spreads them instead.
 const DUE_MAX: usize = 128;
 
 impl Group {
@@ -57,7 +58,8 @@ impl Log {
     /// Has the newest segment closed and the next one begun, if it is time for that.
     pub(crate) fn roll_if_due(&self, group: GroupId, now: TimestampMs) {
         let asks = self.with(|c| {
-            let busy = c.is_held(group) || c.due_count() >= DUE_MAX;
+            // A held group is rolled too: under a steady load, a paced job may hold it nearly always.
+            let busy = c.due_count() >= DUE_MAX && !self.scheduler.is_paced(WorkKind::Settling);
             let state = c.groups.get_mut(&group).filter(|_| !busy);
             let Some(state) = state.filter(|state| state.is_due_to_roll(group, now)) else {
                 return false;

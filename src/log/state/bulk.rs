@@ -36,6 +36,8 @@ const SMALL_ENTRIES_MAX: u64 = 64;
 pub(crate) struct Bulk {
     pub(super) turn: Turn,
     pub(super) depth: Depth,
+    /// The bytes of the latest appends that preferred a run, less those that didn't.
+    pub(super) streak_bytes: u64,
     /// Without it, runs that are under way don't count.
     pub(crate) chain: Option<Chain>,
     /// The journal has heard nothing of the entries from this one on.

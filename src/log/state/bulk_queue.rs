@@ -67,9 +67,10 @@ impl Core {
         first: LogIndex,
         clock: impl FnOnce() -> (Monotonic, TimestampMs),
     ) -> bool {
-        // A run is not sliced, and takes its group's unsettled batches along. A repair that changed its way now and then
+        // A run is not paced, and takes its group's unsettled batches along. A repair that changed its way now and then
         // would make producers wait for MiB, so the size alone decides.
         let is_by_size = self.is_repaired_beside_producers();
+        let has_producers = self.has_producers();
         let bytes_min = match is_by_size {
             true => self.options.bulk.entry_bytes_min,
             false => self.options.bulk.batch_bytes_min(),
@@ -89,6 +90,8 @@ impl Core {
             depth: &mut self.bulk.depth,
             unwritten_from,
             bytes: journal_bytes + queued * bytes,
+            flush_cost_bytes: self.claims.budget.flush_cost_bytes(),
+            has_producers,
         };
         // Entries behind held ones wait for that run anyway.
         if !state.prefers_run((first, bytes), others, &self.options.bulk)

@@ -4,17 +4,20 @@ use std::collections::VecDeque;
 
 use corelog_base::{GroupId, Offset, TimestampMs};
 
+use crate::scheduler::DiskJob;
+
 /// More groups than this ask again later.
 const WAITING_MAX: usize = 1_024;
 
 /// A group that asks for a pass.
-#[derive(Clone, Copy, Debug)]
 pub(crate) struct Request {
     pub group: GroupId,
     /// The time that counts.
     pub now: TimestampMs,
     /// Open transactions may begin here.
     pub upto: Offset,
+    /// The pass's share of the disk. It counts in the backlog while the pass waits.
+    pub job: DiskJob,
 }
 
 /// At most one pass runs at a time on a core, because there is memory for one table of keys.
@@ -42,7 +45,7 @@ impl CompactionQueue {
     /// Ends the running pass, and gives the next one.
     pub(crate) fn next(&mut self) -> Option<Request> {
         let next = self.waiting.pop_front();
-        self.running = next.map(|request| request.group);
+        self.running = next.as_ref().map(|request| request.group);
         next
     }
 

@@ -6,8 +6,6 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use corelog_base::{GroupId, IdMap, Key, LogIndex, Monotonic, Slots, TopicId};
-use corelog_rt::Credits;
-use corelog_rt::local::Sender;
 
 use super::bulk_queue::BulkQueue;
 use super::commits::MovedCommits;
@@ -15,6 +13,8 @@ use super::compaction_queue::CompactionQueue;
 use super::disk_status::{Claims, Disk};
 use super::flush_times::{FlushTimes, RecentFlushes};
 use super::group::{Group, memory_of};
+use super::holds::HeldGroup;
+use super::settle_queue::SettleQueue;
 use crate::journal::state::Journal;
 use crate::segment::buffers::Buffers;
 use crate::segment::cache::Cache;
@@ -34,8 +34,6 @@ pub(super) struct Memory {
     pub(super) refused_bytes: u64,
     /// Since when that has not fitted, whenever somebody looked.
     pub(super) starved_since: Option<Monotonic>,
-    /// `unsettled_bytes` when the settler last looked who has the most.
-    pub(super) looked_at_bytes: u64,
 }
 
 pub(crate) struct Core {
@@ -49,10 +47,9 @@ pub(crate) struct Core {
     pub(super) claims: Claims,
     pub(super) events: Vec<Event>,
     pub(super) moved_commits: MovedCommits,
-    /// Groups with enough to settle, each once, in the order in which they got there.
-    pub(super) due: VecDeque<GroupId>,
+    pub(super) settle_queue: SettleQueue,
     /// Groups whose files a task works on, and who waits for them.
-    pub(super) busy: IdMap<GroupId, Vec<Sender<()>>>,
+    pub(super) busy: IdMap<GroupId, HeldGroup>,
     pub bulk: BulkQueue,
     pub cache: Cache,
     pub compaction: CompactionQueue,
@@ -63,8 +60,6 @@ pub(crate) struct Core {
     pub stats: CoreStats,
     pub flushes: FlushTimes,
     pub recent_flushes: RecentFlushes,
-    /// One slice of a segment is written at a time.
-    pub(super) slice_turn: Credits,
 }
 
 impl Core {
@@ -86,7 +81,7 @@ impl Core {
             claims,
             events: Vec::new(),
             moved_commits: None,
-            due: VecDeque::new(),
+            settle_queue: SettleQueue::default(),
             busy: IdMap::default(),
             bulk: BulkQueue::default(),
             cache: Cache::new(options.block_cache_bytes_max, options.segment_files_max),
@@ -97,7 +92,6 @@ impl Core {
             stats: CoreStats::default(),
             flushes: FlushTimes::default(),
             recent_flushes: RecentFlushes::default(),
-            slice_turn: Credits::new(1),
             options,
         }
     }
@@ -122,16 +116,18 @@ impl Core {
             return false;
         };
         state.commit(group, index);
-        let due = state.has_cycle(group, self.options.settle_bytes) || state.is_bulk_blocked();
+        let is_due = state.is_due_to_settle(group, self.options.settle_bytes);
+        // A group that waits in the queue for its turn needs no second look.
+        let needs_settler = is_due && (!state.is_queued || state.is_bulk_blocked());
         if let Some(moved) = &mut self.moved_commits
             && !std::mem::replace(&mut state.journaled.has_commit_moved, true)
         {
             moved.insert(group);
         }
-        if due {
-            self.ask(group);
+        if needs_settler && self.ask_unless_held(group) {
+            return true;
         }
-        due || self.is_to_look()
+        self.is_to_look()
     }
 
     pub(crate) fn settled(&mut self, group: GroupId, settled: Position) {

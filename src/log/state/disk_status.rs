@@ -12,6 +12,7 @@ use super::core::Core;
 use super::group::{TailEntry, UNFRAMED};
 use super::load::Loads;
 use crate::codec::count;
+use crate::scheduler::DiskBudget;
 use crate::{Durability, Error, Event, Kind, Log};
 
 /// With less than this above what is needed, the monitor looks more often.
@@ -111,7 +112,7 @@ impl Disk {
 }
 
 /// What each core has accepted and not settled: it will need room in segments, whichever core is
-/// the first to write them. Logs of several cores have only this in common, and the disk's load.
+/// the first to write them. Logs of several cores have only this in common, and the disk's load and budget.
 #[derive(Clone, Debug)]
 pub(crate) struct Claims {
     all: Arc<[AtomicU64]>,
@@ -119,6 +120,7 @@ pub(crate) struct Claims {
     is_trimming: Arc<AtomicBool>,
     core: usize,
     pub(super) loads: Loads,
+    pub(super) budget: Arc<DiskBudget>,
 }
 
 impl Claims {
@@ -126,11 +128,13 @@ impl Claims {
     pub(crate) fn of(cores: usize) -> Vec<Self> {
         let all: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
         let is_trimming = Arc::default();
+        let budget = Arc::default();
         let claims = (0..).zip(Loads::of(cores)).map(|(core, loads)| Self {
             all: Arc::clone(&all),
             is_trimming: Arc::clone(&is_trimming),
             core,
             loads,
+            budget: Arc::clone(&budget),
         });
         claims.collect()
     }

@@ -6,8 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use corelog_base::{
-    Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Monotonic, Offset, PartitionIndex,
-    Term, TopicId,
+    Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId,
 };
 
 use super::bulk::Bulk;
@@ -93,8 +92,6 @@ pub(crate) struct Group {
     pub repair: Repair,
     /// Waits in the queue of groups that are due to be settled.
     pub is_queued: bool,
-    /// When a settle cycle last wrote data.
-    pub cycled: Option<Monotonic>,
     /// Entries from this one on were in the journal, or placed behind the newest segment's end, and were cut
     /// off. Until the journal says so, a start finds them, and looks for the data of the latter there.
     pub cut_off: Option<LogIndex>,
@@ -171,7 +168,6 @@ impl Group {
             reads: Reads::default(),
             repair: Repair::default(),
             is_queued: false,
-            cycled: None,
             cut_off: None,
             bulk: None,
             unsettled_bytes: 0,

@@ -1,11 +1,13 @@
 //! The handle of a core's log: its state, its tasks, and how they are woken and stopped.
 
 use std::future::Future;
+use std::sync::Arc;
 
 use corelog_base::TimestampMs;
 use corelog_rt::{BoxFuture, Gate, Notify, Runtime, Shared};
 
 use super::core::Core;
+use crate::scheduler::{DiskScheduler, WorkKind};
 use crate::{Checkpoints, Error, Event, Kind};
 
 /// What the log's tasks sleep on.
@@ -25,6 +27,7 @@ pub(crate) struct Wake {
 pub struct Log {
     pub(crate) rt: Runtime,
     core: Shared<Core>,
+    pub(crate) scheduler: DiskScheduler,
     /// See [`Log::stamp_from`].
     stamp_min: Shared<TimestampMs>,
     pub(crate) wake: Wake,
@@ -41,6 +44,7 @@ impl Clone for Log {
         Self {
             rt: self.rt.clone(),
             core: self.core.clone(),
+            scheduler: self.scheduler.clone(),
             stamp_min: self.stamp_min.clone(),
             wake: self.wake.clone(),
             checkpoints: self.checkpoints.clone(),
@@ -54,6 +58,7 @@ impl Log {
     /// No task works on it yet.
     pub(crate) fn new(rt: Runtime, core: Core, checkpoints: Box<dyn Checkpoints>) -> Self {
         Self {
+            scheduler: DiskScheduler::new(rt.clone(), Arc::clone(core.disk_budget())),
             rt,
             core: Shared::new(core),
             stamp_min: Shared::new(TimestampMs::NONE),
@@ -86,6 +91,11 @@ impl Log {
     /// Runs one of the log's tasks; `close` waits for its end.
     pub(crate) fn start(&self, task: impl Future<Output = ()> + 'static) {
         self.start_in(&self.gate, task);
+    }
+
+    /// Runs a task of background work, and records for how long its steps hold the core.
+    pub(crate) fn start_work(&self, kind: WorkKind, task: impl Future<Output = ()> + 'static) {
+        self.start(self.scheduler.timed(kind, task));
     }
 
     /// Runs a task of the journal.
@@ -141,6 +151,7 @@ impl Log {
         Box::pin(async move {
             self.with(Core::journal_commits);
             self.with(|c| c.disk.begin_close());
+            self.update_scheduler(self.rt.now());
             self.wake.bulk.notify();
             self.wake.settle.notify();
             self.wake.release.notify();

@@ -8,17 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_rt::Credits;
 
 use super::core::Core;
 use crate::Log;
-
-/// A multiple of every alignment.
-const SLICE_BYTES_MIN: usize = 64 << 10;
-/// The same beside producers, without a repair.
-const BUSY_SLICE_BYTES_MIN: usize = 1 << 20;
-/// Slices cost a copy and more writes, so fast streams do without, unless more partitions than this settle at once.
-const UNSLICED_JOBS_MAX: usize = 3;
+use crate::scheduler::{Demand, DiskBudget, WorkKind, WorkSample};
 
 /// Who uses the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -106,42 +99,56 @@ impl Core {
         users.producers && users.repair_in
     }
 
-    /// If writes to segments are to be sliced now: the size of a slice, and the turn that each must take.
-    ///
-    /// Slices are slower, so they double with each eighth of the memory that is used, and end at three quarters. Flushes
-    /// then take longer, which slows the repair down before producers have to wait for memory.
-    pub(crate) fn slicing(&self, now: Monotonic, is_stream: bool) -> Option<(usize, Credits)> {
-        let users = self.claims.loads.users;
-        let eighths = 8 * self.memory.unsettled_bytes / self.options.unsettled_bytes_max.max(1);
-        let has_time = eighths < 6 && !self.journal.is_blocked() && !self.disk.is_closing();
-        let bytes_min = match (users.producers, users.repair_in) {
-            (true, true) => SLICE_BYTES_MIN,
-            (_, false)
-                if (!is_stream || self.busy.len() > UNSLICED_JOBS_MAX)
-                    && !self.journal.is_quiet(now) =>
-            {
-                BUSY_SLICE_BYTES_MIN
-            }
-            _ => return None,
-        };
-        has_time.then(|| {
-            (
-                bytes_min.max(SLICE_BYTES_MIN << eighths),
-                self.slice_turn.clone(),
-            )
-        })
+    /// Whether producers write to any core of this node.
+    pub(super) fn has_producers(&self) -> bool {
+        self.claims.loads.users.producers
+    }
+
+    pub(crate) fn disk_budget(&self) -> &Arc<DiskBudget> {
+        &self.claims.budget
+    }
+
+    fn demand(&self) -> Demand {
+        Demand {
+            has_producers: self.has_producers(),
+            is_stopping: self.disk.is_stopping(),
+            is_disk_full: self.disk.is_full(),
+            is_journal_blocked: self.journal.is_blocked(),
+            is_journal_nearly_full: self.journal.room_bytes() <= self.journal.first_bytes(),
+            has_memory_pressure: self.memory.pressure,
+            unsettled_bytes: self.memory.unsettled_bytes,
+            unsettled_bytes_max: self.options.unsettled_bytes_max,
+            journaled_bytes: self.stats.journal_bytes_written,
+            run_bytes: self.stats.bulk_bytes_written,
+            frame_bytes: self.journal.mean_frame_bytes(),
+        }
     }
 }
 
 impl Log {
-    /// Ends an interval in which this core had these users, and gives the load of the whole node. While a repair comes in
-    /// beside producers, segments are written in small slices.
+    /// Ends an interval in which this core had these users, and gives the load of the whole node.
+    /// Background work is paced while any core has producers.
     pub fn exchange_load(&self, users: DiskUsers) -> DiskLoad {
         let now = self.rt.now();
-        self.with(|c| {
+        let load = self.with(|c| {
             let slow_flush = c.recent_flushes.take_slow(c.flushes.running, now);
             c.claims.loads.exchange(DiskLoad { users, slow_flush })
-        })
+        });
+        self.update_scheduler(now);
+        load
+    }
+
+    /// Passes the log's state to the scheduler. Call it when somebody may have begun to wait.
+    pub(crate) fn update_scheduler(&self, now: Monotonic) {
+        self.scheduler.set_demand(self.with(|c| c.demand()), now);
+    }
+
+    /// The metrics of background work since the last call, in the order of [`WorkKind::ALL`].
+    pub fn take_work_samples(&self) -> [WorkSample; WorkKind::ALL.len()] {
+        let mut samples = self.scheduler.take_samples();
+        // Groups wait to be settled in their own queue, and not as jobs.
+        samples[WorkKind::Settling as usize].backlog_bytes = self.with(|c| c.due_bytes());
+        samples
     }
 }
 

@@ -1,5 +1,7 @@
 //! Which groups are due to be settled, and in which order.
 
+use std::collections::VecDeque;
+
 use corelog_base::{GroupId, Random};
 
 use super::core::Core;
@@ -15,10 +17,29 @@ const WAVES: usize = 8;
 /// While memory is short, the settler looks for such groups each time that 1/64 of the budget was filled.
 const LOOKS: u64 = 64;
 
+/// The groups that wait for the settler.
+#[derive(Default)]
+pub(super) struct SettleQueue {
+    /// Each group once, in the order in which they became due.
+    due: VecDeque<GroupId>,
+    /// The core's unsettled bytes when the settler last looked for the largest groups.
+    looked_at_bytes: u64,
+}
+
 impl Group {
+    pub(super) fn is_due_to_settle(&self, id: GroupId, settle_bytes: u64) -> bool {
+        self.has_cycle(id, settle_bytes) || self.is_bulk_blocked()
+    }
+
+    /// Whether the next cycle is part of a stream that goes around the journal. It writes only a
+    /// map, or it clears the way for runs, so pacing it would gain nothing.
+    pub(crate) fn settles_for_runs(&self) -> bool {
+        self.is_first_placed() || self.is_bulk_blocked()
+    }
+
     /// Whether enough is committed for a cycle. Partitions and replicas that get the same load would be due together, and
     /// a producer would wait for all of them. So each cycle comes early, by up to a quarter.
-    pub(super) fn has_cycle(&self, id: GroupId, bytes_max: u64) -> bool {
+    fn has_cycle(&self, id: GroupId, bytes_max: u64) -> bool {
         let chance = Random::new(id.0 << 32 ^ self.journaled.record_sequence).next_u64() >> 56;
         let early = bytes_max - bytes_max / 1024 * chance;
         // A cycle of placed batches writes no data, and need not come early.
@@ -36,24 +57,24 @@ impl Core {
         {
             state.is_queued = true;
             match state.is_first_placed() {
-                true => self.due.push_front(group),
-                false => self.due.push_back(group),
+                true => self.settle_queue.due.push_front(group),
+                false => self.settle_queue.due.push_back(group),
             }
         }
     }
 
-    /// The next group that is due and free.
-    pub(crate) fn pop_due(&mut self) -> Option<Hold> {
+    /// The next group that is due and free, among those that `may_start`.
+    pub(crate) fn pop_due(&mut self, may_start: impl Fn(&Group) -> bool) -> Option<Hold> {
         if self.disk.is_fenced() || self.disk.is_settle_stalled() || self.busy.len() >= JOBS_MAX {
             return None;
         }
         let mut at = 0;
-        while let Some(group) = self.due.get(at).copied() {
-            if self.busy.contains_key(&group) {
+        while let Some(group) = self.settle_queue.due.get(at).copied() {
+            if self.busy.contains_key(&group) || !self.groups.get(&group).is_none_or(&may_start) {
                 at += 1;
                 continue;
             }
-            self.due.remove(at);
+            self.settle_queue.due.remove(at);
             if let Some(state) = self.groups.get_mut(&group) {
                 state.is_queued = false;
                 return self.take(group);
@@ -66,10 +87,10 @@ impl Core {
     /// much: groups that are written to alike would be due together, again and again, and producers
     /// would wait for one great wave of flushes rather than have some all the time.
     pub(crate) fn ask_under_pressure(&mut self) {
-        if !self.due.is_empty() {
+        if !self.settle_queue.due.is_empty() {
             return;
         }
-        self.memory.looked_at_bytes = self.memory.unsettled_bytes;
+        self.settle_queue.looked_at_bytes = self.memory.unsettled_bytes;
         if self.memory.unsettled_bytes < self.settles_from_bytes() && !self.memory.pressure {
             return;
         }
@@ -106,9 +127,9 @@ impl Core {
     /// commit: it looks at all groups, so only when there is a good deal more than the last time.
     pub(crate) fn is_to_look(&self) -> bool {
         let memory = &self.memory;
-        let more = memory.looked_at_bytes + self.options.unsettled_bytes_max / LOOKS;
+        let more = self.settle_queue.looked_at_bytes + self.options.unsettled_bytes_max / LOOKS;
         let much = memory.unsettled_bytes >= self.settles_from_bytes().max(more);
-        (much || memory.pressure) && self.due.is_empty() && self.busy.len() < JOBS_MAX
+        (much || memory.pressure) && self.settle_queue.due.is_empty() && self.busy.len() < JOBS_MAX
     }
 
     /// Takes up the work that stopped for lack of space.
@@ -138,8 +159,21 @@ impl Core {
         true
     }
 
+    /// The committed and unsettled bytes of the groups that are queued or held.
+    pub(super) fn due_bytes(&self) -> u64 {
+        let queued = self
+            .settle_queue
+            .due
+            .iter()
+            .filter(|id| !self.is_held(**id));
+        let groups = queued
+            .chain(self.busy.keys())
+            .filter_map(|id| self.groups.get(id));
+        groups.map(|group| group.settleable_bytes).sum()
+    }
+
     /// How many groups wait to be settled.
     pub(crate) fn due_count(&self) -> usize {
-        self.due.len()
+        self.settle_queue.due.len()
     }
 }

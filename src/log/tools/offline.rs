@@ -9,6 +9,7 @@ use corelog_rt::{BoxFuture, Runtime};
 use crate::journal::state::Journal;
 use crate::recovery::scan::look;
 use crate::recovery::startup::adopt;
+use crate::settle::job::SettleJob;
 use crate::state::core::Core;
 use crate::{Error, JournalId, Kind, Log, NoCheckpoints, Options, RestoredGroup};
 
@@ -61,7 +62,7 @@ impl Log {
         Box::pin(async move {
             loop {
                 let hold = self.hold(group).await;
-                self.settle(&hold).await;
+                SettleJob::awaited(self).settle(&hold).await;
                 self.release_hold(hold);
                 let failed =
                     self.with(|c| match (c.disk.is_fenced(), c.disk.is_settle_stalled()) {

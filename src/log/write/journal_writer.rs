@@ -3,12 +3,14 @@
 use std::io;
 use std::time::Duration;
 
+use corelog_base::Monotonic;
 use corelog_rt::timeout;
 
 use crate::codec::count;
 use crate::journal::file_io::{create, write_once, write_zeros};
 use crate::journal::growth::Grow;
 use crate::journal::state::{Frame, Next};
+use crate::scheduler::{Urgency, WorkKind};
 use crate::state::core::Core;
 use crate::{Log, is_full};
 
@@ -32,13 +34,16 @@ pub(crate) async fn write_frames(log: Log) {
             (next, c.journal.files_in_use() != files)
         });
         let (next, rolled) = next;
+        if !matches!(next, Next::Idle { .. }) {
+            log.update_scheduler(now);
+        }
         if rolled {
             log.wake.release.notify();
         }
         match next {
             Next::Frame(frame) => {
                 log.with(|c| c.flushes.running = frame.attached.flush.then_some(now));
-                write(&log, frame).await;
+                write(&log, frame, now).await;
                 if log.with(|c| c.journal.wants_growth()) {
                     log.wake.grow.notify();
                 }
@@ -71,6 +76,7 @@ pub(crate) async fn write_frames(log: Log) {
 
 /// The other tasks of the journal end with the one that writes it.
 fn end(log: &Log) {
+    log.update_scheduler(log.rt.now());
     log.wake.grow.notify();
     log.wake.release.notify();
     log.wake.monitor.notify();
@@ -106,7 +112,7 @@ async fn abandon(log: &Log) {
     log.wake.events.notify();
 }
 
-async fn write(log: &Log, mut frame: Frame) {
+async fn write(log: &Log, mut frame: Frame, began: Monotonic) {
     let mut buf = frame.buf.take().expect("a frame has its buffer");
     let (result, buf) = loop {
         let (result, back) = write_once(&frame, buf).await;
@@ -122,8 +128,14 @@ async fn write(log: &Log, mut frame: Frame) {
             result => break (result, back),
         }
     };
+    let ended = log.rt.now();
     log.with(|c| {
-        if let Some(took) = c.flushes.end(log.rt.now()) {
+        if frame.attached.flush {
+            c.disk_budget().record_flush(began, ended);
+        } else {
+            c.disk_budget().record_frame(began, ended);
+        }
+        if let Some(took) = c.flushes.end(ended) {
             c.recent_flushes.push(took);
         }
     });
@@ -174,7 +186,10 @@ pub(crate) async fn grow_files(log: Log) {
             }
             Some(c.journal.grow(log.rt.now()))
         });
-        let piece_bytes = log.with(|c| c.journal.zeros_piece_bytes());
+        let job = || {
+            log.scheduler
+                .job(WorkKind::JournalGrowth, None, Urgency::Background)
+        };
         let result = match next {
             None => return,
             Some(Grow::Nothing) => {
@@ -190,7 +205,7 @@ pub(crate) async fn grow_files(log: Log) {
                 from,
                 to,
             }) => {
-                let result = write_zeros(&file, from..to, piece_bytes).await;
+                let result = write_zeros(&file, from..to, &job()).await;
                 if result.is_ok() {
                     log.with(|c| c.journal.extended(number, to));
                 }
@@ -198,7 +213,7 @@ pub(crate) async fn grow_files(log: Log) {
             }
             Some(Grow::Create { number, path }) => {
                 let bytes = log.with(|c| c.journal.first_bytes());
-                let result = create(&log.rt, &path, number, bytes, piece_bytes).await;
+                let result = create(&log.rt, &path, number, bytes, &job()).await;
                 result.map(|file| log.with(|c| c.journal.created(file)))
             }
             Some(Grow::Shorten { file, to }) => file.set_len(to).await,

@@ -172,6 +172,12 @@ metrics! {
     Histogram "flush_duration_seconds" [] "Time of the journals' flushes, each with its write"
         Source::Lasting(|f, rows| rows.spread(&[], &f.flushes));
     Gauge "flush_running_seconds" [] "Age of the oldest flush that has not ended" one!(|f| f.flush_running_seconds);
+    Gauge "background_backlog_bytes" [kind] "Bytes that the disk's background work has left to do: settling, journal_growth, compaction, scrubbing, repair, deletion or cold_read"
+        each!(background, |w| [w.kind] w.backlog_bytes);
+    Counter "background_bytes_total" [kind] "Bytes that this work has read, written or deleted"
+        each!(background, |w| [w.kind] w.done_bytes);
+    Histogram "background_step_seconds" [kind] "Time for which this work held a core before other tasks could run"
+        Source::Lasting(|f, rows| f.background.iter().for_each(|w| rows.spread(&[w.kind], &w.steps)));
     Gauge "disk_size_bytes" [] "Size of the data directory's file system" one!(|f| f.disk.total_bytes);
     Gauge "disk_free_bytes" [] "Free space of that file system" one!(|f| f.disk.free_bytes);
     Gauge "disk_reserve_bytes" [] "Free space below which appends are refused" one!(|f| f.disk.reserve_bytes);

@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use super::report::{Point, Report};
+use crate::background::BackgroundFigures;
 use crate::recent::RecentFigures;
 use crate::troubles::rules::Evidence;
-use crate::troubles::{Flushes, Hint, HintChange, Hints, Lags, Space, TROUBLES};
+use crate::troubles::{Backlogs, Flushes, Hint, HintChange, Hints, Lags, Space, TROUBLES};
 
 /// Between two points of the history.
 pub const POINT_SECONDS: u64 = 10;
@@ -32,6 +33,7 @@ pub(crate) struct History {
     flushes: Flushes,
     space: Space,
     lags: Lags,
+    backlogs: Backlogs,
     hints: Hints,
 }
 
@@ -46,6 +48,11 @@ impl History {
     /// Whether a quorum can hide this node's troubles depends on the size of the cluster.
     pub(crate) fn set_node_count(&mut self, nodes: usize) {
         self.nodes = nodes;
+    }
+
+    /// Takes the background work of one second, which is not part of a report.
+    pub(crate) fn observe_background(&mut self, second: u64, background: &[BackgroundFigures]) {
+        self.backlogs.observe(second, background);
     }
 
     /// Takes the figures of about each second, and says which hints have begun or ended. `second` counts from the node's
@@ -71,6 +78,7 @@ impl History {
             figures: &figures,
             forecast: &forecast,
             lags: &self.lags,
+            backlogs: &self.backlogs,
         };
         let rules = TROUBLES.iter().filter_map(|trouble| trouble.rule);
         let found = rules.flat_map(|rule| rule(seen).into_iter().take(HINTS_PER_KIND_MAX));

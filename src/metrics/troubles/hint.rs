@@ -45,6 +45,7 @@ impl Hint {
     pub const QUORUM_LOST: &str = "quorum_lost";
     pub const SLOW_DISK: &str = "slow_disk";
     pub const DISK_FILLING: &str = "disk_filling";
+    pub const GROWING_BACKLOG: &str = "growing_backlog";
     pub const HOT_CORE: &str = "hot_core";
     pub const TINY_BATCHES: &str = "tiny_batches";
     pub const LAGGING_GROUP: &str = "lagging_group";

@@ -1,11 +1,13 @@
 //! What can be wrong, and the one rule by which a node finds each trouble.
 
+mod backlogs;
 mod disk;
 mod groups;
 mod hint;
 pub(crate) mod rules;
 mod table;
 
+pub(crate) use backlogs::Backlogs;
 pub(crate) use disk::{Flushes, Space};
 pub(crate) use groups::Lags;
 pub(crate) use hint::Hints;

@@ -1,5 +1,6 @@
 //! The rules by which a node finds its own troubles, each with its sentence.
 
+use super::backlogs::{Backlogs, GROWTH_MINUTES};
 use super::disk::{Forecast, slow_flush_us};
 use super::groups::Lags;
 use super::hint::Hint;
@@ -29,6 +30,7 @@ pub(crate) struct Evidence<'a> {
     pub(crate) figures: &'a RecentFigures,
     pub(crate) forecast: &'a Forecast,
     pub(crate) lags: &'a Lags,
+    pub(crate) backlogs: &'a Backlogs,
 }
 
 pub(super) fn slow_disk(seen: Evidence<'_>) -> Option<Hint> {
@@ -46,6 +48,20 @@ pub(super) fn slow_disk(seen: Evidence<'_>) -> Option<Hint> {
     Some(Hint {
         node: Some(node),
         ..Hint::new(Hint::SLOW_DISK, message)
+    })
+}
+
+pub(super) fn growing_backlog(seen: Evidence<'_>) -> Option<Hint> {
+    let backlog = seen.backlogs.growing()?;
+    let message = format!(
+        "node {}: {} falls behind, its backlog has grown for {GROWTH_MINUTES} minutes to {}",
+        seen.node,
+        backlog.kind,
+        bytes(backlog.bytes)
+    );
+    Some(Hint {
+        node: Some(seen.node),
+        ..Hint::new(Hint::GROWING_BACKLOG, message)
     })
 }
 

@@ -167,6 +167,18 @@ pub(crate) const TROUBLES: &[Trouble] = &[
         page: "troubleshoot.md#a-mirror-is-silent",
     },
     Trouble {
+        hint: Some(Hint::GROWING_BACKLOG),
+        rule: Some(|seen| Vec::from_iter(rules::growing_backlog(seen))),
+        tiles: &[("Growing backlogs", "count(HINT)")],
+        alert: "CorelogGrowingBacklog",
+        expression: "max by (job, node) (HINT)",
+        scrapes: 2,
+        severity: "warning",
+        summary: "Background work on the disk of node {{ $labels.node }} falls behind. \
+                  corelog_background_backlog_bytes shows which kind.",
+        page: "troubleshoot.md#a-backlog-grows",
+    },
+    Trouble {
         hint: Some(Hint::TINY_BATCHES),
         rule: Some(|seen| seen.figures.clients.iter().filter_map(rules::tiny_batches).collect()),
         tiles: &[("Clients with tiny batches", "count(count by (client_id) (HINT))")],

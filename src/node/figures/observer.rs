@@ -5,7 +5,8 @@ use std::time::Duration;
 use corelog_admin::Breakdown;
 use corelog_base::{CoreId, NodeId};
 use corelog_broker::sample::{ClusterSample, CoreSample};
-use corelog_metrics::{CoreFigures, Disk, Figures, Mirror, Recorder};
+use corelog_log::{WorkKind, WorkSample};
+use corelog_metrics::{BackgroundFigures, CoreFigures, Disk, Figures, Mirror, Recorder};
 
 use super::clients::Clients;
 use super::groups::Groups;
@@ -146,7 +147,29 @@ impl Observer {
             disk: disk.unwrap_or_default(),
             flushes: flushes.finish(),
             flush_running_seconds: running.unwrap_or_default().as_secs_f64(),
+            background: WorkKind::ALL
+                .map(|kind| self.background_figures(kind))
+                .into(),
             ..Figures::default()
+        }
+    }
+
+    fn background_figures(&self, kind: WorkKind) -> BackgroundFigures {
+        let samples = || {
+            self.cores
+                .iter()
+                .map(|core| &core.broker.background[kind as usize])
+        };
+        // A recorder costs thousands of instructions, and most kinds have no work.
+        let mut steps: Option<Recorder> = None;
+        for (held, count) in samples().flat_map(|sample| &sample.steps) {
+            steps.get_or_insert_default().record(*held, *count);
+        }
+        BackgroundFigures {
+            kind: kind.name(),
+            backlog_bytes: samples().map(|sample| sample.backlog_bytes).sum(),
+            done_bytes: samples().map(|sample| sample.done_bytes).sum(),
+            steps: steps.map(|steps| steps.finish()).unwrap_or_default(),
         }
     }
 }
@@ -162,6 +185,10 @@ fn forget_counts(interval: &mut Interval) {
     interval.broker = CoreSample {
         replicas: used.broker.replicas,
         lags: used.broker.lags,
+        background: used.broker.background.map(|work| WorkSample {
+            backlog_bytes: work.backlog_bytes,
+            ..WorkSample::default()
+        }),
         ..CoreSample::default()
     };
 }

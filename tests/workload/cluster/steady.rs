@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use corelog_broker::{Acks, Error, PartitionKey, ProducePart, ProduceRequest, Verified};
+use corelog_base::{NodeId, PartitionIndex};
+use corelog_broker::{
+    Acks, AdminReply, AdminRequest, Error, PartitionKey, ProducePart, ProduceRequest, Verified,
+};
+use corelog_cluster::TopicSpec;
 use corelog_history::Value;
 use corelog_record::{BatchHeader, ProducerState};
 use corelog_rt::{Gate, Runtime, Shared};
@@ -22,6 +26,7 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, Debug)]
 pub struct Felt {
     pub longest: Duration,
+    pub p50: Duration,
     pub p99: Duration,
     /// Requests that got no answer, so that their records were in doubt.
     pub unanswered: u64,
@@ -60,7 +65,36 @@ pub(super) fn on_three_nodes_with<T: 'static>(
     out
 }
 
-/// Writes a record every [`RECORD_EVERY`], to its partitions by turns, whether earlier ones are acknowledged or not.
+/// Creates a flushed topic, with one partition for each list of replicas.
+pub(super) async fn create_topic(
+    cluster: &Cluster,
+    name: &str,
+    replicas: impl IntoIterator<Item = Vec<NodeId>>,
+    configs: &[(&str, &str)],
+) -> Vec<PartitionKey> {
+    let assignments = Vec::from_iter((0..).map(PartitionIndex).zip(replicas));
+    let partitions = (0..).map(PartitionIndex).take(assignments.len());
+    let configs = configs.iter().chain([&("durability", "disk")]);
+    let topic = TopicSpec {
+        name: name.into(),
+        partitions: -1,
+        replication: -1,
+        assignments,
+        configs: configs.map(|&(k, v)| (k.into(), Some(v.into()))).collect(),
+    };
+    let request = AdminRequest::CreateTopics {
+        topics: vec![topic],
+        validate_only: false,
+    };
+    let AdminReply::Created(mut created) = cluster.admin(request).await else {
+        panic!("a creation is answered by what was created")
+    };
+    let topic = created.remove(0).expect("the topic is created").id;
+    let key = |partition| PartitionKey { topic, partition };
+    partitions.map(key).collect()
+}
+
+/// Writes records at a fixed interval, to its partitions by turns, whether earlier ones are acknowledged or not.
 #[derive(Clone)]
 pub(super) struct Load {
     rt: Runtime,
@@ -70,6 +104,8 @@ pub(super) struct Load {
     bytes: usize,
     /// Compaction removes none of its records.
     pub(super) has_unique_keys: bool,
+    /// The time between two records.
+    pub(super) every: Duration,
     took: Shared<Vec<Duration>>,
     unanswered: Shared<u64>,
 }
@@ -82,6 +118,7 @@ impl Load {
             keys: keys.to_vec(),
             bytes,
             has_unique_keys: false,
+            every: RECORD_EVERY,
             took: Shared::new(Vec::new()),
             unanswered: Shared::new(0),
         }
@@ -102,7 +139,7 @@ impl Load {
                     writer.write(key).await;
                     drop(pass);
                 });
-                load.rt.sleep(RECORD_EVERY).await;
+                load.rt.sleep(load.every).await;
             }
         });
         work.await;
@@ -120,6 +157,7 @@ impl Load {
         took.sort_unstable();
         Felt {
             longest: took[took.len() - 1],
+            p50: took[took.len() / 2],
             p99: took[took.len() * 99 / 100],
             unanswered: self.unanswered.with(|count| *count),
         }

@@ -5,15 +5,14 @@
 use std::time::Duration;
 
 use corelog_base::{NodeId, PartitionIndex};
-use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
-use corelog_cluster::TopicSpec;
+use corelog_broker::{AdminRequest, PartitionKey};
 use corelog_log::Options;
 use corelog_rt::timeout;
 use corelog_sim::{Bandwidth, Simulated};
 
 use super::node::{Handle, Node};
 use super::run::{Cluster, HEALED_WITHIN};
-use super::steady::{Felt, Load, RECORD_EVERY, on_three_nodes_with};
+use super::steady::{Felt, Load, RECORD_EVERY, create_topic, on_three_nodes_with};
 use crate::placement::DIR;
 
 const DISK_BYTES_PER_SECOND: u64 = 100_000_000;
@@ -234,23 +233,5 @@ async fn create(
     configs: &[(&str, &str)],
 ) -> Vec<PartitionKey> {
     let nodes: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
-    let partitions = (0..PARTITIONS as i32).map(PartitionIndex);
-    let configs = configs.iter().chain([&("durability", "disk")]);
-    let topic = TopicSpec {
-        name: name.into(),
-        partitions: -1,
-        replication: -1,
-        assignments: partitions.clone().map(|at| (at, nodes.clone())).collect(),
-        configs: configs.map(|&(k, v)| (k.into(), Some(v.into()))).collect(),
-    };
-    let request = AdminRequest::CreateTopics {
-        topics: vec![topic],
-        validate_only: false,
-    };
-    let AdminReply::Created(mut created) = cluster.admin(request).await else {
-        panic!("a creation is answered by what was created")
-    };
-    let topic = created.remove(0).expect("the topic is created").id;
-    let key = |partition| PartitionKey { topic, partition };
-    partitions.map(key).collect()
+    create_topic(cluster, name, vec![nodes; PARTITIONS], configs).await
 }

@@ -1,7 +1,7 @@
 //! A node's start, in the steps of the real one: placement, scan, open, placement, retire.
 
 use corelog_base::{CoreId, GroupId};
-use corelog_log::{Checkpoints, GroupConfig, Log, Options, RestoredGroup};
+use corelog_log::{Checkpoints, DiskUsers, GroupConfig, Log, Options, RestoredGroup};
 use corelog_rt::{Runtime, Shared, oneshot};
 use corelog_sim::Simulated;
 
@@ -53,6 +53,14 @@ pub(crate) async fn boot(rt: Runtime, cores: u16, kit: Kit, model: Shared<Model>
     model.with(|model| adopt(model, &judged));
     restore_groups(&logs, &model, &kit.config).await?;
     logs.iter().for_each(Log::start_scrubber);
+    // Background work is paced in every other life, and so is interrupted between its pieces.
+    let users = DiskUsers {
+        producers: rt.random().is_multiple_of(2),
+        ..DiskUsers::default()
+    };
+    for log in &logs {
+        log.exchange_load(users);
+    }
     Ok(logs)
 }
 

@@ -76,7 +76,7 @@ async fn read_part(
         let compacted = match read_at.take() {
             Some(compacted) => compacted,
             None => {
-                let batches = plan.run(&here.log).await.map_err(|error| {
+                let batches = plan.run_paced(&here.log).await.map_err(|error| {
                     let from = Some(item.offset);
                     here.shard
                         .with(|shard| read_failed(shard, item.group, from, &error))

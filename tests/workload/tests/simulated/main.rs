@@ -8,6 +8,7 @@ mod permits;
 mod planted;
 mod room;
 mod seeds;
+mod tail;
 mod unguarded;
 
 /// The workload `degraded` weighs the memory of nodes.

@@ -7,6 +7,7 @@ const LEADS = {
   node_down: "Node down.",
   disk_filling: "Disk filling up.",
   slow_disk: "Slow disk.",
+  growing_backlog: "Growing backlog.",
   hot_core: "Hot core.",
   tiny_batches: "Tiny batches.",
   lagging_group: "Lagging group.",

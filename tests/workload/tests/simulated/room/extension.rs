@@ -1,5 +1,6 @@
 //! New journal files: large frames extend them without zeros, and small frames hardly feel the zeros.
 
+use corelog_log::DiskUsers;
 use corelog_sim::Bandwidth;
 
 use super::*;
@@ -79,6 +80,10 @@ fn small_frames_are_about_as_fast_while_zeros_are_written() {
     run(1, |stage, _| async move {
         let life = open_new(&stage, 64).await;
         stage.driver.sleep(Duration::from_secs(1)).await;
+        life.log.exchange_load(DiskUsers {
+            producers: true,
+            ..DiskUsers::default()
+        });
         let mut took = Vec::new();
         for _ in 0..3_000 {
             took.push(write_one(&stage, &life, 16 * KIB).await);

@@ -4,6 +4,7 @@ use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
 use super::pass;
 use super::plan::Due;
+use crate::scheduler::{Urgency, WorkKind};
 use crate::state::compaction_queue::Request;
 use crate::{Kind, Log};
 
@@ -22,8 +23,17 @@ impl Log {
                 self.learn_ends(group);
                 None
             }
-            Due::Pass(_) => {
-                self.enqueue_compaction(Request { group, now, upto });
+            Due::Pass(plan) => {
+                let job = self
+                    .scheduler
+                    .job(WorkKind::Compaction, None, Urgency::Background);
+                job.raise_backlog_to(plan.disk_bytes_max());
+                self.enqueue_compaction(Request {
+                    group,
+                    now,
+                    upto,
+                    job,
+                });
                 None
             }
         }
@@ -56,26 +66,35 @@ impl Log {
     fn enqueue_compaction(&self, request: Request) {
         if self.with(|c| c.compaction.push(request)) {
             let log = self.clone();
-            self.start(async move { log.compact_waiting().await });
+            self.start_work(
+                WorkKind::Compaction,
+                async move { log.compact_waiting().await },
+            );
         }
     }
 
     async fn compact_waiting(&self) {
         loop {
             let next = self.with(|c| c.compaction.next().filter(|_| !c.disk.is_stopping()));
-            let Some(Request { group, now, upto }) = next else {
+            let Some(request) = next else {
                 return;
             };
-            self.compact_now(group, now, upto).await;
+            self.compact_now(request).await;
         }
     }
 
-    async fn compact_now(&self, group: GroupId, now: TimestampMs, upto: Offset) {
+    async fn compact_now(&self, request: Request) {
+        let Request {
+            group,
+            now,
+            upto,
+            job,
+        } = request;
         let Some(Due::Pass(mut plan)) = self.compaction_due(group, now, upto) else {
             return;
         };
         plan.stamp = self.stamp_at(now);
-        match pass::run(self, &plan).await {
+        match pass::run(self, &plan, job).await {
             Ok(()) => self.with(|c| {
                 c.stats.compaction.passes += 1;
                 if let Some(state) = c.groups.get_mut(&group) {

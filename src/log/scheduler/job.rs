@@ -1,0 +1,340 @@
+//! The handles through which the tasks of a core wait for their turns at the disk.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+
+use corelog_base::{GroupId, Monotonic};
+use corelog_rt::local::Sender;
+use corelog_rt::{Credits, Elapsed, Runtime, Shared, oneshot, timeout};
+
+use super::budget::DiskBudget;
+use super::pacer::{Demand, PIECE_BYTES_MAX, Pacer};
+use super::speed::Operation;
+use super::work::{Urgency, WorkKind, WorkSample};
+
+/// The scheduler of one core's background work. Clones share their state.
+#[derive(Clone)]
+pub(crate) struct DiskScheduler {
+    rt: Runtime,
+    state: Shared<SchedulerState>,
+}
+
+struct SchedulerState {
+    pacer: Pacer,
+    /// One job per kind waits for the budget at a time, so kinds and cores take turns there.
+    budget_queues: [Credits; WorkKind::ALL.len()],
+    /// The group of each [`HurryGuard`] that lives.
+    hurried_groups: Vec<GroupId>,
+    /// The jobs that wait for a turn. They are woken by dropping these.
+    sleepers: Vec<Sender<()>>,
+    samples: [WorkSample; WorkKind::ALL.len()],
+}
+
+impl DiskScheduler {
+    pub(crate) fn new(rt: Runtime, budget: Arc<DiskBudget>) -> Self {
+        let state = Shared::new(SchedulerState {
+            pacer: Pacer::new(budget),
+            budget_queues: WorkKind::ALL.map(|_| Credits::new(1)),
+            hurried_groups: Vec::new(),
+            sleepers: Vec::new(),
+            samples: Default::default(),
+        });
+        Self { rt, state }
+    }
+
+    /// Takes the log's latest state. Jobs that are no longer paced by it stop waiting at once.
+    pub(crate) fn set_demand(&self, demand: Demand, now: Monotonic) {
+        self.state.with(|state| {
+            let paced = |pacer: &Pacer| WorkKind::ALL.map(|kind| pacer.is_paced(kind));
+            let before = paced(&state.pacer);
+            state.pacer.set_demand(demand, now);
+            if paced(&state.pacer) != before {
+                state.sleepers.clear();
+            }
+        });
+    }
+
+    /// Begins a job. It names its `group` if other tasks may have to wait for it: see [`Self::hurry`].
+    pub(crate) fn job(&self, kind: WorkKind, group: Option<GroupId>, urgency: Urgency) -> DiskJob {
+        self.with_pacer(|pacer, now| pacer.begin_job(kind, now));
+        DiskJob(Rc::new(JobState {
+            scheduler: self.clone(),
+            kind,
+            group,
+            urgency: Cell::new(urgency),
+            backlog_bytes: Cell::new(0),
+        }))
+    }
+
+    /// Lets the jobs of a group run at full speed until the guard is dropped.
+    pub(crate) fn hurry(&self, group: GroupId) -> HurryGuard<'_> {
+        self.state.with(|state| {
+            state.hurried_groups.push(group);
+            state.sleepers.clear();
+        });
+        HurryGuard {
+            scheduler: self,
+            group,
+        }
+    }
+
+    /// Whether this kind yields to producers at present.
+    pub(crate) fn is_paced(&self, kind: WorkKind) -> bool {
+        self.state.with(|state| state.pacer.is_paced(kind))
+    }
+
+    pub(crate) fn job_count(&self, kind: WorkKind) -> u32 {
+        self.state.with(|state| state.pacer.job_count(kind))
+    }
+
+    /// How many jobs of a kind should use the disk at a time. None if the kind is not paced.
+    pub(crate) fn jobs_max(&self, kind: WorkKind) -> Option<u32> {
+        self.with_pacer(|pacer, now| pacer.is_paced(kind).then(|| pacer.jobs_max(kind, now)))
+    }
+
+    /// Wraps a task, and records for how long each of its steps holds the core.
+    pub(crate) fn timed<F: Future>(
+        &self,
+        kind: WorkKind,
+        task: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        let Self { rt, state } = self.clone();
+        let mut task = Box::pin(task);
+        poll_fn(move |cx| {
+            let began = rt.now();
+            let polled = task.as_mut().poll(cx);
+            let held = rt.now().since(began);
+            state.with(|state| state.samples[kind as usize].record_step(held));
+            polled
+        })
+    }
+
+    /// Returns the metrics of each kind, in the order of [`WorkKind::ALL`], and resets the counts.
+    pub(crate) fn take_samples(&self) -> [WorkSample; WorkKind::ALL.len()] {
+        self.state.with(|state| {
+            WorkKind::ALL.map(|kind| WorkSample {
+                backlog_bytes: state.pacer.backlog_bytes(kind),
+                ..std::mem::take(&mut state.samples[kind as usize])
+            })
+        })
+    }
+
+    fn with_pacer<O>(&self, visit: impl FnOnce(&mut Pacer, Monotonic) -> O) -> O {
+        let now = self.rt.now();
+        self.state.with(|state| visit(&mut state.pacer, now))
+    }
+
+    async fn sleep_until(&self, time: Monotonic) {
+        let left = time.since(self.rt.now());
+        if !left.is_zero() {
+            self.rt.sleep(left).await;
+        }
+    }
+}
+
+/// Marks that a task waits for the jobs of a group.
+#[must_use]
+pub(crate) struct HurryGuard<'a> {
+    scheduler: &'a DiskScheduler,
+    group: GroupId,
+}
+
+impl Drop for HurryGuard<'_> {
+    fn drop(&mut self) {
+        self.scheduler.state.with(|state| {
+            let groups = &mut state.hurried_groups;
+            let at = groups.iter().position(|group| *group == self.group);
+            groups.swap_remove(at.expect("each guard has an entry"));
+        });
+    }
+}
+
+/// One task's background work, which takes a [`DiskTurn`] per piece. It ends with its last clone.
+#[derive(Clone)]
+pub(crate) struct DiskJob(Rc<JobState>);
+
+struct JobState {
+    scheduler: DiskScheduler,
+    kind: WorkKind,
+    group: Option<GroupId>,
+    urgency: Cell<Urgency>,
+    /// This job's part of its kind's backlog.
+    backlog_bytes: Cell<u64>,
+}
+
+impl DiskJob {
+    pub(crate) fn kind(&self) -> WorkKind {
+        self.0.kind
+    }
+
+    /// Changes the urgency from the next turn on.
+    pub(crate) fn set_urgency(&self, urgency: Urgency) {
+        self.0.urgency.set(urgency);
+    }
+
+    /// Whether the job has [`Urgency::Background`].
+    pub(crate) fn is_in_background(&self) -> bool {
+        self.0.urgency.get() == Urgency::Background
+    }
+
+    pub(crate) fn is_paced(&self) -> bool {
+        let job = &*self.0;
+        self.is_in_background()
+            && job.scheduler.state.with(|state| {
+                let is_hurried = |group| state.hurried_groups.contains(&group);
+                state.pacer.is_paced(job.kind) && !job.group.is_some_and(is_hurried)
+            })
+    }
+
+    /// Declares that at least so many bytes are left to do.
+    pub(crate) fn raise_backlog_to(&self, bytes: u64) {
+        let job = &*self.0;
+        let more = bytes.saturating_sub(job.backlog_bytes.get());
+        job.backlog_bytes.update(|backlog| backlog + more);
+        let state = &job.scheduler.state;
+        state.with(|state| state.pacer.add_backlog(job.kind, more));
+    }
+
+    /// Moves a part of the backlog to a new background job, which belongs to no group.
+    pub(crate) fn split_off(&self, bytes: u64) -> Self {
+        let moved = bytes.min(self.0.backlog_bytes.get());
+        self.0.backlog_bytes.update(|backlog| backlog - moved);
+        let other = self.0.scheduler.job(self.0.kind, None, Urgency::Background);
+        other.0.backlog_bytes.set(moved);
+        other
+    }
+
+    /// Waits until the next piece may start. The piece has `bytes_max`, or a smaller multiple of
+    /// every alignment. [`Operation::Metadata`] is never divided. Cancel-safe.
+    pub(crate) async fn turn(&self, operation: Operation, bytes_max: u64) -> DiskTurn<'_> {
+        let JobState {
+            scheduler, kind, ..
+        } = &*self.0;
+        let is_paced = self.is_paced();
+        let bytes = bytes_max.min(match operation {
+            Operation::Metadata => u64::MAX,
+            Operation::Truncate if !is_paced => u64::MAX,
+            _ if !is_paced => PIECE_BYTES_MAX,
+            _ => scheduler.with_pacer(|pacer, now| pacer.piece_bytes(*kind, operation, now)),
+        });
+        let mut is_reserved = false;
+        if is_paced {
+            let reservation = self.wait_for_budget(operation, bytes);
+            is_reserved = self.while_paced(reservation).await;
+        } else {
+            scheduler.with_pacer(|pacer, now| pacer.count_piece(*kind, bytes, now));
+        }
+        DiskTurn {
+            job: &self.0,
+            operation,
+            bytes,
+            is_reserved,
+        }
+    }
+
+    async fn wait_for_budget(&self, operation: Operation, bytes: u64) {
+        let scheduler = &self.0.scheduler;
+        let kind = self.0.kind;
+        let due = scheduler.with_pacer(|pacer, now| pacer.plan_piece(kind, bytes, now));
+        scheduler.sleep_until(due).await;
+        let queue = (scheduler.state).with(|state| state.budget_queues[kind as usize].clone());
+        let _first_in_queue = queue.take(1).await;
+        let start = scheduler.with_pacer(|pacer, now| pacer.reserve(kind, operation, bytes, now));
+        scheduler.sleep_until(start).await;
+    }
+
+    /// Runs `wait` for as long as this job is paced. Returns whether it has ended by itself.
+    async fn while_paced(&self, wait: impl Future<Output = ()>) -> bool {
+        let mut wait = pin!(wait);
+        while self.is_paced() {
+            let (sleeper, mut woken) = oneshot();
+            self.0.scheduler.state.with(|state| {
+                state.sleepers.retain(|other| !other.is_abandoned());
+                state.sleepers.push(sleeper);
+            });
+            let has_ended = poll_fn(|cx| match wait.as_mut().poll(cx) {
+                Poll::Ready(()) => Poll::Ready(true),
+                Poll::Pending => Pin::new(&mut woken).poll(cx).map(|_| false),
+            });
+            if has_ended.await {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl Drop for JobState {
+    fn drop(&mut self) {
+        self.scheduler.with_pacer(|pacer, now| {
+            pacer.remove_backlog(self.kind, self.backlog_bytes.get());
+            pacer.end_job(self.kind, now);
+        });
+    }
+}
+
+/// The permission to run one piece of a job now.
+#[must_use]
+pub(crate) struct DiskTurn<'a> {
+    job: &'a JobState,
+    operation: Operation,
+    bytes: u64,
+    /// The piece has reserved the disk, so its duration shows the disk's speed.
+    is_reserved: bool,
+}
+
+impl DiskTurn<'_> {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Runs the piece's I/O, and measures it.
+    pub(crate) async fn run<T>(self, io: impl Future<Output = T>) -> T {
+        let DiskScheduler { rt, state } = &self.job.scheduler;
+        let began = rt.now();
+        let limit = state.with(|state| state.pacer.overdue_after(self.operation, self.bytes));
+        let mut io = pin!(io);
+        let outcome = match timeout(rt, limit, io.as_mut()).await {
+            Ok(outcome) => outcome,
+            Err(Elapsed) => {
+                let _overdue = OverduePiece::begin(self.job);
+                io.await
+            }
+        };
+        let ended = rt.now();
+        // A request that has hung says nothing of the speed, and may be the first sample.
+        let took = ended.since(began).min(limit);
+        let cleared_bytes = self.bytes.min(self.job.backlog_bytes.get());
+        self.job.backlog_bytes.update(|left| left - cleared_bytes);
+        state.with(|state| {
+            if self.is_reserved {
+                state
+                    .pacer
+                    .record_piece(self.operation, self.bytes, took, ended);
+            }
+            state.pacer.remove_backlog(self.job.kind, cleared_bytes);
+            state.samples[self.job.kind as usize].done_bytes += self.bytes;
+        });
+        outcome
+    }
+}
+
+/// Counts a piece as overdue until it is dropped.
+struct OverduePiece<'a>(&'a JobState);
+
+impl<'a> OverduePiece<'a> {
+    fn begin(job: &'a JobState) -> Self {
+        (job.scheduler).with_pacer(|pacer, now| pacer.begin_overdue(job.kind, now));
+        Self(job)
+    }
+}
+
+impl Drop for OverduePiece<'_> {
+    fn drop(&mut self) {
+        (self.0.scheduler).with_pacer(|pacer, now| pacer.end_overdue(self.0.kind, now));
+    }
+}

@@ -1,0 +1,322 @@
+//! Decides how large the next piece of background work is, and when it starts. It does no I/O.
+//!
+//! Each kind of work has a *target rate*, which follows the core's inflow and the kind's backlog.
+//! Settling and journal growth run at that rate, so they are spread evenly. For the other kinds it
+//! is a minimum, and they take all of the budget that is left.
+//!
+//! The *lag* of a kind is the time by which it is behind its target. With the lag, its pieces grow
+//! and overlap. So a disk at its limit gets large writes, with which it is fastest.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use corelog_base::Monotonic;
+
+use super::budget::{DiskBudget, RESERVATION_MAX};
+use super::speed::{Operation, PIECE_BYTES_MIN, bytes_in, bytes_per_second, time_for};
+use super::work::WorkKind;
+
+/// Each time a kind lags by this much more, its pieces grow by their first size, and one more of
+/// them may be at the disk at a time.
+pub(crate) const LAG_STEP: Duration = Duration::from_millis(25);
+/// A longer lag is not made up for. The backlog still raises the target rate.
+const LAG_MAX: Duration = Duration::from_millis(500);
+/// A piece is overdue after this many times its expected duration, and `LAG_STEP` more.
+const OVERDUE_FACTOR: u32 = 4;
+/// The size of a piece that is not paced. It bounds buffers.
+pub(super) const PIECE_BYTES_MAX: u64 = 8 << 20;
+/// A piece may be as large as this many frames, because producers wait for two frames anyway: the
+/// one in flight, and their own.
+const FRAMES_PER_PIECE: u64 = 2;
+/// Beside the slowest producers, a target rate is the higher of a part of the disk's rate and a
+/// fixed one. So no piece is planned far ahead when the load rises.
+const DISK_RATE_DIVISOR: u64 = 64;
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// The target rates clear these backlogs within so many seconds.
+const SETTLING_SECONDS: u64 = 8;
+const COMPACTION_SECONDS: u64 = 60;
+/// The inflow is sampled this often, and averaged over `INFLOW_WINDOW`.
+const INFLOW_INTERVAL: Duration = Duration::from_millis(20);
+const INFLOW_WINDOW: Duration = Duration::from_millis(200);
+
+/// The state of a core's log, as far as it concerns the pace of background work.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Demand {
+    /// Producers write to some core of this node.
+    pub has_producers: bool,
+    pub is_stopping: bool,
+    /// The disk is at its reserve.
+    pub is_disk_full: bool,
+    /// A frame waits for room in the journal.
+    pub is_journal_blocked: bool,
+    /// A frame would wait soon, unless the journal grows.
+    pub is_journal_nearly_full: bool,
+    /// A producer waits for memory.
+    pub has_memory_pressure: bool,
+    pub unsettled_bytes: u64,
+    pub unsettled_bytes_max: u64,
+    /// All that was written to the journal since the start.
+    pub journaled_bytes: u64,
+    /// All that runs have written around the journal since the start.
+    pub run_bytes: u64,
+    /// The mean size of the latest frames.
+    pub frame_bytes: u64,
+}
+
+/// The pace of all background work on one core.
+pub(super) struct Pacer {
+    budget: Arc<DiskBudget>,
+    demand: Demand,
+    journal_inflow: Inflow,
+    run_inflow: Inflow,
+    kinds: [Progress; WorkKind::ALL.len()],
+}
+
+/// How far one kind of work is, compared with its target rate.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    /// When the next piece should start. It lies in the past by the kind's lag.
+    due: Monotonic,
+    jobs: u32,
+    /// Pieces that take far longer than expected. Their jobs count as idle, because a faster pace
+    /// of the others would not make up for them.
+    overdue_pieces: u32,
+    idle_since: Monotonic,
+    backlog_bytes: u64,
+}
+
+impl Progress {
+    fn is_idle(&self) -> bool {
+        self.jobs <= self.overdue_pieces
+    }
+
+    /// Applies a change that may begin or end an idle time.
+    fn update(&mut self, now: Monotonic, change: impl FnOnce(&mut Self)) {
+        if self.is_idle() {
+            // Idle time adds no lag. It also shows that the kind keeps up, so the lag shrinks by it.
+            let idle = now.since(self.idle_since);
+            self.due = self.due.max(now.min(self.due + 2 * idle));
+        }
+        self.idle_since = now;
+        change(self);
+    }
+}
+
+impl Pacer {
+    pub(super) fn new(budget: Arc<DiskBudget>) -> Self {
+        Self {
+            budget,
+            demand: Demand::default(),
+            journal_inflow: Inflow::default(),
+            run_inflow: Inflow::default(),
+            kinds: Default::default(),
+        }
+    }
+
+    pub(super) fn set_demand(&mut self, demand: Demand, now: Monotonic) {
+        self.journal_inflow.update(demand.journaled_bytes, now);
+        self.run_inflow.update(demand.run_bytes, now);
+        self.demand = demand;
+    }
+
+    /// Whether this kind yields to producers at present.
+    pub(super) fn is_paced(&self, kind: WorkKind) -> bool {
+        let demand = &self.demand;
+        let is_awaited = match kind {
+            // The last quarter of the memory takes what arrives until the settler is at full speed.
+            WorkKind::Settling => {
+                demand.is_disk_full
+                    || demand.has_memory_pressure
+                    || demand.unsettled_bytes >= demand.unsettled_bytes_max / 4 * 3
+            }
+            WorkKind::JournalGrowth => demand.is_disk_full || demand.is_journal_blocked,
+            // A deletion holds its group, which the settler may need.
+            WorkKind::Deletion => !self.is_paced(WorkKind::Settling),
+            WorkKind::Compaction => demand.is_disk_full,
+            WorkKind::Scrubbing | WorkKind::Repair | WorkKind::ColdRead => false,
+        };
+        demand.has_producers && !demand.is_stopping && !is_awaited
+    }
+
+    pub(super) fn begin_job(&mut self, kind: WorkKind, now: Monotonic) {
+        self.kinds[kind as usize].update(now, |progress| progress.jobs += 1);
+    }
+
+    pub(super) fn end_job(&mut self, kind: WorkKind, now: Monotonic) {
+        self.kinds[kind as usize].update(now, |progress| progress.jobs -= 1);
+    }
+
+    pub(super) fn job_count(&self, kind: WorkKind) -> u32 {
+        self.kinds[kind as usize].jobs
+    }
+
+    /// How long a piece may take until it is overdue.
+    pub(super) fn overdue_after(&self, operation: Operation, bytes: u64) -> Duration {
+        let expected = self.budget.speed.piece_time(operation, bytes);
+        RESERVATION_MAX.min(LAG_STEP + OVERDUE_FACTOR * expected)
+    }
+
+    pub(super) fn begin_overdue(&mut self, kind: WorkKind, now: Monotonic) {
+        self.kinds[kind as usize].update(now, |progress| progress.overdue_pieces += 1);
+    }
+
+    pub(super) fn end_overdue(&mut self, kind: WorkKind, now: Monotonic) {
+        self.kinds[kind as usize].update(now, |progress| progress.overdue_pieces -= 1);
+    }
+
+    /// How many jobs of a paced kind may use the disk at a time.
+    pub(super) fn jobs_max(&self, kind: WorkKind, now: Monotonic) -> u32 {
+        self.boost(kind, now) + self.kinds[kind as usize].overdue_pieces
+    }
+
+    pub(super) fn add_backlog(&mut self, kind: WorkKind, bytes: u64) {
+        self.kinds[kind as usize].backlog_bytes += bytes;
+    }
+
+    pub(super) fn remove_backlog(&mut self, kind: WorkKind, bytes: u64) {
+        self.kinds[kind as usize].backlog_bytes -= bytes;
+    }
+
+    pub(super) fn backlog_bytes(&self, kind: WorkKind) -> u64 {
+        self.kinds[kind as usize].backlog_bytes
+    }
+
+    /// The size of the next paced piece: a multiple of every alignment.
+    pub(super) fn piece_bytes(&self, kind: WorkKind, operation: Operation, now: Monotonic) -> u64 {
+        let level_bytes = (self.budget.speed.piece_bytes(operation))
+            .max(FRAMES_PER_PIECE * self.demand.frame_bytes)
+            .clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
+        let bytes = PIECE_BYTES_MAX.min(level_bytes * u64::from(self.boost(kind, now)));
+        // The fixed time of a request makes a small piece show a rate that is too low. So a quarter
+        // of a unit is rounded up, or else pieces would never grow.
+        (bytes + PIECE_BYTES_MIN / 4 * 3) / PIECE_BYTES_MIN * PIECE_BYTES_MIN
+    }
+
+    /// The factor by which the pieces of a kind grow and overlap, because it lags.
+    fn boost(&self, kind: WorkKind, now: Monotonic) -> u32 {
+        1 + self.lag(kind, now).div_duration_f64(LAG_STEP) as u32
+    }
+
+    /// Counts a paced piece against its kind's target rate. Returns when the piece may
+    /// [reserve](Self::reserve) the disk.
+    pub(super) fn plan_piece(&mut self, kind: WorkKind, bytes: u64, now: Monotonic) -> Monotonic {
+        let is_spread = kind == WorkKind::Settling
+            || kind == WorkKind::JournalGrowth && !self.demand.is_journal_nearly_full;
+        if !is_spread || bytes == 0 {
+            self.count_piece(kind, bytes, now);
+            return now;
+        }
+        let next_due = self.due_after(kind, bytes, now);
+        std::mem::replace(&mut self.kinds[kind as usize].due, next_due).max(now)
+    }
+
+    /// Counts a piece that may exceed the target rate. It shortens the lag, and delays no later piece.
+    pub(super) fn count_piece(&mut self, kind: WorkKind, bytes: u64, now: Monotonic) {
+        let next_due = self.due_after(kind, bytes, now).min(now);
+        let progress = &mut self.kinds[kind as usize];
+        progress.due = progress.due.max(next_due);
+    }
+
+    /// Takes the time for a piece from the budget of all cores. Returns when the piece starts.
+    pub(super) fn reserve(
+        &self,
+        kind: WorkKind,
+        operation: Operation,
+        bytes: u64,
+        now: Monotonic,
+    ) -> Monotonic {
+        let length = self.budget.speed.piece_time(operation, bytes) / self.boost(kind, now);
+        self.budget.reserve(length, now)
+    }
+
+    /// Records how long a paced piece took.
+    pub(super) fn record_piece(
+        &self,
+        operation: Operation,
+        bytes: u64,
+        took: Duration,
+        now: Monotonic,
+    ) {
+        self.budget.record_piece(operation, bytes, took, now);
+    }
+
+    /// The target rate in bytes per second. None if one piece per round of the budget is enough.
+    fn target_rate(&self, kind: WorkKind) -> Option<u64> {
+        let journaled = self.journal_inflow.bytes_per_second;
+        let inflow = journaled + self.run_inflow.bytes_per_second;
+        let rate = match kind {
+            WorkKind::Settling => {
+                // Many partitions keep half of the memory in use. From there the rate rises, to
+                // three times as much where pacing ends.
+                let unsettled_bytes = self.demand.unsettled_bytes;
+                let used = unsettled_bytes as f64 / self.demand.unsettled_bytes_max.max(1) as f64;
+                let factor = 1.0 + 8.0 * (used - 0.5).max(0.0);
+                // Partitions with the same load are due together. The quarter keeps their queue short.
+                ((journaled + journaled / 4 + unsettled_bytes / SETTLING_SECONDS) as f64 * factor)
+                    as u64
+            }
+            // Zeros go ahead of the frames in the current file, and into the next file.
+            WorkKind::JournalGrowth => 2 * journaled,
+            // A pass reads a new record twice and writes it once, and as much again for old ones.
+            WorkKind::Compaction => (self.backlog_bytes(kind) / COMPACTION_SECONDS).min(6 * inflow),
+            // Readers and retention have to gain on the producers.
+            WorkKind::Repair | WorkKind::ColdRead | WorkKind::Deletion => inflow + inflow / 2,
+            WorkKind::Scrubbing => return None,
+        };
+        let disk_rate = self.budget.speed.write_rate();
+        Some(
+            rate.max(disk_rate / DISK_RATE_DIVISOR)
+                .max(BYTES_PER_SECOND_MIN),
+        )
+    }
+
+    fn lag(&self, kind: WorkKind, now: Monotonic) -> Duration {
+        let progress = &self.kinds[kind as usize];
+        if progress.is_idle() || self.target_rate(kind).is_none() {
+            return Duration::ZERO;
+        }
+        now.since(progress.due).min(LAG_MAX)
+    }
+
+    fn due_after(&self, kind: WorkKind, bytes: u64, now: Monotonic) -> Monotonic {
+        let due = self.kinds[kind as usize].due;
+        let dropped_lag = now.since(due).saturating_sub(LAG_MAX);
+        let rate = self.target_rate(kind);
+        rate.map_or(now, |rate| due + dropped_lag + time_for(bytes, rate))
+    }
+}
+
+/// A moving average of the bytes per second that a core appends.
+#[derive(Default)]
+struct Inflow {
+    bytes_per_second: u64,
+    sampled_at: Monotonic,
+    sampled_bytes: u64,
+}
+
+impl Inflow {
+    fn update(&mut self, total_bytes: u64, now: Monotonic) {
+        let passed = now.since(self.sampled_at);
+        if passed < INFLOW_INTERVAL {
+            return;
+        }
+        let new_bytes = total_bytes - self.sampled_bytes;
+        // On a fast disk, a step in the load would fill the memory before a long average follows.
+        let is_step = new_bytes > 2 * bytes_in(passed, self.bytes_per_second);
+        let window = if is_step {
+            2 * INFLOW_INTERVAL
+        } else {
+            INFLOW_WINDOW
+        };
+        let bytes = new_bytes + bytes_in(window.saturating_sub(passed), self.bytes_per_second);
+        *self = Self {
+            bytes_per_second: bytes_per_second(bytes, passed.max(window)),
+            sampled_at: now,
+            sampled_bytes: total_bytes,
+        };
+    }
+}
+
+#[cfg(test)]
+#[path = "pacer_test.rs"]
+mod tests;

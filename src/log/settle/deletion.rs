@@ -1,0 +1,96 @@
+//! Deletes the files of segments without holding up the disk.
+//!
+//! A file system that discards freed blocks keeps the disk busy for up to a second per GiB. So
+//! while producers write, a large file is unlinked first, and then truncated piece by piece.
+
+use std::path::Path;
+
+use corelog_base::GroupId;
+use corelog_rt::{File, OpenMode};
+
+use crate::Log;
+use crate::codec::round_down;
+use crate::scheduler::{DiskJob, Operation, Urgency, WorkKind};
+use crate::segment::meta::SegmentMeta;
+
+/// A smaller file is deleted at once. Pieces would save less than the flush of its folder costs.
+const GRADUAL_BYTES_MIN: u64 = 512 << 10;
+/// No paced trim begins beside this many deletions. Each keeps a file open or a group held.
+const PACED_JOBS_MAX: u32 = 4;
+
+/// The deletion of some segments of a group that the caller holds.
+pub(crate) struct SegmentDeletion<'a> {
+    log: &'a Log,
+    job: DiskJob,
+}
+
+impl<'a> SegmentDeletion<'a> {
+    /// Whether another deletion should begin now.
+    pub(super) fn may_begin(log: &Log) -> bool {
+        let kind = WorkKind::Deletion;
+        !log.scheduler.is_paced(kind) || log.scheduler.job_count(kind) < PACED_JOBS_MAX
+    }
+
+    pub(crate) fn begin(log: &'a Log, group: GroupId, segments: &[SegmentMeta]) -> Self {
+        let job = log
+            .scheduler
+            .job(WorkKind::Deletion, Some(group), Urgency::Background);
+        job.raise_backlog_to(segments.iter().map(|segment| segment.bytes).sum());
+        Self { log, job }
+    }
+
+    /// Removes the file of a segment that the group no longer lists. Its space may come back later.
+    pub(crate) async fn delete(&self, path: &Path, bytes: u64) {
+        let log = self.log;
+        let is_gradual = self.job.is_paced() && bytes >= GRADUAL_BYTES_MIN;
+        if is_gradual && let Ok(file) = log.rt.open(path, OpenMode::ReadWrite).await {
+            let turn = self.job.turn(Operation::Metadata, 0).await;
+            if turn.run(unlink_durably(log, path, &file)).await {
+                self.free(file, bytes).await;
+            }
+            return;
+        }
+        let turn = self.job.turn(Operation::Metadata, bytes).await;
+        turn.run(log.unlink(path)).await;
+    }
+
+    /// Frees a file's blocks. If that can be left to another task, the group is not held meanwhile.
+    async fn free(&self, file: File, bytes: u64) {
+        if self.log.scheduler.job_count(WorkKind::Deletion) > PACED_JOBS_MAX {
+            return truncate(&self.job, file, bytes).await;
+        }
+        let job = self.job.split_off(bytes);
+        let wake_settler = self.log.wake.settle.clone();
+        self.log.start_work(WorkKind::Deletion, async move {
+            truncate(&job, file, bytes).await;
+            drop(job);
+            wake_settler.notify();
+        });
+    }
+}
+
+/// Removes the name of an open file, and returns whether the file may be truncated. It must have no
+/// other name, such as a backup's hard link, and no power loss may bring this one back.
+async fn unlink_durably(log: &Log, path: &Path, file: &File) -> bool {
+    log.unlink(path).await;
+    let folder = path.parent().expect("a segment is in a folder");
+    if let Err(error) = log.rt.sync_dir(folder).await {
+        tracing::warn!("flush {} after a deletion: {error}", folder.display());
+        return false;
+    }
+    file.is_unlinked()
+}
+
+/// Shortens a file until it is empty. After an error or a kill, closing it frees the rest.
+async fn truncate(job: &DiskJob, file: File, mut bytes: u64) {
+    while bytes > 0 {
+        let turn = job.turn(Operation::Truncate, bytes).await;
+        bytes -= turn.bytes();
+        // A file system has to rewrite a block that is cut in the middle.
+        let length = round_down(bytes, u64::from(file.alignment()));
+        if let Err(error) = turn.run(file.set_len(length)).await {
+            tracing::warn!("truncate a deleted segment: {error}");
+            return;
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The latency of a producer at three nodes, each of which has a network volume of its own.
+
+use std::time::Duration;
+
+use corelog_base::NodeId;
+use corelog_log::{JournalOptions, Options};
+use corelog_sim::DiskProfile;
+
+use super::node::Node;
+use super::steady::{Felt, Load, create_topic, on_three_nodes_with};
+use crate::placement::DIR;
+
+const DISK: DiskProfile = DiskProfile::NETWORK_VOLUME;
+const PARTITIONS: i32 = 100;
+const BATCH_BYTES: usize = 16_000;
+/// By then the journals have wrapped, and the backlog is level.
+const WARM_UP: Duration = Duration::from_secs(7);
+const MEASURED: Duration = Duration::from_secs(3);
+
+/// Produces to partitions with three replicas, at half of the rate that the disks allow.
+pub fn tail(seed: u64) -> Felt {
+    let equip = |node: &mut Node| {
+        node.host.disk(|disk| disk.set_profile(DISK));
+        node.log = Some(Options {
+            dir: DIR.into(),
+            journal: JournalOptions {
+                file_bytes: 128 << 20,
+                ..JournalOptions::default()
+            },
+            // Half of the default, as the journal's files are.
+            unsettled_bytes_max: 96 << 20,
+            tail_cache_bytes_max: 1 << 20,
+            ..Options::default()
+        });
+    };
+    on_three_nodes_with(seed, equip, async |cluster, _| {
+        let replicas = |partition| Vec::from([0, 1, 2].map(|at| NodeId((partition + at) % 3)));
+        let keys = create_topic(&cluster, "wide", (0..PARTITIONS).map(replicas), &[]).await;
+        let [warm_up, measured] = [(); 2].map(|()| {
+            let mut load = Load::new(&cluster, &keys, BATCH_BYTES);
+            // Each byte is written twice, so half of the rate is a quarter of the bandwidth.
+            load.every = 4 * DISK.transfer_time(BATCH_BYTES as u64);
+            load
+        });
+        warm_up.during(cluster.rt.sleep(WARM_UP)).await;
+        measured.during(cluster.rt.sleep(MEASURED)).await;
+        measured.felt()
+    })
+}

@@ -1,0 +1,288 @@
+//! Background work hardly delays producers, on disks whose flushes wait for the bytes ahead of them.
+//!
+//! Latencies are counted in flushes. A batch waits for the frame in flight and for its own, and
+//! each of the two may wait for a piece of background work. So four flushes are the aim.
+
+mod node;
+
+use std::time::Duration;
+
+use corelog_base::{LogStart, Offset, PartitionIndex};
+use corelog_log::{CompactionConfig, GroupConfig, Read, WorkKind};
+use corelog_record::batches;
+use corelog_sim::{DiskProfile, Simulated};
+use node::{BATCH_BYTES, MB, Node, PARTITIONS, TOPIC, group, run};
+
+const DISKS: [DiskProfile; 3] = [
+    DiskProfile::NVME,
+    DiskProfile::NETWORK_VOLUME,
+    DiskProfile::HARD_DISK,
+];
+const FLUSHES_MAX: f64 = 4.0;
+/// The usual load, as a share of the disk's rate.
+const LOAD: f64 = 0.125;
+/// A settler that keeps up leaves less in memory: a quarter more than a cycle per partition.
+const LEVEL_BYTES: u64 = PARTITIONS * (5 << 20);
+/// The partition that gets no load.
+const OLD: u64 = PARTITIONS;
+
+/// Produces until each partition has been settled once.
+async fn warm_up(node: &Node, load: f64) {
+    node.produce(120 * MB, load).await;
+}
+
+fn check_steady_load(cores: u16) {
+    for disk in DISKS {
+        run(disk, cores, async |node| {
+            warm_up(&node, LOAD).await;
+            // The journals grow, and then they wrap.
+            assert!(node.produce(360 * MB, LOAD).await <= FLUSHES_MAX);
+            assert!(node.unsettled_bytes() < LEVEL_BYTES);
+        });
+    }
+}
+
+#[test]
+fn the_tail_is_flat_on_one_core() {
+    check_steady_load(1);
+}
+
+#[test]
+fn the_tail_is_flat_on_sixteen_cores() {
+    check_steady_load(16);
+}
+
+/// This also shows that the other tests can fail.
+#[test]
+fn nothing_is_paced_without_producers() {
+    for disk in DISKS {
+        run(disk, 1, async |node| {
+            node.set_producers(false);
+            assert!(node.produce(240 * MB, LOAD).await > FLUSHES_MAX);
+        });
+    }
+}
+
+#[test]
+fn the_pace_follows_a_step_in_the_load() {
+    run(DiskProfile::NETWORK_VOLUME, 2, async |node| {
+        warm_up(&node, LOAD / 8.0).await;
+        assert!(node.produce(240 * MB, 1.5 * LOAD).await <= FLUSHES_MAX);
+        assert!(node.unsettled_bytes() < LEVEL_BYTES);
+    });
+}
+
+#[test]
+fn pieces_follow_a_disk_that_becomes_ten_times_slower() {
+    for flush_factor in [1, 10] {
+        run(DiskProfile::NETWORK_VOLUME, 2, async move |mut node| {
+            warm_up(&node, LOAD / 10.0).await;
+            node.disk.flush *= flush_factor;
+            node.disk.bytes_per_second /= 10;
+            node.rt.host().disk(|disk| disk.set_profile(node.disk));
+            assert!(node.produce(240 * MB, LOAD).await <= FLUSHES_MAX);
+            assert!(node.unsettled_bytes() < LEVEL_BYTES);
+        });
+    }
+}
+
+#[test]
+fn a_write_that_hangs_holds_up_no_other_partition() {
+    run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
+        warm_up(&node, LOAD).await;
+        let folder = format!("/data/topics/{TOPIC}/3");
+        node.rt.host().disk(|disk| disk.held.push(folder.into()));
+        assert!(node.produce(120 * MB, LOAD).await <= FLUSHES_MAX);
+        assert!(node.unsettled_bytes() < LEVEL_BYTES);
+    });
+}
+
+/// Each byte is written twice, so half of the disk's rate is the limit.
+#[test]
+fn settling_keeps_up_near_the_limit_of_the_disk() {
+    for disk in DISKS {
+        run(disk, 2, async |node| {
+            node.produce(400 * MB, LOAD).await;
+            node.produce(400 * MB, 0.45).await;
+            assert!(node.unsettled_bytes() < LEVEL_BYTES * 3 / 2);
+        });
+    }
+}
+
+/// Writes to the partition [`OLD`] at full speed.
+async fn fill_old(node: &Node, bytes: u64) {
+    node.set_producers(false);
+    for _ in 0..bytes / BATCH_BYTES {
+        node.append(OLD);
+        node.rt
+            .sleep(node.disk.transfer_time(4 * BATCH_BYTES))
+            .await;
+    }
+    node.set_producers(true);
+}
+
+/// Reads the partition [`OLD`] as a consumer does, again and again.
+async fn read_old(node: Node) {
+    let log = node.log(OLD);
+    let mut from = Offset(0);
+    loop {
+        let read = log.read(group(OLD), from, Offset(i64::MAX), 1 << 20, true);
+        let Read::Disk(plan) = read.unwrap() else {
+            from = Offset(0);
+            continue;
+        };
+        for part in plan.run_paced(log).await.unwrap() {
+            for (header, _) in batches(&part).map(Result::unwrap) {
+                assert_eq!(header.base_offset, from);
+                from = header.next_offset();
+            }
+        }
+    }
+}
+
+/// Checks that work which takes all that it gets leaves the producers' p99 below its double.
+fn check_beside(kind: WorkKind, start: fn(&Node)) {
+    for disk in DISKS {
+        run(disk, 2, async move |node| {
+            let compaction = CompactionConfig {
+                lag_min: Duration::ZERO,
+                lag_max: None,
+                dirty_ppm_min: 0,
+                delete_retention: Duration::ZERO,
+            };
+            let config = GroupConfig {
+                segment_bytes_max: 32 * MB,
+                compaction: Some(compaction),
+                ..GroupConfig::default()
+            };
+            node.log(OLD).configure(group(OLD), config);
+            fill_old(&node, 140 * MB).await;
+            node.produce(400 * MB, LOAD).await;
+            let alone = node.produce(60 * MB, LOAD).await;
+            start(&node);
+            assert!(node.produce(60 * MB, LOAD).await <= 2.0 * alone);
+            let disk_share = LOAD * node.take_done_bytes(kind) as f64 / (60 * MB) as f64;
+            println!("{kind:?} has {disk_share:.2} of the disk");
+            // Buffers have 1 MiB at most, so a hard disk spends much of its time on seeks.
+            let is_hard_disk = disk.flush == DiskProfile::HARD_DISK.flush;
+            assert!(disk_share >= if is_hard_disk { 0.2 } else { 0.4 });
+            assert!(node.unsettled_bytes() < LEVEL_BYTES);
+        });
+    }
+}
+
+#[test]
+fn a_reader_of_old_records_gets_much_of_the_disk_and_is_hardly_felt() {
+    check_beside(WorkKind::ColdRead, |node| {
+        node.rt.spawn(read_old(node.clone()))
+    });
+}
+
+#[test]
+fn a_compaction_gets_much_of_the_disk_and_is_hardly_felt() {
+    check_beside(WorkKind::Compaction, |node| {
+        let (node, rt) = (node.clone(), &node.rt);
+        rt.spawn(async move {
+            let log = node.log(OLD);
+            loop {
+                if let Some(start) = log.compact(group(OLD), node.rt.wall(), Offset(i64::MAX)) {
+                    log.set_start(group(OLD), start);
+                }
+                node.rt.sleep(10 * node.disk.flush).await;
+            }
+        });
+    });
+}
+
+#[test]
+fn a_reader_gains_on_fast_producers_and_the_scrubber_ends_its_pass() {
+    run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
+        fill_old(&node, 80 * MB).await;
+        node.logs[0].start_scrubber();
+        node.rt.spawn(read_old(node.clone()));
+        node.produce(1_000 * MB, 2.0 * LOAD).await;
+        assert!(node.take_done_bytes(WorkKind::ColdRead) > 1_200 * MB);
+        assert_eq!(node.logs[0].core_stats().scrub.passes, 1);
+    });
+}
+
+#[test]
+fn many_deletions_at_once_hold_up_neither_producers_nor_settling() {
+    run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
+        let log = node.log(0);
+        let set_segment_bytes = |segment_bytes_max| {
+            let config = GroupConfig {
+                segment_bytes_max,
+                ..GroupConfig::default()
+            };
+            (0..PARTITIONS).for_each(|at| log.configure(group(at), config.clone()));
+        };
+        set_segment_bytes(3 * BATCH_BYTES);
+        node.produce(60 * MB, LOAD / 8.0).await;
+        set_segment_bytes(1 << 30);
+        for id in (0..PARTITIONS).map(group) {
+            let last = log.last(id).unwrap();
+            let start = LogStart {
+                index: last.index,
+                term_before: last.term,
+                offset: last.next_offset.plus(-1),
+            };
+            log.set_start(id, start);
+        }
+        assert!(node.produce(400 * MB, LOAD).await <= FLUSHES_MAX);
+        assert!(node.take_done_bytes(WorkKind::Deletion) > 58 * MB);
+        assert!(node.unsettled_bytes() < LEVEL_BYTES);
+    });
+}
+
+/// The same pipeline is worth a second flush on a fast disk, and not on a slow one.
+#[test]
+fn the_choice_between_journal_and_run_follows_the_disk() {
+    for (disk, expects_runs) in [(DiskProfile::NVME, true), (DiskProfile::HARD_DISK, false)] {
+        run(disk, 1, async move |node| {
+            warm_up(&node, LOAD).await;
+            for _ in 0..50 {
+                (0..24).for_each(|_| node.append(0));
+                node.log(0).flush().await;
+            }
+            assert_eq!(
+                node.log(0).core_stats().bulk_bytes_written > 5 * MB,
+                expects_runs
+            );
+        });
+    }
+}
+
+/// Starts a cycle that would take a second, and checks that `action` doesn't wait for that.
+fn check_hurries(action: impl AsyncFnOnce(&Node) + 'static) {
+    run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
+        while node.take_done_bytes(WorkKind::Settling) == 0 {
+            node.append(0);
+            node.rt.sleep(Duration::from_millis(100)).await;
+        }
+        assert!(node.unsettled_bytes() > 3 * MB);
+        let began = node.rt.now();
+        action(&node).await;
+        assert!(node.rt.now().since(began) < Duration::from_millis(50));
+    });
+}
+
+#[test]
+fn a_task_that_needs_a_group_does_not_wait_for_the_pace_of_its_settling() {
+    check_hurries(async |node| {
+        let removal = node.log(0).remove_group(group(0), TOPIC, PartitionIndex(0));
+        removal.await.unwrap();
+    });
+}
+
+#[test]
+fn a_stop_does_not_wait_for_the_pace_of_settling() {
+    check_hurries(async |node| node.log(0).close().await.unwrap());
+}
+
+#[test]
+fn three_nodes_have_a_flat_tail_at_half_of_their_rate() {
+    let felt = corelog_workload::cluster::tail(1);
+    println!("{felt:?}");
+    assert!(felt.p99 <= 3 * felt.p50);
+}

@@ -1,0 +1,205 @@
+//! The logs of one node on a disk with a known speed, and a producer in an open loop.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::time::Duration;
+
+use corelog_base::{
+    CoreId, Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, Monotonic, PartitionIndex,
+    Term, TimestampMs, TopicId,
+};
+use corelog_log::{
+    DiskUsers, Event, GroupConfig, JournalId, JournalOptions, Log, NoCheckpoints, Options,
+    WorkKind, scan,
+};
+use corelog_record::{BatchBuilder, Codec};
+use corelog_rt::{Runtime, Shared};
+use corelog_sim::{DiskProfile, Sim, Simulated};
+
+pub(super) const TOPIC: TopicId = TopicId([3; 16]);
+pub(super) const PARTITIONS: u64 = 16;
+pub(super) const BATCH_BYTES: u64 = 16_000;
+pub(super) const MB: u64 = 1_000_000;
+/// The size of one file of each core's journal together. The journals wrap after three times that.
+const JOURNAL_FILES_BYTES: u64 = 128 << 20;
+
+#[derive(Clone)]
+pub(super) struct Node {
+    pub(super) rt: Runtime,
+    pub(super) disk: DiskProfile,
+    pub(super) logs: Vec<Log>,
+    producer: Shared<Producer>,
+}
+
+#[derive(Default)]
+struct Producer {
+    /// The batches that are not durable yet, each with the time at which it was appended.
+    in_flight: BTreeMap<GroupId, VecDeque<(LogIndex, Monotonic)>>,
+    latencies: Vec<Duration>,
+}
+
+/// Runs a scenario on a new node. The partition with the index [`PARTITIONS`] gets no load.
+pub(super) fn run(disk: DiskProfile, cores: u16, scenario: impl AsyncFnOnce(Node) + 'static) {
+    let options = corelog_sim::Options {
+        stalls_ppm: 0,
+        ..corelog_sim::Options::default()
+    };
+    let sim = Sim::new(1, options);
+    let host = sim.add_host();
+    host.disk(|simulated| simulated.set_profile(disk));
+    let rt = host.runtime(CoreId(0));
+    sim.block_on(&host, async move {
+        scenario(Node::start(rt, disk, cores).await).await;
+    });
+    sim.shut_down();
+}
+
+pub(super) fn group(partition: u64) -> GroupId {
+    GroupId(100 + partition)
+}
+
+impl Node {
+    async fn start(rt: Runtime, disk: DiskProfile, cores: u16) -> Self {
+        let file_bytes = JOURNAL_FILES_BYTES / u64::from(cores);
+        let options = Options {
+            dir: "/data".into(),
+            journal: JournalOptions {
+                file_bytes,
+                prewrite_bytes: file_bytes / 8,
+                ..JournalOptions::default()
+            },
+            tail_cache_bytes_max: 0,
+            ..Options::default()
+        };
+        let journals = Vec::from_iter((1..=u64::from(cores)).map(JournalId));
+        let found = scan(&rt, Path::new("/data"), &[]).await.unwrap();
+        let mut node = Self {
+            rt,
+            disk,
+            logs: Vec::new(),
+            producer: Shared::new(Producer::default()),
+        };
+        for (core, share) in (0..).zip(found.share_out(&journals, 1, |_| CoreId(0))) {
+            let rt = node.rt.host().runtime(CoreId(core));
+            let log = Log::open(rt.clone(), options.clone(), share, Box::new(NoCheckpoints));
+            let log = log.await.unwrap();
+            rt.spawn(node.clone().commit_what_is_durable(log.clone()));
+            node.logs.push(log);
+        }
+        for partition in 0..=PARTITIONS {
+            let index = PartitionIndex(partition as i32);
+            let log = node.log(partition);
+            let created = log.create_group(group(partition), TOPIC, index, GroupConfig::default());
+            created.unwrap();
+        }
+        // Until the first journal files have their zeros.
+        node.rt.sleep(Duration::from_secs(2)).await;
+        node.set_producers(true);
+        node
+    }
+
+    pub(super) fn log(&self, partition: u64) -> &Log {
+        &self.logs[partition as usize % self.logs.len()]
+    }
+
+    /// Reports to the logs whether producers write, as the broker does.
+    pub(super) fn set_producers(&self, producers: bool) {
+        // The second round shows each core what the others have reported.
+        for log in self.logs.iter().chain(&self.logs) {
+            log.exchange_load(DiskUsers {
+                producers,
+                ..DiskUsers::default()
+            });
+        }
+    }
+
+    async fn commit_what_is_durable(self, log: Log) {
+        loop {
+            for event in log.events().await {
+                let Event::Persisted { group, index, .. } = event else {
+                    continue;
+                };
+                log.commit(group, index);
+                self.producer.with(|producer| {
+                    let batches = producer.in_flight.entry(group).or_default();
+                    while let Some((_, sent)) = batches.pop_front_if(|batch| batch.0 <= index) {
+                        producer.latencies.push(self.rt.now().since(sent));
+                    }
+                });
+            }
+        }
+    }
+
+    /// Appends one batch, whose key no other batch of the partition has.
+    ///
+    /// # Panics
+    /// If a producer would have to wait for memory.
+    pub(super) fn append(&self, partition: u64) {
+        let log = self.log(partition);
+        let group = group(partition);
+        let last = log.last(group).unwrap();
+        let mut batch = BatchBuilder::new(Codec::None);
+        batch.stamp(last.next_offset, LeaderEpoch(1));
+        let key = last.index.0.to_le_bytes();
+        let value = [0; BATCH_BYTES as usize];
+        batch
+            .push(TimestampMs(1), Some(&key), Some(&value), &[])
+            .unwrap();
+        let entry = Entry {
+            index: last.index.next(),
+            term: Term(1),
+            kind: EntryKind::Batch,
+            base_offset: last.next_offset,
+            next_offset: last.next_offset.plus(1),
+            data: batch.finish().freeze(),
+        };
+        let vote = (last.term < entry.term).then_some(HardState {
+            term: entry.term,
+            vote: 1,
+            commit: LogIndex(0),
+        });
+        let sent = (entry.index, self.rt.now());
+        self.producer
+            .with(|p| p.in_flight.entry(group).or_default().push_back(sent));
+        log.admit(group, BATCH_BYTES).unwrap();
+        log.append(group, vec![entry], vote).unwrap();
+    }
+
+    /// Produces at a share of the disk's rate. Returns the p99, as a multiple of the time that a
+    /// batch takes on the idle disk.
+    pub(super) async fn produce(&self, bytes: u64, disk_share: f64) -> f64 {
+        let transfer = self.disk.transfer_time(BATCH_BYTES);
+        let mut due = self.rt.now();
+        self.producer.with(|producer| producer.latencies.clear());
+        for batch in 0..bytes / BATCH_BYTES {
+            self.append(batch % PARTITIONS);
+            due = due + transfer.div_f64(disk_share);
+            if due > self.rt.now() {
+                self.rt.sleep(due.since(self.rt.now())).await;
+            }
+        }
+        let mut latencies = self.producer.with(|p| std::mem::take(&mut p.latencies));
+        latencies.sort_unstable();
+        let p99 = latencies[latencies.len() * 99 / 100];
+        let flushes = p99.div_duration_f64(self.disk.flush + transfer);
+        let cores = self.logs.len();
+        println!(
+            "{:?}, {cores} cores, {disk_share}: p99 {p99:?}, {flushes:.1} flushes",
+            self.disk
+        );
+        flushes
+    }
+
+    pub(super) fn unsettled_bytes(&self) -> u64 {
+        self.logs
+            .iter()
+            .map(|log| log.core_stats().unsettled_bytes)
+            .sum()
+    }
+
+    /// How many bytes a kind of work has done since the last call, by its metric.
+    pub(super) fn take_done_bytes(&self, kind: WorkKind) -> u64 {
+        let samples = self.logs.iter().map(Log::take_work_samples);
+        samples.map(|all| all[kind as usize].done_bytes).sum()
+    }
+}
