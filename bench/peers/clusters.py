@@ -32,9 +32,9 @@ def bytes_below(folder, but=None):
     return total
 
 
-def samples(metrics, name):
-    """The values of a metric, one per core."""
-    return [float(line.split()[-1]) for line in metrics.splitlines() if line.startswith(name + "{")]
+def samples(metrics, name, label=""):
+    """The values of a metric, one per series that has this label."""
+    return [float(line.split()[-1]) for line in metrics.splitlines() if line.startswith(name + "{") and label in line]
 
 
 class Node:
@@ -65,16 +65,16 @@ class CorelogNode(Node, Corelog):
 
     def command(self):
         listeners = ["--listen-native", self.native, "--listen-peers", self.peers]
-        return self.serve("2", *listeners, *self.joining, *self.settings)
+        return self.serve(str(min(2, len(os.sched_getaffinity(0)))), *listeners, *self.joining, *self.settings)
 
     def in_cluster(self, nodes):
         names = ",".join(node.peers for node in nodes)
         self.joining = ["--join", names, "-s", "broker.min.insync.replicas=2"]
 
-    def metric(self, name):
+    def metric(self, name, label=""):
         without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with without_proxy.open(f"http://127.0.0.1:{self.port + 1}/metrics", timeout=30) as answer:
-            values = samples(answer.read().decode(), name)
+            values = samples(answer.read().decode(), name, label)
         if not values:
             raise RuntimeError(f"{self.name} has no metric {name}")
         return values

@@ -17,6 +17,7 @@ import device
 import fio
 import floors
 import instructions
+import latency
 import repairs
 import yardstick_report
 from brokers import Redis
@@ -32,8 +33,10 @@ Turns = dict[str, Callable[[], dict[str, float]]]
 
 ONE_NODE = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "1:1:50:16", "1:1:1:1"]
 THREE_NODES = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "100:16:12:5", "6:1:48:16"]
+# In MB/s. A broker gets no higher one after the first that it doesn't hold.
+RATES = [30, 60, 100, 150, 200, 300, 450, 700, 1000, 1500, 2000, 3000]
 DURABILITIES = {"flushed": "disk", "written": "written", "memory": "memory"}
-SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"]}
+SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"], "rates": [30, 100, 200]}
 
 
 def arguments_of(load: str) -> tuple[int, list[str]]:
@@ -116,6 +119,20 @@ def one(options: Namespace) -> Runs:
             yield from shuffled(load, turns)
 
 
+def latency_against_load(options: Namespace) -> Runs:
+    with contextlib.ExitStack() as stack:
+        clusters = start_corelogs(stack, options, 1)
+        brokers: dict[str, Callable[[int], dict[str, float]]] = {
+            f"{name}, flushed": partial(latency.on_new_topic, cluster, options, []) for name, cluster in clusters.items()
+        }
+        if not options.alone:
+            kafka = stack.enter_context(Cluster(KafkaNode, options, [2]))
+            compile_java(kafka, options)
+            brokers[yardstick_report.KAFKA] = partial(latency.on_new_topic, kafka, options, [])
+            brokers[yardstick_report.FLUSHED_KAFKA] = partial(latency.on_new_topic, kafka, options, ["flush.messages=1"])
+        yield from latency.against_load(brokers, options)
+
+
 def three(options: Namespace) -> Runs:
     with contextlib.ExitStack() as stack:
         clusters = start_corelogs(stack, options, NODES)
@@ -178,19 +195,24 @@ def counts(options: Namespace) -> Runs:
         yield name, ":".join(map(str, instructions.LOADS[load])), counted._asdict()
 
 
-PARTS = {"one": one, "three": three, "retention": retention, "repair": repair, "counts": counts}
+PARTS = {
+    "latency": latency_against_load, "beside": latency.beside, "one": one, "three": three, "retention": retention, "repair": repair,
+    "counts": counts,
+}
 
 
 def parse() -> Namespace:
     parser = parser_of(__doc__, 3, 30, 25400, "sixty")
     parser.add_argument("--jars", required=True)
-    parser.add_argument("--short", action="store_true", help="one node in two minutes, for tuning; Apache Kafka is not warm by then")
+    parser.add_argument("--short", action="store_true", help="the part `one` or `latency` in two minutes; Apache Kafka is not warm by then")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--loads", nargs="+", help="instead of those of the parts `one` and `three`")
+    parser.add_argument("--rates", nargs="+", type=int, default=RATES, metavar="MB/s", help="of the part `latency`")
     parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, help="default: all, and `memory` only for single records")
     parser.add_argument("--before", help="an older binary, which takes turns too")
     parser.add_argument("--alone", action="store_true", help="without Apache Kafka and Redis")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of corelog's nodes")
+    parser.add_argument("--cpus", type=int, choices=[1, 2], help="run brokers and clients on so many CPUs; for a host that throttles a busy guest")
     parser.add_argument("--warm-up", type=float, default=40, help="seconds of load for Java's compiler")
     parser.add_argument("--load-gigabytes", type=float, default=30, help="a run ends early once it has written so much")
     parser.add_argument("--megabytes", type=int, default=1000, help="that a new disk gets")
@@ -202,11 +224,15 @@ def parse() -> Namespace:
     for load in options.loads or []:
         if load.count(":") != 3 or not all(number.isdecimal() and int(number) for number in load.split(":")):
             parser.error(f"{load} is no load: give partitions:batch:connections:in-flight, such as 6:100:6:5")
+    if min(options.rates) < 1:
+        parser.error("--rates are MB/s, from 1 on")
     return options
 
 
 def main() -> None:
     options = parse()
+    if options.cpus:
+        os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[-options.cpus:])
     for part in options.parts:
         device.wait_until_idle(options.build)
         runs: list[yardstick_report.Run] = []

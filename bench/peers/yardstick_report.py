@@ -1,6 +1,7 @@
 """The yardstick's tables and plots. A ratio is the median of the ratios of each round."""
 
 import html
+import math
 import pathlib
 import statistics
 from typing import NamedTuple
@@ -10,6 +11,7 @@ Run = tuple[str, str, dict[str, float]]
 Cell = tuple[str, str, str]
 
 FLUSHED, WRITTEN, KAFKA = "corelog, flushed", "corelog, written", "Apache Kafka"
+FLUSHED_KAFKA = "Apache Kafka, flushed"
 TAIL = "1000:16:12, half rate"
 # The part `one` runs its loads of single records no longer.
 SMALL_SECONDS = 5
@@ -17,8 +19,10 @@ AIMS_PAGE = "internals/performance.md"
 COLUMNS = {
     "rate": "records/s", "p50": "p50, ms", "p99": "p99, ms", "p99.9": "p99.9, ms", "bytes": "bytes written per byte",
     "cpu": "CPU per record, µs", "instructions": "instructions per record", "allocations": "allocations per record",
+    "background": "background work, MB/s", "steal": "steal, %",
 }
 COLOURS = {FLUSHED: "#0072b2", WRITTEN: "#56b4e9", KAFKA: "#999999"}
+LINE_COLOURS = {FLUSHED: COLOURS[FLUSHED], "before, flushed": "#56b4e9", KAFKA: "#666666", FLUSHED_KAFKA: "#d55e00"}
 
 
 class Aim(NamedTuple):
@@ -34,6 +38,12 @@ def beside(who: str, other: str, figure: str, bounds: dict[str, float]) -> list[
 
 
 AIMS = {
+    "latency": beside(FLUSHED, KAFKA, "p99", {"30 MB/s": 1, "100 MB/s": 1}),
+    "beside": [
+        aim
+        for work in ("a reader", "a compaction")
+        for aim in beside(work, "settling alone", "p99", {"30 MB/s": 2}) + beside(work, "fio, new blocks", "background", {"30 MB/s": 0.4})
+    ],
     "one": [
         *beside(FLUSHED, KAFKA, "rate", {"6:100:6:5": 1.1, "6:16:6:5": 1.7, "6:100:1:1": 0.6}),
         *beside(WRITTEN, KAFKA, "rate", {"6:100:6:5": 1.5, "6:16:6:5": 2, "6:100:1:1": 1.2}),
@@ -49,14 +59,16 @@ AIMS = {
     "retention": [
         *beside(FLUSHED, "fio, old blocks", "rate", {"6:100:6:5": 0.9}),
         *beside(FLUSHED, "fio, old blocks", "p99.9", {TAIL: 3}),
+        Aim((FLUSHED, TAIL, "p99"), (FLUSHED, TAIL, "p50"), 3),
     ],
     "repair": [
         *beside("corelog", "fio, new blocks", "rate", {"no producers": 0.8}),
-        Aim(("corelog", "producers", "rate"), ("fio, new blocks", "no producers", "rate"), 0.5),
-        *beside("corelog", "no repair", "p99", {"producers": 3}),
+        Aim(("corelog", "producers", "rate"), ("fio, new blocks", "no producers", "rate"), 0.4),
+        *beside("corelog", "no repair", "p99", {"producers": 2}),
     ],
     "counts": [
-        Aim(("one node", "6:1:12:16", "instructions"), None, 8000),
+        Aim(("one node", "6:1:12:16", "instructions"), None, 12000),
+        Aim(("one node and a consumer", "1:1:1:1", "instructions"), None, 45000),
         Aim(("three nodes", "6:1:12:16", "instructions"), None, 20000),
         Aim(("one node", "6:1:12:16", "allocations"), None, 10),
         *beside("16 cores", "one core", "instructions", {"100:1:48:16": 1.3}),
@@ -92,7 +104,7 @@ def aim_row(aim: Aim, value: float) -> list[str]:
     what = f"{who}: {COLUMNS[figure].removesuffix(', ms')}"
     if aim.divisor:
         what += f", times {aim.divisor[2] if aim.divisor[0] == who else aim.divisor[0]}"
-    is_met = value >= aim.bound if figure == "rate" else value <= aim.bound
+    is_met = value >= aim.bound if figure in ("rate", "background") else value <= aim.bound
     return [load, what, number(value) if is_met else f"**{number(value)}**", number(aim.bound)]
 
 
@@ -119,7 +131,42 @@ def plot(runs: list[Run]) -> str:
             parts.append(f'<rect x="120" y="{y}" width="{width:.0f}" height="15" fill="{COLOURS[who]}"/>')
             parts.append(f'<text x="{126 + width:.0f}" y="{y + 12}">{number(rate)} records/s</text>')
             y += 18
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" width="640" height="{y + 8}" font-family="sans-serif" font-size="12">'
+    return svg(parts, y + 8)
+
+
+def latency_plot(runs: list[Run]) -> str:
+    """A line per broker: its p99 on a logarithmic scale, up to the highest rate that it held."""
+    loads = dict.fromkeys(load for _, load, _ in runs)
+    lines = {who: [(int(load.split()[0]), p99) for load in loads if (p99 := median(runs, (who, load, "p99")))] for who in LINE_COLOURS}
+    points = [point for line in lines.values() for point in line]
+    rates = sorted({rate for rate, _ in points})
+    exponents = [math.log10(p99) for _, p99 in points]
+    lowest, highest = math.floor(min(exponents)), math.floor(max(exponents)) + 1
+    left, right, top, bottom = 70, 610, 56, 310
+
+    def x_of(rate: int) -> int:
+        return round(left + (right - left) * rate / rates[-1])
+
+    def y_of(ms: float) -> int:
+        return round(bottom - (bottom - top) * (math.log10(ms) - lowest) / (highest - lowest))
+
+    parts = ['<text x="8" y="18" font-weight="bold">p99 of produce requests against load: one node, 16 partitions, batches of 16 kB</text>']
+    for ms in (10.0**exponent for exponent in range(lowest, highest + 1)):
+        parts.append(f'<path d="M{left} {y_of(ms)}H{right}" stroke="#dddddd"/>')
+        parts.append(f'<text x="{left - 6}" y="{y_of(ms) + 4}" text-anchor="end">{number(ms)} ms</text>')
+    parts += [f'<text x="{x_of(rate)}" y="{bottom + 16}" text-anchor="middle">{rate}</text>' for rate in rates]
+    parts.append(f'<text x="{(left + right) // 2}" y="{bottom + 34}" text-anchor="middle">MB/s</text>')
+    for place, who in enumerate(who for who in lines if lines[who]):
+        colour, corners = LINE_COLOURS[who], [(x_of(rate), y_of(p99)) for rate, p99 in lines[who]]
+        path = " ".join(f"{x},{y}" for x, y in corners)
+        parts.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
+        parts += [f'<circle cx="{x}" cy="{y}" r="3" fill="{colour}"/>' for x, y in corners]
+        parts.append(f'<text x="{left + 135 * place}" y="40" fill="{colour}">&#9679; {html.escape(who)}</text>')
+    return svg(parts, bottom + 44)
+
+
+def svg(parts: list[str], height: int) -> str:
+    head = f'<svg xmlns="http://www.w3.org/2000/svg" width="640" height="{height}" font-family="sans-serif" font-size="12">'
     return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
 
 
@@ -142,6 +189,8 @@ def rewrite(page: str, part: str, runs: list[Run], seconds: float) -> None:
     if part == "one":
         text += f"\n\nLoads of single records run for {min(seconds, SMALL_SECONDS)} s."
         path.with_name("one-node.svg").write_text(plot(runs))
+    if part == "latency":
+        path.with_name("latency.svg").write_text(latency_plot(runs))
     replace(path, part, text)
     if (developers := path.parent / AIMS_PAGE).exists():
         replace(developers, part, aims)

@@ -3,7 +3,9 @@
 import pathlib
 import tempfile
 import unittest
+from argparse import Namespace
 
+import latency
 import yardstick_report as report
 
 RATES = [(100, 100), (90, 300), (400, 500)]
@@ -30,3 +32,20 @@ class Report(unittest.TestCase):
             self.assertIn("300 records/s", page.with_name("one-node.svg").read_text())
             with self.assertRaises(SystemExit):
                 report.rewrite(str(page), "three", RUNS, 30)
+
+
+class Latency(unittest.TestCase):
+    def test_a_run_with_steal_is_repeated_five_times_at_most(self):
+        for steals, expected in [([0.9, 0], 0.9), ([4, 1.1, 0.5, 0], 0.5), ([9, 8, 2, 7, 6, 5, 0], 2)]:
+            runs = ({"steal": steal} for steal in steals)
+            self.assertEqual(latency.quietly(runs.__next__), {"steal": expected})
+
+    def test_the_line_of_a_broker_ends_at_the_highest_rate_that_it_holds(self):
+        def holding(most):
+            return lambda megabytes: {"steal": 0} | ({"p99": megabytes / 20} if megabytes <= most else {})
+
+        brokers = {report.FLUSHED: holding(200), report.KAFKA: holding(30)}
+        runs = list(latency.against_load(brokers, Namespace(rounds=1, rates=[30, 100, 200, 400, 800])))
+        self.assertEqual([load for who, load, _ in runs if who == report.KAFKA], ["30 MB/s", "100 MB/s"])
+        plot = report.latency_plot(runs)
+        self.assertEqual([plot.count(f'r="3" fill="{report.LINE_COLOURS[who]}"') for who in brokers], [3, 1])

@@ -1,0 +1,122 @@
+"""Latency against load in an open loop, and beside the disk's background work. These are parts of the yardstick."""
+
+import contextlib
+import os
+import random
+import sys
+import time
+from argparse import Namespace
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+import fio
+from clusters import Cluster, CorelogNode
+from loads import SIZE, Load, batches, errors, temporary_topic
+from warm_up import use_journals
+from yardstick_report import Run
+
+Figures = dict[str, float]
+
+PARTITIONS = 16
+OPEN_LOOP = ["--mode", "produce", "--partitions", str(PARTITIONS), "--batch", "16", "--connections", "4"]
+# By then corelog has settled each partition, and its backlog is level.
+LEVEL_AFTER_MEGABYTES = PARTITIONS * 6
+STEAL_PERCENT_MAX = 1
+REPEATS_MAX = 5
+# A broker that acknowledges less of the offered rate doesn't hold it.
+HELD_SHARE_MIN = 0.97
+BESIDE_MEGABYTES_PER_SECOND = 30
+
+
+def cpu_ticks() -> tuple[int, int]:
+    """The ticks in which the host ran other machines, and all ticks."""
+    with open("/proc/stat") as file:
+        ticks = [int(word) for word in file.readline().split()[1:9]]
+    return ticks[7], sum(ticks)
+
+
+def quietly(measure: Callable[[], Figures]) -> Figures:
+    """Repeats a run while the host takes too much of the CPU. Returns the quietest one."""
+    runs = [measure()]
+    while runs[-1]["steal"] > STEAL_PERCENT_MAX and len(runs) <= REPEATS_MAX:
+        print(f"{runs[-1]['steal']:.1f} % of steal: the run is repeated", file=sys.stderr)
+        runs.append(measure())
+    return min(runs, key=lambda figures: figures["steal"])
+
+
+def open_loop(cluster: Cluster, options: Namespace, topic: str, megabytes: int, warm_up_seconds: float) -> Figures:
+    """Offers so many MB/s. The figures have no latencies if the broker doesn't hold that rate."""
+    rate = megabytes * 1_000_000 // SIZE
+    arguments = [*OPEN_LOOP, "--rate", str(rate), "--warmup", f"{round(warm_up_seconds * 1e3)}ms"]
+    stolen_before, all_before = cpu_ticks()
+    load = Load(cluster, options, topic, arguments, options.seconds)
+    result = load.result()
+    stolen_after, all_after = cpu_ticks()
+    figures = {"rate": result["rate_per_s"], "steal": 100 * (stolen_after - stolen_before) / (all_after - all_before)}
+    if errors(result) or result["rate_per_s"] < HELD_SHARE_MIN * rate:
+        return figures
+    return figures | {"p50": load.quantile_ms(0.5), "p99": load.p99_ms()}
+
+
+def on_new_topic(cluster: Cluster, options: Namespace, settings: list[str], megabytes: int) -> Figures:
+    with temporary_topic(cluster, PARTITIONS, 1, *settings) as topic:
+        return open_loop(cluster, options, topic, megabytes, max(2, LEVEL_AFTER_MEGABYTES / megabytes))
+
+
+def against_load(brokers: dict[str, Callable[[int], Figures]], options: Namespace) -> Iterator[Run]:
+    """The brokers take turns at each rate, until none holds it."""
+    for _ in range(options.rounds):
+        holding = list(brokers)
+        for megabytes in sorted(options.rates):
+            figures = {name: quietly(partial(brokers[name], megabytes)) for name in random.sample(holding, len(holding))}
+            yield from ((name, f"{megabytes} MB/s", figures[name]) for name in holding)
+            holding = [name for name in holding if "p99" in figures[name]]
+
+
+def fill(cluster: Cluster, options: Namespace, topic: str) -> None:
+    """Writes more than background work gets through in one run."""
+    arguments = [*batches(100), "--partitions", "2", "--key-bytes", "16", "--warmup", "0s"]
+    Load(cluster, options, topic, arguments, 1.5 * options.seconds).result()
+
+
+def read_old(cluster: Cluster, options: Namespace, topic: str) -> Load:
+    folder = os.path.join(options.build, "reader")
+    os.makedirs(folder, exist_ok=True)
+    arguments = ["--mode", "consume", "--rate", "max", "--partitions", "2"]
+    return Load(cluster, Namespace(**{**vars(options), "build": folder}), topic, arguments)
+
+
+@contextlib.contextmanager
+def compact(cluster: Cluster, topic: str) -> Iterator[None]:
+    cluster.do("topic", "alter", topic, "--set", "cleanup.policy=compact")
+    cluster.wait(lambda: sum(cluster.nodes[0].metric("corelog_background_backlog_bytes", 'kind="compaction"')), "not compacting")
+    yield
+
+
+def beside(options: Namespace) -> Iterator[Run]:
+    """A steady producer alone, beside a consumer of old records, and beside a compaction."""
+    topic = "steady"
+    load = f"{BESIDE_MEGABYTES_PER_SECOND} MB/s"
+    with Cluster(CorelogNode, options, [0]) as cluster:
+        use_journals(cluster, options)
+
+        def measure(kind: str, work: Callable[[], contextlib.AbstractContextManager[Any]]) -> Figures:
+            done = partial(cluster.nodes[0].metric, "corelog_background_bytes_total", f'kind="{kind}"')
+            with work():
+                bytes_before, began = sum(done()), time.monotonic()
+                figures = open_loop(cluster, options, topic, BESIDE_MEGABYTES_PER_SECOND, 1)
+                return figures | {"background": (sum(done()) - bytes_before) / 1e6 / (time.monotonic() - began)}
+
+        for _ in range(options.rounds):
+            with temporary_topic(cluster, 2, 1, f"segment.bytes={128 << 20}") as old:
+                fill(cluster, options, old)
+                # This creates the topic, and lasts until the backlog is level.
+                open_loop(cluster, options, topic, BESIDE_MEGABYTES_PER_SECOND, 0)
+                yield "settling alone", load, quietly(partial(measure, "settling", contextlib.nullcontext))
+                yield "a reader", load, quietly(partial(measure, "cold_read", partial(read_old, cluster, options, old)))
+                # The records are compacted only once, so this run can't be repeated.
+                yield "a compaction", load, measure("compaction", partial(compact, cluster, old))
+                cluster.do("topic", "delete", topic)
+            disk = fio.on_new_blocks(options.build, options.seconds, 6, 4 << 20, options.megabytes * 1e6)
+            yield "fio, new blocks", load, {"background": disk["bw_bytes"] / 1e6}
