@@ -11,10 +11,11 @@ use crate::{CoreStats, Error, Event, FlushTimes, Kind, Log};
 
 impl Log {
     /// Tells the broker of offsets for which the disk gives nothing, unless the segment went meanwhile.
+    /// A group that is being removed still lists its segments after their files are gone.
     pub(crate) fn report_unreadable(&self, map: &SegmentMap, range: Range<Offset>) {
         let group = map.group;
         self.with(|c| {
-            if c.has(map) {
+            if c.has(map) && c.group(group).is_ok() {
                 c.events.push(Event::Unreadable { group, range });
             }
         });
@@ -58,11 +59,11 @@ impl Log {
         Ok(error)
     }
 
-    /// False once it was trimmed away: what a read of it says does not count.
+    /// False once it was trimmed away, or its group is being removed: what a read of it says does not count.
     pub(crate) fn has_segment(&self, group: GroupId, base_offset: Offset) -> bool {
         self.with(|c| {
-            let state = c.groups.get(&group);
-            state.is_some_and(|state| state.segments.find(base_offset).is_some())
+            let state = c.group(group);
+            state.is_ok_and(|state| state.segments.find(base_offset).is_some())
         })
     }
 
