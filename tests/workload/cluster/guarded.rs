@@ -53,6 +53,7 @@ impl Checker for Guard {
         };
         inflict();
         self.note(end);
+        self.count_majority_crash();
         // Most nodes come back at once. The others wait until all are started.
         if self.chance(700) {
             operator::start(self, node, RESIZES);
@@ -119,6 +120,7 @@ impl Guard {
         nemesis::cut_off(self, cut_off);
         self.sleep_ms(100 + self.below(2000)).await;
         inflict(&&self.bed, &left[0], Fault::Kill);
+        self.count_majority_crash();
         left[1..]
             .iter()
             .for_each(|node| inflict(self, node, Fault::PowerLoss));
@@ -157,6 +159,14 @@ impl Guard {
             let now = self.rt.now();
             self.history
                 .with(|history| note_end(&self.topics, end, now, history));
+        }
+    }
+
+    /// To be called right after a kill or a power loss.
+    fn count_majority_crash(&self) {
+        let affected = self.nodes_that(|node| !node.is_serving() || node.lacks_state());
+        if affected.len() > self.nodes.len() / 2 {
+            self.harm.with(|harm| harm.majority_crashes += 1);
         }
     }
 

@@ -264,6 +264,7 @@ impl Cluster {
             nodes: self.nodes.clone(),
             keys,
             history: self.history.clone(),
+            harm: self.bed.harm.clone(),
             topics: self.each_topic(),
             next_value: Shared::new(1),
             rots,

@@ -16,6 +16,8 @@ use crate::seeds::text;
 pub struct Harm {
     pub kills: u32,
     pub power_losses: u32,
+    /// Kills and power losses that left a majority of the nodes down, or waiting for a repair.
+    pub majority_crashes: u32,
     pub cuts: u32,
     pub pauses: u32,
     pub stops: u32,

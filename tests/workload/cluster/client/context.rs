@@ -10,6 +10,7 @@ use corelog_rt::{Runtime, Shared};
 use corelog_simkafka::{ErrorCode, Partition};
 
 use crate::cluster::node::Node;
+use crate::cluster::testbed::Harm;
 use crate::cluster::topics::Topic;
 
 #[derive(Clone)]
@@ -20,6 +21,7 @@ pub(in crate::cluster) struct Context {
     /// Of their topics.
     pub topics: Vec<Topic>,
     pub history: Shared<History>,
+    pub harm: Shared<Harm>,
     pub next_value: Shared<u64>,
     pub next_transaction: Shared<u64>,
     /// A disk doesn't keep what it was given: who reads that is told to come again.
@@ -130,6 +132,12 @@ impl Context {
     /// # Panics
     /// If it must know what the producer had written.
     pub(super) fn check_doubt(&self, key: Key, sequences: &str) {
+        // A majority that crashed without flushing can't tell whether it lost records. That enters
+        // the history only here, so that all other runs keep their checks of order and duplicates.
+        if !self.keeps(key) && self.harm.with(|harm| harm.majority_crashes > 0) {
+            let id = self.invoke(Process(u32::MAX), Action::Doubt { key });
+            self.complete(id, Outcome::Done);
+        }
         let may_doubt = self.history.with(|history| history.has_doubted(key));
         assert!(
             may_doubt,
