@@ -129,6 +129,8 @@ def a_copier_fences_an_open_transaction(context):
     # Later checks kill a node, and expect that every partition has a replica left.
     [(code, said)] = tools([[f"{COMMANDS}.TopicCommand", "--bootstrap-server", context.bootstrap, "--delete", "--topic", name]])
     assert code == 0, said
+    # Later checks expect that the restarted node leads its partitions again.
+    elect_preferred_leaders(context)
 
 
 ALL = [a_waiting_join_outlives_its_coordinator, a_copier_fences_an_open_transaction]
