@@ -6,17 +6,20 @@
 use std::path::Path;
 
 use corelog_base::GroupId;
-use corelog_rt::{File, OpenMode};
+use corelog_rt::{Credits, File, OpenMode};
 
-use crate::Log;
 use crate::codec::round_down;
+use crate::disk::folders::{list, remove_folder};
 use crate::scheduler::{DiskJob, Operation, Urgency, WorkKind};
 use crate::segment::meta::SegmentMeta;
+use crate::{Error, Log};
 
 /// A smaller file is deleted at once. Pieces would save less than the flush of its folder costs.
 const GRADUAL_BYTES_MIN: u64 = 512 << 10;
 /// No paced trim begins beside this many deletions. Each keeps a file open or a group held.
 const PACED_JOBS_MAX: u32 = 4;
+/// Removed folders keep one file open for this many that the core may keep open for reading.
+const OPEN_FILES_DIVISOR: u32 = 4;
 
 /// The deletion of some segments of a group that the caller holds.
 pub(crate) struct SegmentDeletion<'a> {
@@ -67,6 +70,63 @@ impl<'a> SegmentDeletion<'a> {
             wake_settler.notify();
         });
     }
+}
+
+/// The limits of one core on the files of removed folders. Clones share them.
+#[derive(Clone)]
+pub(crate) struct FolderDeletionLimits {
+    open_files: Credits,
+    /// One folder is freed at a time, so retention and compaction keep their share of the budget.
+    turn: Credits,
+}
+
+impl FolderDeletionLimits {
+    pub(crate) fn new(segment_files_max: u32) -> Self {
+        Self {
+            open_files: Credits::new(segment_files_max.div_ceil(OPEN_FILES_DIVISOR).into()),
+            turn: Credits::new(1),
+        }
+    }
+}
+
+/// Removes the folder of a group without waiting for the budget. While producers write, its largest
+/// files stay open, and their space comes back later.
+pub(super) async fn delete_folder(log: &Log, folder: &Path) -> Result<(), Error> {
+    let kind = WorkKind::Deletion;
+    let limits = log.with(|c| c.folder_deletions.clone());
+    let mut open_files = Vec::new();
+    if log.scheduler.is_paced(kind) {
+        // A file that can't be listed or opened goes with its folder.
+        let mut entries = list(&log.rt, folder).await.unwrap_or_default();
+        entries.retain(|entry| !entry.is_dir && entry.bytes >= GRADUAL_BYTES_MIN);
+        entries.sort_by_key(|entry| entry.bytes);
+        while let Some(entry) = entries.pop()
+            && let Some(credit) = limits.open_files.try_take(1)
+        {
+            let path = folder.join(entry.name);
+            if let Ok(file) = log.rt.open(&path, OpenMode::ReadWrite).await {
+                open_files.push((file, entry.bytes, credit));
+            }
+        }
+    }
+    remove_folder(&log.rt, folder).await?;
+    open_files.retain(|(file, ..)| file.is_unlinked());
+    if open_files.is_empty() {
+        return Ok(());
+    }
+    let scheduler = log.scheduler.clone();
+    let wake_settler = log.wake.settle.clone();
+    log.start_work(kind, async move {
+        let _turn = limits.turn.take(1).await;
+        let job = scheduler.job(kind, None, Urgency::Background);
+        job.raise_backlog_to(open_files.iter().map(|(_, bytes, _)| bytes).sum());
+        for (file, bytes, _credit) in open_files {
+            truncate(&job, file, bytes).await;
+        }
+        drop(job);
+        wake_settler.notify();
+    });
+    Ok(())
 }
 
 /// Removes the name of an open file, and returns whether the file may be truncated. It must have no

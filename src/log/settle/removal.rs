@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use corelog_base::{GroupId, PartitionIndex, TopicId};
 
-use crate::disk::folders::remove_folder;
+use super::deletion::delete_folder;
 use crate::disk::layout::{beside, folder, former};
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log};
@@ -48,7 +48,7 @@ impl Log {
         // What was to take its place, and what had it before.
         self.clear(&beside(&path)).await?;
         self.clear(&former(&path)).await?;
-        remove_folder(&self.rt, &path).await?;
+        delete_folder(self, &path).await?;
         self.with(|c| {
             c.remove(group);
             c.compaction.forget(group);

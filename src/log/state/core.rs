@@ -20,6 +20,7 @@ use crate::segment::buffers::Buffers;
 use crate::segment::cache::Cache;
 use crate::segment::map::SegmentMap;
 use crate::segment::positions::BatchPositions;
+use crate::settle::deletion::FolderDeletionLimits;
 use crate::{CoreStats, Error, Event, Kind, Options, Position};
 
 /// What this core's entries take in memory.
@@ -53,6 +54,7 @@ pub(crate) struct Core {
     pub bulk: BulkQueue,
     pub cache: Cache,
     pub compaction: CompactionQueue,
+    pub folder_deletions: FolderDeletionLimits,
     pub positions: BatchPositions,
     /// Topics of which a log was set aside, until the broker has heard of it.
     pub(super) kept: BTreeSet<TopicId>,
@@ -81,6 +83,7 @@ impl Core {
             claims,
             events: Vec::new(),
             moved_commits: None,
+            folder_deletions: FolderDeletionLimits::new(options.segment_files_max),
             settle_queue: SettleQueue::default(),
             busy: IdMap::default(),
             bulk: BulkQueue::default(),

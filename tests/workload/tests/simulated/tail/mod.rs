@@ -235,6 +235,22 @@ fn many_deletions_at_once_hold_up_neither_producers_nor_settling() {
     });
 }
 
+#[test]
+fn a_removed_partition_is_gone_at_once_and_frees_its_space_in_pieces() {
+    run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
+        fill_old(&node, 80 * MB).await;
+        let began = node.rt.now();
+        let partition = PartitionIndex(OLD as _);
+        let removal = node.log(OLD).remove_group(group(OLD), TOPIC, partition);
+        removal.await.unwrap();
+        assert!(node.rt.now().since(began) < Duration::from_millis(50));
+        let folder = format!("/data/topics/{TOPIC}/{OLD}");
+        assert!(node.rt.read_dir(folder.as_ref()).await.is_err());
+        assert!(node.produce(120 * MB, LOAD).await <= FLUSHES_MAX);
+        assert!(node.take_done_bytes(WorkKind::Deletion) > 70 * MB);
+    });
+}
+
 /// The same pipeline is worth a second flush on a fast disk, and not on a slow one.
 #[test]
 fn the_choice_between_journal_and_run_follows_the_disk() {
