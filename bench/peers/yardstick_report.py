@@ -81,10 +81,11 @@ def rounds(runs: list[Run], cell: Cell) -> list[float | None]:
 
 
 def median(runs: list[Run], cell: Cell, divisor: Cell | None = None) -> float | None:
+    """None unless half of the rounds have the figure: a rate that was held only once has no latency."""
     values = rounds(runs, cell)
     pairs = zip(values, rounds(runs, divisor) if divisor else [1] * len(values), strict=False)
     ratios = [value / by for value, by in pairs if value is not None and by]
-    return statistics.median(ratios) if ratios else None
+    return statistics.median(ratios) if ratios and 2 * len(ratios) >= len(values) else None
 
 
 def number(value: float | None) -> str:
