@@ -15,6 +15,7 @@
 //! The scheduler never delays the journal's frames, runs, or work that somebody waits for.
 
 mod budget;
+mod deletion_limits;
 mod job;
 mod pacer;
 mod speed;
@@ -22,6 +23,7 @@ mod transfer;
 mod work;
 
 pub(crate) use budget::DiskBudget;
+pub(crate) use deletion_limits::FolderDeletionLimits;
 pub(crate) use job::{DiskJob, DiskScheduler};
 pub(crate) use pacer::{Demand, LAG_STEP};
 pub(crate) use speed::Operation;

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use corelog_base::GroupId;
-use corelog_rt::{Credits, File, OpenMode};
+use corelog_rt::{File, OpenMode};
 
 use crate::codec::round_down;
 use crate::disk::folders::{list, remove_folder};
@@ -18,8 +18,6 @@ use crate::{Error, Log};
 const GRADUAL_BYTES_MIN: u64 = 512 << 10;
 /// No paced trim begins beside this many deletions. Each keeps a file open or a group held.
 const PACED_JOBS_MAX: u32 = 4;
-/// Removed folders keep one file open for this many that the core may keep open for reading.
-const OPEN_FILES_DIVISOR: u32 = 4;
 
 /// The deletion of some segments of a group that the caller holds.
 pub(crate) struct SegmentDeletion<'a> {
@@ -69,23 +67,6 @@ impl<'a> SegmentDeletion<'a> {
             drop(job);
             wake_settler.notify();
         });
-    }
-}
-
-/// The limits of one core on the files of removed folders. Clones share them.
-#[derive(Clone)]
-pub(crate) struct FolderDeletionLimits {
-    open_files: Credits,
-    /// One folder is freed at a time, so retention and compaction keep their share of the budget.
-    turn: Credits,
-}
-
-impl FolderDeletionLimits {
-    pub(crate) fn new(segment_files_max: u32) -> Self {
-        Self {
-            open_files: Credits::new(segment_files_max.div_ceil(OPEN_FILES_DIVISOR).into()),
-            turn: Credits::new(1),
-        }
     }
 }
 

@@ -16,11 +16,11 @@ use super::group::{Group, memory_of};
 use super::holds::HeldGroup;
 use super::settle_queue::SettleQueue;
 use crate::journal::state::Journal;
+use crate::scheduler::FolderDeletionLimits;
 use crate::segment::buffers::Buffers;
 use crate::segment::cache::Cache;
 use crate::segment::map::SegmentMap;
 use crate::segment::positions::BatchPositions;
-use crate::settle::deletion::FolderDeletionLimits;
 use crate::{CoreStats, Error, Event, Kind, Options, Position};
 
 /// What this core's entries take in memory.
