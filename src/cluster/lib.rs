@@ -71,9 +71,9 @@ pub use policy::{
 };
 pub use record::{
     Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVEL_FEATURE, LEVEL_OF_ENFORCEMENT,
-    LEVEL_OF_JOIN_TOKENS, LEVEL_OF_LONG_REPORTS, LEVEL_OF_LOOKUPS, LEVEL_OF_SAFETY_RULES, LEVELS,
-    ListenerAddress, MoveReason, Moving, Node, NodeFile, NodeState, Partition, Record, Snapshot,
-    TopicCreated,
+    LEVEL_OF_JOIN_TOKENS, LEVEL_OF_LONG_REPORTS, LEVEL_OF_LOOKUPS, LEVEL_OF_MIRROR_FACTS,
+    LEVEL_OF_SAFETY_RULES, LEVELS, ListenerAddress, MoveReason, Moving, Node, NodeFile, NodeState,
+    Partition, Record, Snapshot, TopicCreated,
 };
 pub use settings::{
     BrokerSettings, Cleanup, Compaction, Compression, Durability, GroupLimits, TopicSettings,

@@ -79,7 +79,7 @@ pub const LEVEL_FEATURE: &str = "corelog.version";
 ///
 /// Level 1 had clusters of one node only. From level 3 on, nodes join and leave, and partitions move. Level 4 is the
 /// first that a cluster only reaches when somebody finalizes it. Level 5 came with version 0.2.0.
-pub const LEVEL: u16 = 6;
+pub const LEVEL: u16 = 7;
 
 /// From this level on, nodes join and leave, and partitions move.
 pub(crate) const LEVEL_OF_MOVES: u16 = 3;
@@ -107,6 +107,10 @@ pub const LEVEL_OF_ENFORCEMENT: u16 = 6;
 
 /// From this level on, topics may mirror those of another cluster.
 pub(crate) const LEVEL_OF_MIRRORS: u16 = 6;
+
+/// From this level on, a cluster stores what a switch between clusters needs: the authors of offsets,
+/// the progress of mirrors in both directions, and the topics of each pair of clusters.
+pub const LEVEL_OF_MIRROR_FACTS: u16 = 7;
 
 /// The levels in which this program can take part in a cluster of several nodes. A cluster is formed at the lowest
 /// one.

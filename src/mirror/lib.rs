@@ -6,6 +6,7 @@
 mod acls;
 pub mod back;
 mod copy;
+mod difference;
 mod error;
 pub mod groups;
 mod note;
@@ -16,6 +17,7 @@ mod sides;
 mod status;
 pub mod switch;
 
+pub use difference::{Difference, DifferenceKind, Severity};
 pub use error::{Error, Kind};
 pub use note::{Note, Step};
 pub use run::{RunOptions, run};
