@@ -55,10 +55,10 @@ pub(crate) struct FailbackArgs {
 }
 
 #[derive(Args)]
-struct Choice {
+pub(super) struct Choice {
     /// The topics, by name or by a pattern such as 'orders-*'.
     #[arg(value_name = "TOPIC", required = true)]
-    topics: Vec<String>,
+    pub(super) topics: Vec<String>,
     /// Only show what would be done.
     #[arg(long, visible_alias = "dry-run")]
     dry: bool,
@@ -66,7 +66,7 @@ struct Choice {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    common: Common,
+    pub(super) common: Common,
 }
 
 pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), Failure> {
@@ -110,7 +110,7 @@ pub(crate) async fn failback(arguments: FailbackArgs) -> Result<(), Failure> {
 }
 
 impl Choice {
-    async fn carry_out(
+    pub(super) async fn carry_out(
         &self,
         plan: Vec<Line>,
         run: impl Future<Output = Result<Vec<Line>, Error>>,
@@ -154,7 +154,7 @@ impl Choice {
 }
 
 /// These errors have a line per topic.
-fn failure(error: Error) -> Failure {
+pub(super) fn failure(error: Error) -> Failure {
     let lines: Vec<String> = error.to_string().lines().map(visible).collect();
     Failure {
         message: lines.join("\n"),

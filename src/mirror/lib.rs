@@ -5,17 +5,20 @@
 
 mod acls;
 pub mod back;
+mod cluster;
 mod copy;
 mod difference;
 mod error;
 pub mod groups;
 mod note;
+mod record;
 pub mod rules;
 mod run;
 mod selection;
 mod sides;
 mod status;
 pub mod switch;
+mod wait;
 
 pub use difference::{Difference, DifferenceKind, Severity};
 pub use error::{Error, Kind};

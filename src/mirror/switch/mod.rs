@@ -4,7 +4,6 @@
 //! topic by compare-and-set before it touches the source. So a command can be repeated after a kill, or run twice at
 //! once. All topics of a command take each step together. No command deletes a record.
 
-mod cluster;
 mod failback;
 mod failover;
 mod fence;
@@ -12,12 +11,13 @@ mod history;
 mod plan;
 mod promotion;
 mod quiescence;
-mod record;
+mod reports;
 mod reversal;
 mod rules;
 #[cfg(test)]
 mod rules_test;
-mod wait;
+
+use crate::{cluster, record, wait};
 
 pub use failback::Failback;
 pub use failover::Failover;

@@ -8,34 +8,34 @@ use corelog_client::{MirroredTopic, TopicPartition};
 use crate::{Error, Kind, Note, Step};
 
 #[derive(Clone)]
-pub(super) struct Record {
+pub(crate) struct Record {
     pub topic: MirroredTopic,
     pub note: Note,
 }
 
 impl Record {
-    pub(super) fn of(topic: MirroredTopic) -> Result<Self, Error> {
+    pub(crate) fn of(topic: MirroredTopic) -> Result<Self, Error> {
         let note = Note::of(&topic.target)?;
         Ok(Self { topic, note })
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.topic.name
     }
 
-    pub(super) fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         self.topic.target.role
     }
 
-    pub(super) fn is_reversed(&self) -> bool {
+    pub(crate) fn is_reversed(&self) -> bool {
         self.topic.target.reverse
     }
 
-    pub(super) fn state(&self) -> (Role, Step) {
+    pub(crate) fn state(&self) -> (Role, Step) {
         (self.role(), self.note.step)
     }
 
-    pub(super) fn enter(&mut self, role: Role, step: Step) {
+    pub(crate) fn enter(&mut self, role: Role, step: Step) {
         (self.topic.target.role, self.note.step) = (role, step);
         if role == Role::Writable {
             self.note.fenced_by = None;
@@ -45,40 +45,40 @@ impl Record {
         }
     }
 
-    pub(super) fn mirrors(&self, other: &Self) -> bool {
+    pub(crate) fn mirrors(&self, other: &Self) -> bool {
         self.role() == Role::Mirror && self.topic.target.source == other.topic.id
     }
 
-    pub(super) fn wants_fence(&self) -> bool {
+    pub(crate) fn wants_fence(&self) -> bool {
         self.note.has_fence && self.note.step != Step::Lifting
     }
 
-    pub(super) fn is_fenced_by(&self, cluster: &str) -> bool {
+    pub(crate) fn is_fenced_by(&self, cluster: &str) -> bool {
         self.note.fenced_by.as_deref() == Some(cluster)
     }
 
-    pub(super) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
         let indexes = (0..self.topic.partitions).filter_map(|index| i32::try_from(index).ok());
         indexes.map(|index| TopicPartition::new(self.name(), PartitionIndex(index)))
     }
 
-    pub(super) fn refusal(&self, why: impl Display) -> Error {
+    pub(crate) fn refusal(&self, why: impl Display) -> Error {
         Error::new(Kind::Refused, format!("topic '{}': {why}", self.name()))
     }
 }
 
-pub(super) fn partitions(records: &[Record]) -> Vec<TopicPartition> {
+pub(crate) fn partitions(records: &[Record]) -> Vec<TopicPartition> {
     records.iter().flat_map(Record::partitions).collect()
 }
 
-pub(super) fn names(records: &[Record]) -> Vec<String> {
+pub(crate) fn names(records: &[Record]) -> Vec<String> {
     records
         .iter()
         .map(|record| record.topic.name.clone())
         .collect()
 }
 
-pub(super) fn those(records: &[Record], holds: impl Fn(&Record) -> bool) -> Vec<Record> {
+pub(crate) fn those(records: &[Record], holds: impl Fn(&Record) -> bool) -> Vec<Record> {
     records
         .iter()
         .filter(|record| holds(record))
@@ -87,7 +87,7 @@ pub(super) fn those(records: &[Record], holds: impl Fn(&Record) -> bool) -> Vec<
 }
 
 /// Both lists have the same topics in the same order.
-pub(super) fn is_unchanged(before: &[Record], now: &[Record]) -> bool {
+pub(crate) fn is_unchanged(before: &[Record], now: &[Record]) -> bool {
     let key = |record: &Record| (record.topic.target.revision, record.topic.partitions);
     before.iter().map(key).eq(now.iter().map(key))
 }

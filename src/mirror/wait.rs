@@ -9,22 +9,22 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Error, Kind};
 
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// For a change that is committed, and only has to reach the brokers.
 const SPREAD_MAX: Duration = Duration::from_secs(60);
 const CALLS_MAX: usize = 32;
 
 /// Why the caller must go on waiting. None once its condition holds.
-pub(super) type Obstacle = Option<String>;
+pub(crate) type Obstacle = Option<String>;
 
-pub(super) struct Wait {
+pub(crate) struct Wait {
     started: Instant,
     time_max: Duration,
     last: Obstacle,
 }
 
 impl Wait {
-    pub(super) fn lasting(time_max: Duration) -> Self {
+    pub(crate) fn lasting(time_max: Duration) -> Self {
         Self {
             started: Instant::now(),
             time_max,
@@ -32,13 +32,13 @@ impl Wait {
         }
     }
 
-    pub(super) fn for_brokers() -> Self {
+    pub(crate) fn for_brokers() -> Self {
         Self::lasting(SPREAD_MAX)
     }
 
     /// Looks once, and pauses if there is an obstacle. `look` is cancelled when the time is up, so it must change neither
     /// a role nor a fence.
-    pub(super) async fn goes_on(
+    pub(crate) async fn goes_on(
         &mut self,
         look: impl Future<Output = Result<Obstacle, Error>>,
     ) -> Result<bool, Error> {
@@ -66,7 +66,7 @@ impl Wait {
 }
 
 /// Runs calls side by side, each to its end even if another fails. The results come in any order.
-pub(super) async fn all<T, F: Future<Output = Result<T, Error>>>(
+pub(crate) async fn all<T, F: Future<Output = Result<T, Error>>>(
     calls: impl Iterator<Item = F>,
 ) -> Result<Vec<T>, Error> {
     let mut calls = calls.map(Box::pin).fuse();

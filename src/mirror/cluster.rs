@@ -1,7 +1,6 @@
 //! The calls to one cluster. An answer has all that was asked for, or it is an error that names the cluster.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use corelog_base::{MirrorStanding, Offset};
 use corelog_client::{
@@ -9,39 +8,35 @@ use corelog_client::{
     TopicMetadata, TopicPartition,
 };
 use corelog_wire::kafka::ErrorCode;
-use tokio::time::{Instant, sleep};
 
-use super::record::{Record, is_unchanged, partitions};
-use super::rules::{refuse, unready};
-use super::wait::{LOOK_EVERY, Obstacle, Wait, all};
+use crate::record::{Record, is_unchanged, partitions};
+use crate::wait::{Obstacle, Wait, all};
 use crate::{Error, Kind, Selection};
 
-const REPORT_WAIT_MAX: Duration = Duration::from_secs(15);
-
-pub(super) type Each<T> = BTreeMap<TopicPartition, T>;
+pub(crate) type Each<T> = BTreeMap<TopicPartition, T>;
 
 #[derive(Clone, Copy)]
-pub(super) struct Cluster<'a> {
+pub(crate) struct Cluster<'a> {
     pub client: &'a Client,
     pub side: &'static str,
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn source(client: &'a Client) -> Self {
+    pub(crate) fn source(client: &'a Client) -> Self {
         Self {
             client,
             side: "source",
         }
     }
 
-    pub(super) fn destination(client: &'a Client) -> Self {
+    pub(crate) fn destination(client: &'a Client) -> Self {
         Self {
             client,
             side: "destination",
         }
     }
 
-    pub(super) fn failed(self, what: &str, error: ClientError) -> Error {
+    pub(crate) fn failed(self, what: &str, error: ClientError) -> Error {
         Error::of(error, format!("{what} at the {}", self.side))
     }
 
@@ -55,7 +50,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Each pattern must match: a mistyped name would leave one topic of an application in the other cluster.
-    pub(super) async fn select(self, patterns: &[String]) -> Result<Vec<Record>, Error> {
+    pub(crate) async fn select(self, patterns: &[String]) -> Result<Vec<Record>, Error> {
         let selection = Selection::parse(patterns)?;
         let mut topics = self.mirrored().await?;
         for pattern in patterns {
@@ -72,7 +67,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// This cluster's records of the topics with these names, where it has one.
-    pub(super) async fn namesakes(
+    pub(crate) async fn namesakes(
         self,
         records: &[Record],
     ) -> Result<BTreeMap<String, Record>, Error> {
@@ -85,7 +80,7 @@ impl<'a> Cluster<'a> {
             .collect()
     }
 
-    pub(super) async fn reread(self, records: &[Record]) -> Result<Vec<Record>, Error> {
+    pub(crate) async fn reread(self, records: &[Record]) -> Result<Vec<Record>, Error> {
         let mut now = self.namesakes(records).await?;
         let current = |record: &Record| {
             let found = now
@@ -96,7 +91,7 @@ impl<'a> Cluster<'a> {
         records.iter().map(current).collect()
     }
 
-    pub(super) async fn check_unchanged(self, records: &[Record]) -> Result<(), Error> {
+    pub(crate) async fn check_unchanged(self, records: &[Record]) -> Result<(), Error> {
         match is_unchanged(records, &self.reread(records).await?) {
             true => Ok(()),
             false => Err(Error::new(
@@ -107,7 +102,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Stores the records that `edit` changes, each by compare-and-set.
-    pub(super) async fn change(
+    pub(crate) async fn change(
         self,
         records: &mut [Record],
         edit: impl Fn(&mut Record),
@@ -132,7 +127,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The topics with these names, without those that don't exist.
-    pub(super) async fn topics(
+    pub(crate) async fn topics(
         self,
         records: &[Record],
     ) -> Result<BTreeMap<String, TopicMetadata>, Error> {
@@ -152,13 +147,13 @@ impl<'a> Cluster<'a> {
         Ok(topics)
     }
 
-    pub(super) async fn standings(self, records: &[Record]) -> Result<Each<MirrorStanding>, Error> {
+    pub(crate) async fn standings(self, records: &[Record]) -> Result<Each<MirrorStanding>, Error> {
         let asked = partitions(records);
         self.complete(&asked, self.client.mirror_standings(&asked).await, Some)
     }
 
     /// Of all partitions that this cluster has of these topics, which may be more than the records say.
-    pub(super) async fn log_ends(self, records: &[Record]) -> Result<Each<Offset>, Error> {
+    pub(crate) async fn log_ends(self, records: &[Record]) -> Result<Each<Offset>, Error> {
         let mut asked = Vec::new();
         for (name, topic) in self.topics(records).await? {
             asked.extend(
@@ -175,7 +170,7 @@ impl<'a> Cluster<'a> {
         )
     }
 
-    pub(super) async fn last_stable(self, asked: &[TopicPartition]) -> Result<Each<Offset>, Error> {
+    pub(crate) async fn last_stable(self, asked: &[TopicPartition]) -> Result<Each<Offset>, Error> {
         let items = asked.iter().map(|at| (at.clone(), OffsetAt::Latest));
         let found = self
             .client
@@ -206,7 +201,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Waits until each partition has committed the role of its record. Until then its leader may act on the old one.
-    pub(super) async fn await_roles(
+    pub(crate) async fn await_roles(
         self,
         records: &[Record],
         wait: &mut Wait,
@@ -217,26 +212,7 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Refuses unless the mirror process keeps up with each partition. A new leader or role has no report at first.
-    pub(super) async fn await_reports(self, records: &[Record]) -> Result<(), Error> {
-        let started = Instant::now();
-        loop {
-            let standings = self.standings(records).await?;
-            let why = standings
-                .iter()
-                .find_map(|(at, standing)| Some(format!("{at}: {}", unready(standing)?)));
-            if why.is_none() || started.elapsed() >= REPORT_WAIT_MAX {
-                return refuse(why);
-            }
-            // The same command may have finished in another process, and then no report comes.
-            if !is_unchanged(records, &self.reread(records).await?) {
-                return Ok(());
-            }
-            sleep(LOOK_EVERY).await;
-        }
-    }
-
-    pub(super) async fn lacks_role(self, records: &[Record]) -> Result<Obstacle, Error> {
+    pub(crate) async fn lacks_role(self, records: &[Record]) -> Result<Obstacle, Error> {
         let standings = self.standings(records).await?;
         for record in records {
             let wanted = (record.topic.target.generation, record.role());
