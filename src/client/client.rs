@@ -15,10 +15,11 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, timeout};
 
 use crate::backoff::Backoff;
+use crate::cross_check::{CrossCheck, MetadataAnswer, OtherBrokers};
 use crate::error::check;
 use crate::metadata::{Broker, Metadata, TopicFilter, TopicMetadata};
 use crate::network::{Network, Tcp};
-use crate::pool::Pool;
+use crate::pool::{IdlePools, Pool};
 use crate::session::Dialer;
 use crate::{AnyRequest, Connection, Error, Kind, Options, Reply, TopicPartition, Trouble};
 
@@ -41,6 +42,8 @@ struct Shared {
     security: Security,
     network: Box<dyn Network>,
     pool: Pool,
+    idle_pools: IdlePools,
+    cross_check: CrossCheck,
     /// The connection by which metadata is asked for: to a bootstrap address, then to any broker.
     front: AsyncMutex<Front>,
     known: RwLock<Arc<Metadata>>,
@@ -107,6 +110,8 @@ impl Client {
                 security,
                 network,
                 pool: Pool::default(),
+                idle_pools: IdlePools::default(),
+                cross_check: CrossCheck::default(),
                 front: AsyncMutex::default(),
                 known: RwLock::default(),
                 looked: AsyncMutex::default(),
@@ -133,7 +138,11 @@ impl Client {
         self.dialer().open(address).await
     }
 
-    fn dialer(&self) -> Dialer<'_> {
+    pub(crate) fn idle_pools(&self) -> &IdlePools {
+        &self.shared.idle_pools
+    }
+
+    pub(crate) fn dialer(&self) -> Dialer<'_> {
         Dialer {
             network: &*self.shared.network,
             options: self.options(),
@@ -157,9 +166,36 @@ impl Client {
     /// # Errors
     /// If no broker answers within [`Options::retry_for`].
     pub async fn metadata(&self, filter: TopicFilter<'_>) -> Result<Metadata, Error> {
+        self.metadata_with(filter, OtherBrokers::None).await
+    }
+
+    /// Requests metadata from every broker, and waits about 2 s for one that hangs. Within a topic
+    /// id, the highest leader epoch wins. From then on, this client sends no request to an earlier
+    /// leader because of one broker's answer.
+    ///
+    /// # Errors
+    /// As [`Client::metadata`].
+    pub async fn metadata_from_all(&self, filter: TopicFilter<'_>) -> Result<Metadata, Error> {
+        self.metadata_with(filter, OtherBrokers::All).await
+    }
+
+    /// As [`Client::metadata_from_all`], for a caller that polls. It requests metadata from two
+    /// brokers, of which one changes with each call.
+    ///
+    /// # Errors
+    /// As [`Client::metadata`].
+    pub async fn metadata_in_turn(&self, filter: TopicFilter<'_>) -> Result<Metadata, Error> {
+        self.metadata_with(filter, OtherBrokers::Next).await
+    }
+
+    async fn metadata_with(
+        &self,
+        filter: TopicFilter<'_>,
+        others: OtherBrokers,
+    ) -> Result<Metadata, Error> {
         let mut backoff = Backoff::new(self);
         loop {
-            match self.refresh_once(filter).await {
+            match self.refresh_with(filter, others).await {
                 Ok(metadata) => return Ok(metadata),
                 Err(error) => backoff.again(error).await?,
             }
@@ -216,7 +252,16 @@ impl Client {
     /// One try. A failed connection is dropped, so that the next try takes another broker. The same
     /// goes for one that knows no leader of a partition: it may be cut off from the others.
     pub(crate) async fn refresh_once(&self, filter: TopicFilter<'_>) -> Result<Metadata, Error> {
+        self.refresh_with(filter, OtherBrokers::None).await
+    }
+
+    async fn refresh_with(
+        &self,
+        filter: TopicFilter<'_>,
+        others: OtherBrokers,
+    ) -> Result<Metadata, Error> {
         let mut front = self.shared.front.lock().await;
+        let started = Instant::now();
         let open = front.connection.take().filter(|open| !open.is_ended());
         let (connection, metadata) = match open {
             Some(connection) => {
@@ -225,10 +270,25 @@ impl Client {
             }
             None => self.reach(filter, front.passed).await?,
         };
-        match metadata.is_led() {
-            true => front.connection = Some(connection),
-            false => front.passed += 1,
+        if metadata.is_led() {
+            front.connection = Some(connection.clone());
+        } else {
+            front.passed += 1;
         }
+        let mut answer = MetadataAnswer {
+            connection,
+            metadata,
+        };
+        let check = &self.shared.cross_check;
+        let brokers = check.brokers_to_ask(others, &self.known(), &answer);
+        if !brokers.is_empty() {
+            // Other calls must not wait for a broker that hangs.
+            drop(front);
+            answer = Box::pin(check.newest(self, filter, answer, started.elapsed(), brokers)).await;
+            front = self.shared.front.lock().await;
+            front.connection = Some(answer.connection);
+        }
+        let metadata = answer.metadata;
         let mut known = self
             .shared
             .known
@@ -343,6 +403,11 @@ impl Client {
         pool.get(self.dialer(), broker).await
     }
 
+    /// The connection to a broker that all short calls share.
+    pub(crate) async fn shared_connection(&self, node: NodeId) -> Result<Connection, Error> {
+        self.connection(node, &self.shared.pool).await
+    }
+
     /// Asks one broker by its id.
     ///
     /// # Errors
@@ -354,7 +419,7 @@ impl Client {
         request: &dyn AnyRequest,
         wait: Duration,
     ) -> Result<Reply, Error> {
-        let connection = self.connection(node, &self.shared.pool).await?;
+        let connection = self.shared_connection(node).await?;
         connection.call(range, request, wait).await
     }
 
@@ -401,7 +466,7 @@ impl Client {
 }
 
 /// Waits for the first that is done, and takes it out.
-async fn first_of<F: Future>(tries: &mut Vec<Pin<Box<F>>>) -> F::Output {
+pub(crate) async fn first_of<F: Future>(tries: &mut Vec<Pin<Box<F>>>) -> F::Output {
     poll_fn(|context| {
         for at in 0..tries.len() {
             if let Poll::Ready(done) = tries[at].as_mut().poll(context) {

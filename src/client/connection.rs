@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -61,6 +61,7 @@ struct Shared {
     in_flight: Arc<Semaphore>,
     waiting: Arc<Waiting>,
     throttle: Throttle,
+    redirects_fetches: AtomicBool,
     /// The writer and the reader.
     tasks: [AbortHandle; 2],
 }
@@ -171,6 +172,15 @@ impl Connection {
 
     pub(crate) fn request_timeout(&self) -> Duration {
         self.shared.request_timeout
+    }
+
+    /// Whether the broker has answered a fetch with a preferred read replica (KIP-392).
+    pub(crate) fn redirects_fetches(&self) -> bool {
+        self.shared.redirects_fetches.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_redirected_fetch(&self) {
+        self.shared.redirects_fetches.store(true, Ordering::Relaxed);
     }
 
     pub fn is_ended(&self) -> bool {
@@ -335,6 +345,7 @@ impl Shared {
             tasks: halves::start(address, socket, queue, &waiting, options),
             waiting,
             throttle: Throttle::default(),
+            redirects_fetches: AtomicBool::new(false),
         }
     }
 }

@@ -17,6 +17,7 @@ mod cluster;
 mod configs;
 mod connection;
 mod consumer;
+mod cross_check;
 mod cursor;
 mod each;
 mod elections;

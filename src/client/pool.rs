@@ -1,9 +1,17 @@
 //! Connections to the brokers of a cluster, one a broker, made when first needed.
 
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
 use corelog_base::NodeId;
+use tokio::time::Instant;
 
 use crate::session::Dialer;
 use crate::{Broker, Connection, Error};
+
+const IDLE_POOLS_MAX: usize = 8;
+/// A firewall may have dropped a connection that was idle for longer.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A set of connections. Those who poll long have their own, so that nobody waits behind them.
 #[derive(Debug, Default)]
@@ -20,6 +28,27 @@ impl Pool {
         let (slot, address) = (self.0.slot(broker.node), broker.address());
         let is_usable = |open: &Connection| !open.is_ended() && open.address() == address;
         slot.get(is_usable, || dialer.open(&address)).await
+    }
+}
+
+/// The pools of finished calls. A call has its pool to itself, so it never waits behind another.
+#[derive(Debug, Default)]
+pub(crate) struct IdlePools(Mutex<Vec<(Pool, Instant)>>);
+
+impl IdlePools {
+    /// Takes the pool that was used last, or makes an empty one.
+    pub(crate) fn take(&self) -> Pool {
+        let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.retain(|(_, since)| since.elapsed() < IDLE_TIME_MAX);
+        idle.pop().map(|(pool, _)| pool).unwrap_or_default()
+    }
+
+    /// Keeps a pool that has no request under way.
+    pub(crate) fn put_back(&self, pool: Pool) {
+        let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if idle.len() < IDLE_POOLS_MAX {
+            idle.push((pool, Instant::now()));
+        }
     }
 }
 

@@ -5,19 +5,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{Offset, ProducerId, TopicId};
-use corelog_record::batches;
+use corelog_base::{LeaderEpoch, Offset, ProducerId, TopicId};
+use corelog_record::{BatchHeader, batches};
 use corelog_wire::kafka::{ErrorCode, FetchResponse, PartitionData};
 
 use crate::backoff::Backoff;
 use crate::client::ask;
 use crate::error::check;
 use crate::fetch::{FetchLimits, Wanted, fetch_request};
-use crate::routed::leader;
-use crate::{Client, Connection, Error, Isolation, Kind, Reply, TopicFilter, TopicPartition};
+use crate::routed::{LeaderCall, Outcome, ask_leaders, leader};
+use crate::{
+    Client, Connection, Error, Isolation, Kind, Metadata, Reply, TopicFilter, TopicPartition,
+};
 
 /// From this version on, Fetch names topics by their ids.
 const BY_ID_FROM: i16 = 13;
+/// The last version of Fetch in which a leader cannot name a preferred read replica.
+const LEADER_ONLY_UNTIL: i16 = 10;
+/// The bytes per partition in successive requests for first batches. Most batches are small.
+const FIRST_BATCH_BYTES: [i32; 3] = [16 << 10, 128 << 10, 2 << 20];
+const FIRST_BATCHES_BYTES_MAX: i32 = 16 << 20;
 /// Every message format has its version at this position.
 const MAGIC_AT: usize = 16;
 
@@ -38,6 +45,7 @@ pub struct RawFetched {
 impl Connection {
     /// One try, with an outcome for each of `wanted`, which names no partition twice. The outcome is None if the answer
     /// leaves the partition out, as that of a throttling broker does. It is never that of a later topic of the same name.
+    /// A leader that prefers another replica is made to deliver the batches itself.
     ///
     /// # Errors
     /// Those of [`Connection::call`], or a refusal of the request.
@@ -47,8 +55,20 @@ impl Connection {
         limits: FetchLimits,
     ) -> Result<Vec<Option<Result<RawFetched, Error>>>, Error> {
         let (range, request) = fetch_request(wanted, limits);
-        let reply = self.call(range, &request, limits.wait).await?;
-        let mut outcomes = outcomes(&reply, wanted)?;
+        let (reply, mut outcomes) = loop {
+            let newest = if self.redirects_fetches() {
+                LEADER_ONLY_UNTIL
+            } else {
+                *range.end()
+            };
+            let reply = self
+                .call(*range.start()..=newest, &request, limits.wait)
+                .await?;
+            match outcomes(&reply, wanted)? {
+                Some(outcomes) => break (reply, outcomes),
+                None => self.note_redirected_fetch(),
+            }
+        };
         if reply.version < BY_ID_FROM {
             self.check_topic_ids(wanted, &mut outcomes).await?;
         }
@@ -113,6 +133,15 @@ impl Client {
         }
     }
 
+    /// Reads the header of the first batch at or after each offset, with few requests per leader.
+    /// It is None if the leader delivers no batch, although its answer has space for one.
+    pub async fn fetch_first_headers(
+        &self,
+        offsets: Vec<(TopicPartition, Offset)>,
+    ) -> BTreeMap<TopicPartition, Result<Option<BatchHeader>, Error>> {
+        BTreeMap::from_iter(ask_leaders(self, &FirstHeaders(self), offsets).await)
+    }
+
     async fn fetch_raw_once(
         &self,
         partition: &TopicPartition,
@@ -125,29 +154,85 @@ impl Client {
         }
         let known = self.known();
         let node = leader(&known, partition)?;
-        let topic = &known.topics[&partition.topic];
-        let wanted = [Wanted {
-            partition: Arc::new(partition.clone()),
-            topic_id: topic.id,
-            from,
-            epoch: topic.partitions[&partition.partition].leader_epoch,
-        }];
-        let (range, request) = fetch_request(&wanted, limits);
-        let reply = self.call_node(node, range, &request, limits.wait).await?;
-        outcomes(&reply, &wanted)?
-            .pop()
-            .flatten()
-            .unwrap_or_else(|| {
-                let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
-                Err(Error::broker(code, None, &format!("read {partition}")))
-            })
+        let wanted = [wanted_at(&known, partition, from)];
+        let connection = self.shared_connection(node).await?;
+        let outcome = connection.fetch_raw(&wanted, limits).await?.pop().flatten();
+        outcome.unwrap_or_else(|| Err(throttled(partition)))
     }
 }
 
-fn outcomes(
-    reply: &Reply,
-    wanted: &[Wanted],
-) -> Result<Vec<Option<Result<RawFetched, Error>>>, Error> {
+struct FirstHeaders<'a>(&'a Client);
+
+impl LeaderCall for FirstHeaders<'_> {
+    type Item = Offset;
+    type Out = Option<BatchHeader>;
+
+    async fn ask(
+        &self,
+        connection: &Connection,
+        items: &[(TopicPartition, Offset)],
+    ) -> Result<Vec<Outcome<Self::Out>>, Error> {
+        let known = self.0.known();
+        let mut left = Vec::from_iter(items.iter().map(|(at, from)| wanted_at(&known, at, *from)));
+        let mut headers = Vec::new();
+        let mut sizes = FIRST_BATCH_BYTES.into_iter();
+        let mut limits = FetchLimits {
+            wait: Duration::ZERO,
+            bytes_min: 1,
+            bytes_max: FIRST_BATCHES_BYTES_MAX,
+            partition_bytes_max: 0,
+            isolation: Isolation::Uncommitted,
+        };
+        // Each answer settles at least one partition, because its first batch may have any size.
+        while !left.is_empty() {
+            limits.partition_bytes_max = sizes.next().unwrap_or(limits.partition_bytes_max);
+            let outcomes = connection.fetch_raw(&left, limits).await?;
+            let may_be_full = outcomes
+                .iter()
+                .flatten()
+                .flatten()
+                .any(|raw| !raw.batches.is_empty());
+            for (wanted, outcome) in std::mem::take(&mut left).into_iter().zip(outcomes) {
+                match outcome.unwrap_or_else(|| Err(throttled(&wanted.partition))) {
+                    Ok(raw)
+                        if may_be_full
+                            && raw.batches.is_empty()
+                            && wanted.from < raw.high_watermark =>
+                    {
+                        left.push(wanted)
+                    }
+                    outcome => {
+                        let header = outcome.map(|raw| BatchHeader::parse(&raw.batches).ok());
+                        headers.push((Arc::unwrap_or_clone(wanted.partition), header));
+                    }
+                }
+            }
+        }
+        Ok(headers)
+    }
+}
+
+fn wanted_at(known: &Metadata, partition: &TopicPartition, from: Offset) -> Wanted {
+    let topic = known.topics.get(&partition.topic);
+    let found = topic.and_then(|topic| topic.partitions.get(&partition.partition));
+    Wanted {
+        partition: Arc::new(partition.clone()),
+        topic_id: topic.map_or(TopicId::ZERO, |topic| topic.id),
+        from,
+        epoch: found.map_or(LeaderEpoch::UNKNOWN, |found| found.leader_epoch),
+    }
+}
+
+fn throttled(partition: &TopicPartition) -> Error {
+    let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+    Error::broker(code, None, &format!("read {partition}"))
+}
+
+/// None if the answer leaves the partition out.
+type FetchOutcome = Option<Result<RawFetched, Error>>;
+
+/// Reads an answer. Returns None if it names a preferred read replica in place of any batches.
+fn outcomes(reply: &Reply, wanted: &[Wanted]) -> Result<Option<Vec<FetchOutcome>>, Error> {
     let response: FetchResponse<'_> = reply.read()?;
     check(response.error_code, None, || "fetch".to_owned())?;
     let mut places = BTreeMap::new();
@@ -161,12 +246,15 @@ fn outcomes(
     let mut outcomes = vec![None; wanted.len()];
     for topic in response.responses.iter() {
         for data in topic.partitions.iter() {
+            if reply.version > LEADER_ONLY_UNTIL && data.preferred_read_replica >= 0 {
+                return Ok(None);
+            }
             if let Some(&place) = places.get(&(data.partition_index, topic.topic_id, topic.topic)) {
                 outcomes[place] = Some(outcome(&data, reply, &wanted[place]));
             }
         }
     }
-    Ok(outcomes)
+    Ok(Some(outcomes))
 }
 
 fn outcome(data: &PartitionData<'_>, reply: &Reply, wanted: &Wanted) -> Result<RawFetched, Error> {
@@ -210,7 +298,7 @@ fn complete_batches(bytes: &Bytes) -> Result<Bytes, Error> {
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::{LeaderEpoch, PartitionIndex};
+    use corelog_base::PartitionIndex;
 
     use super::*;
     use crate::testing::{TOPIC, TOPIC_ID, busy_broker, never_times_out};

@@ -76,6 +76,7 @@ pub(crate) async fn ask_leaders<C: LeaderCall>(
         };
         left.retain(|(partition, _)| again.contains(partition));
     }
+    client.idle_pools().put_back(tries.pool);
     outcomes
 }
 
@@ -91,7 +92,7 @@ impl<'c> Tries<'c> {
     fn new(client: &'c Client) -> Self {
         Self {
             options: client.options(),
-            pool: Pool::default(),
+            pool: client.idle_pools().take(),
             backoff: Backoff::new(client),
             unknown: 0,
         }
