@@ -10,6 +10,8 @@ mod id;
 mod id_map;
 mod incarnation;
 mod mirror;
+mod mirror_cause;
+mod mirror_hold;
 mod pauses;
 mod principal;
 mod random;
@@ -31,7 +33,11 @@ pub use id::{
 pub use id_map::lookups;
 pub use id_map::{IdHasher, IdMap};
 pub use incarnation::{succeeds, successor};
-pub use mirror::{CopyState, MirrorReport, MirrorStanding, MirrorTarget, Role};
+pub use mirror::{
+    CopyState, LastLevel, MirrorProgress, MirrorReport, MirrorStanding, MirrorTarget, Role,
+};
+pub use mirror_cause::MirrorCause;
+pub use mirror_hold::{HoldState, MirrorHold};
 pub use pauses::Pauses;
 pub use principal::Principal;
 pub use random::{Random, entropy, fill_with_entropy};

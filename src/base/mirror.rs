@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{Offset, TopicId};
+use crate::{MirrorCause, MirrorHold, Offset, TopicId};
 
 /// Says which writes a partition takes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -59,8 +59,31 @@ pub struct MirrorReport {
     pub lag: Duration,
     /// Retention at the source has deleted them before this process could read them.
     pub skipped_offsets: u64,
-    /// For people: the cause, and what to do.
+    pub cause: MirrorCause,
+    /// For people: what has happened. [`MirrorReport::explain`] adds the remedy.
     pub message: String,
+}
+
+/// What the mirror process has seen of a mirror's source. The leader stores it with the partition.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct MirrorProgress {
+    /// The source's log ended at this offset so long ago. It counts only for a log that reaches it.
+    pub level: Option<(Offset, Duration)>,
+    /// The source's log start, if the source has answered recently.
+    pub source_start: Option<Offset>,
+    /// The source's `delete.retention.ms`, if it compacts the topic.
+    pub delete_retention: Option<Duration>,
+}
+
+/// The last time of which a mirror has all records of its source.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum LastLevel {
+    /// The partition is no mirror, or became one below feature level 7 and was not level since.
+    #[default]
+    Unknown,
+    /// The log has changed its role or lost its end, and was not level since.
+    Never,
+    Ago(Duration),
 }
 
 /// A partition as its leader has committed it.
@@ -72,6 +95,7 @@ pub struct MirrorStanding {
     pub role_offset: Offset,
     /// The log's end when it last ceased to be a mirror, before its own abort markers.
     pub promotion_offset: Option<Offset>,
+    /// The first offset that clients can read.
     pub log_start: Offset,
     pub last_stable: Offset,
     /// Exclusive.
@@ -80,6 +104,10 @@ pub struct MirrorStanding {
     pub report: Option<(MirrorReport, Duration)>,
     /// What the process says of the topic's groups, with its age. Only partition 0 has it. Brokers don't read it.
     pub detail: Option<(Bytes, Duration)>,
+    pub last_level: LastLevel,
+    /// The time since the promotion offset was set. No record from that offset on is older.
+    pub promotion_age: Option<Duration>,
+    pub hold: Option<MirrorHold>,
 }
 
 impl Role {

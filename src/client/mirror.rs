@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{MirrorReport, MirrorStanding, MirrorTarget, Offset, PartitionIndex, TopicId};
+use corelog_base::{
+    MirrorProgress, MirrorReport, MirrorStanding, MirrorTarget, Offset, PartitionIndex, TopicId,
+};
 use corelog_wire::kafka::{
     AlterMirrorRequest, AlterMirrorResponse, ErrorCode, MirrorAppendPart, MirrorAppendRequest,
-    MirrorAppendResponse, MirrorChange, MirrorCreation, MirrorPartition, MirrorReportData,
-    MirrorTargetData,
+    MirrorAppendResponse, MirrorChange, MirrorCreation, MirrorPartition, MirrorProgressData,
+    MirrorReportData, MirrorTargetData,
 };
 
 use crate::client::ANY_VERSION;
@@ -28,7 +30,7 @@ pub struct MirroredTopic {
 }
 
 /// Batches or a report for one partition.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct MirrorAppend {
     /// In the cluster that takes the request.
     pub topic: TopicId,
@@ -41,6 +43,8 @@ pub struct MirrorAppend {
     /// Trims the log up to this offset, and at most to its end.
     pub log_start: Option<Offset>,
     pub report: Option<MirrorReport>,
+    /// Goes with each report to a mirror.
+    pub progress: Option<MirrorProgress>,
     /// See [`MirrorStanding::detail`]. None leaves it unchanged.
     pub detail: Option<Bytes>,
 }
@@ -144,24 +148,37 @@ impl Client {
         topic: TopicId,
         wanted: &MirrorTarget,
     ) -> Result<MirrorTarget, Error> {
-        let change = MirrorChange {
-            topic_id: topic,
-            target: MirrorTargetData::of(wanted),
-        };
-        let request = AlterMirrorRequest {
-            changes: vec![change].into(),
-            ..Default::default()
-        };
-        let what = format!("set the role {}", wanted.role.name());
-        let reply = self.ask_mirror(request, &what).await?;
-        let response: AlterMirrorResponse<'_> = reply.read()?;
-        let result = response.changes.first().ok_or_else(mismatch)?;
-        check(result.error_code, result.error_message, || what)?;
-        Ok(MirrorTarget {
-            revision: result.revision,
-            generation: result.generation,
-            ..wanted.clone()
-        })
+        let mut outcomes = self.alter_mirrors(&[(topic, wanted.clone())]).await?;
+        outcomes.pop().ok_or_else(mismatch)?
+    }
+
+    /// Replaces many targets as [`Client::alter_mirror`] does. The outcomes are in their order.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked. Some targets may have changed then.
+    pub async fn alter_mirrors(
+        &self,
+        targets: &[(TopicId, MirrorTarget)],
+    ) -> Result<Vec<Result<MirrorTarget, Error>>, Error> {
+        let action = |wanted: &MirrorTarget| format!("set the role {}", wanted.role.name());
+        let mut outcomes = Vec::new();
+        for some in targets.chunks(AlterMirrorRequest::PARTS_MAX) {
+            let request = AlterMirrorRequest {
+                changes: some.iter().map(target_change).collect(),
+                ..Default::default()
+            };
+            let reply = self.ask_mirror(request, &action(&some[0].1)).await?;
+            let response: AlterMirrorResponse<'_> = reply.read()?;
+            for ((_, wanted), result) in paired(some, response.changes.iter())? {
+                let checked = check(result.error_code, result.error_message, || action(wanted));
+                outcomes.push(checked.map(|()| MirrorTarget {
+                    revision: result.revision,
+                    generation: result.generation,
+                    ..wanted.clone()
+                }));
+            }
+        }
+        Ok(outcomes)
     }
 
     /// Asks the leaders. Each partition has its own outcome.
@@ -225,6 +242,13 @@ impl Connection {
     }
 }
 
+fn target_change((topic_id, wanted): &(TopicId, MirrorTarget)) -> MirrorChange<'_> {
+    MirrorChange {
+        topic_id: *topic_id,
+        target: MirrorTargetData::of(wanted),
+    }
+}
+
 fn append_part(part: &MirrorAppend) -> MirrorAppendPart<'_> {
     MirrorAppendPart {
         topic_id: part.topic,
@@ -233,6 +257,10 @@ fn append_part(part: &MirrorAppend) -> MirrorAppendPart<'_> {
         source: part.source,
         log_start: part.log_start.map_or(-1, |start| start.0),
         report: part.report.as_ref().map(MirrorReportData::of),
+        progress: part
+            .progress
+            .map(MirrorProgressData::of)
+            .unwrap_or_default(),
         detail: part.detail.as_deref(),
         records: part.batches.clone().into(),
     }

@@ -35,6 +35,8 @@ pub struct DirEntry {
 pub struct Space {
     pub free_bytes: u64,
     pub total_bytes: u64,
+    /// The part of the total that is unused, but not available to this process.
+    pub reserved_bytes: u64,
 }
 
 /// A connected socket with TCP_NODELAY, or TLS on one. Clones share it; one may receive while another sends.

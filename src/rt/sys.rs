@@ -136,6 +136,10 @@ pub(crate) fn space(path: &Path) -> io::Result<Space> {
     Ok(Space {
         free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
         total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+        reserved_bytes: stat
+            .f_bfree
+            .saturating_sub(stat.f_bavail)
+            .saturating_mul(stat.f_frsize),
     })
 }
 

@@ -1,6 +1,8 @@
 //! What a node shows of the reports of a mirror process.
 
-use corelog_base::{CopyState, MirrorReport, MirrorTarget, PartitionIndex, Role, TopicId};
+use corelog_base::{
+    CopyState, MirrorCause, MirrorReport, MirrorTarget, PartitionIndex, Role, TopicId,
+};
 use corelog_client::{Client, Connection, MirrorAppend, MirroredTopic, NewTopic, Options};
 use corelog_metrics::{Detail, MirrorState};
 
@@ -45,12 +47,14 @@ async fn report(connection: &Connection, topics: &[MirroredTopic]) {
             source: topic.target.source,
             batches: Vec::new(),
             log_start: None,
+            progress: None,
             report: Some(MirrorReport {
                 state,
                 source_end: None,
                 lag_records: 20,
                 lag: Duration::from_secs(3),
                 skipped_offsets: 4,
+                cause: MirrorCause::Other,
                 message: format!("cause\n{index}"),
             }),
             detail: None,

@@ -435,6 +435,7 @@ fn a_compacted_log_with_a_gap_at_its_end_is_promoted() {
         source,
         batches,
         log_start: None,
+        progress: None,
         report: None,
         detail: None,
     }];

@@ -100,6 +100,7 @@ impl Replica {
             end: self.partition.high_watermark(),
             report: report.map(|(report, at)| (report, now.since(at))),
             detail: detail.map(|(detail, at)| (detail, now.since(at))),
+            ..MirrorStanding::default()
         }
     }
 }

@@ -104,6 +104,7 @@ impl Partition {
             source: state.topic.target.source,
             batches: Vec::new(),
             log_start: None,
+            progress: None,
             report: Some(report),
             detail: None,
         }

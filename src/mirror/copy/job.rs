@@ -63,6 +63,7 @@ impl Job {
             source: self.topic.source,
             batches: Vec::new(),
             log_start: None,
+            progress: None,
             report: None,
             detail: None,
         }

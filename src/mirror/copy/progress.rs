@@ -178,6 +178,7 @@ impl Progress {
                 self.lag(now)
             },
             skipped_offsets: self.skipped_offsets,
+            cause: corelog_base::MirrorCause::Other,
             message,
         }
     }

@@ -213,6 +213,7 @@ impl Follower {
             source: topic.target.source,
             batches: Vec::new(),
             log_start: None,
+            progress: None,
             report: None,
             detail: Some(detail.encode()),
         }

@@ -275,6 +275,7 @@ impl Disk {
         Space {
             free_bytes: total_bytes.saturating_sub(used) + self.faults.withheld_bytes,
             total_bytes: total_bytes + self.faults.withheld_bytes + self.faults.foreign_bytes,
+            reserved_bytes: 0,
         }
     }
 

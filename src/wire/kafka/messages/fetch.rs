@@ -110,3 +110,9 @@ message! {
         first_offset: i64 [4..],
     }
 }
+
+impl FetchRequest<'_> {
+    /// The replica id with which a mirror's way back also reads the records that DeleteRecords has
+    /// hidden from clients. Kafka and older versions of corelog treat it as a consumer's.
+    pub const WAY_BACK_REPLICA_ID: i32 = -20_000;
+}

@@ -3,11 +3,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{CopyState, MirrorReport, MirrorStanding, MirrorTarget, Offset, Role, TopicId};
+use corelog_base::{
+    CopyState, HoldState, LastLevel, MirrorCause, MirrorHold, MirrorProgress, MirrorReport,
+    MirrorStanding, MirrorTarget, Offset, Role, TopicId,
+};
 
 use super::CreatableTopic;
 use crate::kafka::table::{message, nullable_structure};
 use crate::kafka::{Array, ErrorCode, Records};
+
+/// The `level_age_ms` of [`LastLevel::Never`]. An unknown age is -1.
+const NEVER_LEVEL: i64 = -2;
 
 message! {
     request MirrorAppend => MirrorAppendResponse<'a>;
@@ -32,6 +38,18 @@ message! {
         detail: Option<&'a [u8]> [0..] nullable [0..],
         /// Whole batches without gaps between their offsets. Null or empty for a mere report.
         records: Records<'a> [0..],
+        @tagged {
+            0: progress: MirrorProgressData [0..],
+        }
+    }
+
+    /// See [`MirrorProgress`]. Unknown values are -1.
+    MirrorProgressData {
+        is_present: bool [0..],
+        level_end: i64 [0..] = -1,
+        level_age_ms: i64 [0..] = -1,
+        source_start: i64 [0..] = -1,
+        delete_retention_ms: i64 [0..] = -1,
     }
 
     /// See [`MirrorReport`].
@@ -43,6 +61,9 @@ message! {
         lag_ms: u64 [0..],
         skipped_offsets: u64 [0..],
         message: &'a str [0..],
+        @tagged {
+            0: cause: i8 [0..],
+        }
     }
 }
 
@@ -162,6 +183,12 @@ message! {
         report_age_ms: u64 [0..],
         detail: Option<&'a [u8]> [0..] nullable [0..],
         detail_age_ms: u64 [0..],
+        @tagged {
+            0: level_age_ms: i64 [0..] = -1,
+            1: promotion_age_ms: i64 [0..] = -1,
+            2: hold_from: i64 [0..] = -1,
+            3: hold_state: i8 [0..],
+        }
     }
 }
 
@@ -179,6 +206,7 @@ impl<'a> MirrorReportData<'a> {
             lag_records: report.lag_records,
             lag_ms: millis(report.lag),
             skipped_offsets: report.skipped_offsets,
+            cause: report.cause as i8,
             message: cut(&report.message),
         }
     }
@@ -191,7 +219,28 @@ impl<'a> MirrorReportData<'a> {
             lag_records: self.lag_records,
             lag: Duration::from_millis(self.lag_ms),
             skipped_offsets: self.skipped_offsets,
+            cause: MirrorCause::of_number(self.cause.cast_unsigned()),
             message: cut(self.message).to_owned(),
+        })
+    }
+}
+
+impl MirrorProgressData {
+    pub fn of(progress: MirrorProgress) -> Self {
+        Self {
+            is_present: true,
+            level_end: progress.level.map_or(-1, |(end, _)| end.0),
+            level_age_ms: optional_millis(progress.level.map(|(_, age)| age)),
+            source_start: progress.source_start.map_or(-1, |start| start.0),
+            delete_retention_ms: optional_millis(progress.delete_retention),
+        }
+    }
+
+    pub fn to_progress(&self) -> Option<MirrorProgress> {
+        self.is_present.then(|| MirrorProgress {
+            level: offset(self.level_end).zip(duration(self.level_age_ms)),
+            source_start: offset(self.source_start),
+            delete_retention: duration(self.delete_retention_ms),
         })
     }
 }
@@ -238,6 +287,14 @@ impl<'a> MirrorPartitionResult<'a> {
             report_age_ms: report.map_or(0, |(_, age)| millis(*age)),
             detail: detail.map(|(detail, _)| &detail[..]),
             detail_age_ms: detail.map_or(0, |(_, age)| millis(*age)),
+            level_age_ms: match standing.last_level {
+                LastLevel::Unknown => -1,
+                LastLevel::Never => NEVER_LEVEL,
+                LastLevel::Ago(age) => optional_millis(Some(age)),
+            },
+            promotion_age_ms: optional_millis(standing.promotion_age),
+            hold_from: standing.hold.map_or(-1, |hold| hold.from.0),
+            hold_state: standing.hold.map_or(0, |hold| hold.state as i8),
         }
     }
 
@@ -258,6 +315,14 @@ impl<'a> MirrorPartitionResult<'a> {
             end: Offset(self.end),
             report: report.map(|report| (report, Duration::from_millis(self.report_age_ms))),
             detail: detail.map(|detail| (detail, Duration::from_millis(self.detail_age_ms))),
+            last_level: match self.level_age_ms {
+                NEVER_LEVEL => LastLevel::Never,
+                age => duration(age).map_or(LastLevel::Unknown, LastLevel::Ago),
+            },
+            promotion_age: duration(self.promotion_age_ms),
+            hold: offset(self.hold_from)
+                .zip(HoldState::of_number(self.hold_state.cast_unsigned()))
+                .map(|(from, state)| MirrorHold { from, state }),
         })
     }
 }
@@ -268,6 +333,16 @@ fn offset(number: i64) -> Option<Offset> {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn optional_millis(duration: Option<Duration>) -> i64 {
+    duration.map_or(-1, |known| {
+        i64::try_from(known.as_millis()).unwrap_or(i64::MAX)
+    })
+}
+
+fn duration(millis: i64) -> Option<Duration> {
+    u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
 fn cut(message: &str) -> &str {

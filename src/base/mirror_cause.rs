@@ -1,0 +1,148 @@
+//! Why the mirroring of a partition doesn't go on, and the remedy for each cause.
+
+use crate::{MirrorReport, Role};
+
+/// Version 0.3.0 sends no cause, and appends this remedy. It is wrong at a promoted topic.
+const LEGACY_REMEDY: &str = ". The mirror keeps its records: use them";
+
+/// The kind of trouble that a report describes. The numbers are sent.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum MirrorCause {
+    /// There is no trouble, or the report's message is all that is known.
+    #[default]
+    Other = 0,
+    /// The source's log ends before the mirror's.
+    Truncated = 1,
+    /// The logs have different batches at one offset.
+    Diverged = 2,
+    /// The source may have removed tombstones or markers that the mirror lacks.
+    Tombstones = 3,
+    /// A gap has too few offsets for the markers that abort the open transactions.
+    OpenTransactions = 4,
+    Unreadable = 5,
+    /// The source's topic is gone.
+    Deleted = 6,
+    /// The source's topic has another id.
+    Recreated = 7,
+    BatchTooLarge = 8,
+    /// An ACL is missing, which the message names.
+    Forbidden = 9,
+    /// The partition is behind, and receives no records.
+    NoProgress = 10,
+    /// The way back to Kafka can no longer keep the offsets.
+    UnequalOffsets = 11,
+    /// Kafka refuses the timestamp of a record on the way back.
+    TimestampRefused = 12,
+}
+
+impl MirrorCause {
+    /// Decodes a cause. One of a later version is `Other`.
+    pub fn of_number(number: u8) -> Self {
+        match number {
+            1 => Self::Truncated,
+            2 => Self::Diverged,
+            3 => Self::Tombstones,
+            4 => Self::OpenTransactions,
+            5 => Self::Unreadable,
+            6 => Self::Deleted,
+            7 => Self::Recreated,
+            8 => Self::BatchTooLarge,
+            9 => Self::Forbidden,
+            10 => Self::NoProgress,
+            11 => Self::UnequalOffsets,
+            12 => Self::TimestampRefused,
+            _ => Self::Other,
+        }
+    }
+
+    fn remedy(self, role: Role, cluster_id: &str) -> Option<String> {
+        let here = format!("cluster {cluster_id}");
+        let (sender, receiver) = if role == Role::Mirror {
+            ("the source", here.as_str())
+        } else {
+            (here.as_str(), "the other cluster")
+        };
+        Some(match self {
+            Self::Other => return None,
+            Self::Truncated
+            | Self::Diverged
+            | Self::OpenTransactions
+            | Self::Deleted
+            | Self::Recreated => start_over(role, cluster_id),
+            Self::Tombstones => format!(
+                "{}. Before that, raise delete.retention.ms at {sender} above the time that a \
+                 whole copy takes",
+                start_over(role, cluster_id)
+            ),
+            Self::Unreadable => format!(
+                "Delete these records at {sender} and restart `corelog mirror run`, or leave the \
+                 topic out"
+            ),
+            Self::BatchTooLarge => format!("Raise socket.request.max.bytes at {receiver}"),
+            Self::Forbidden => "Mirroring goes on once the mirror's user has the ACL".to_owned(),
+            Self::NoProgress => format!("Check that a consumer can read the partition at {sender}"),
+            Self::UnequalOffsets => "To go back, use `corelog mirror failback --new-offsets`. \
+                 To stay, use `corelog mirror end-reverse`"
+                .to_owned(),
+            Self::TimestampRefused => "Raise message.timestamp.before.max.ms of Kafka's topic, or \
+                 message.timestamp.after.max.ms for a record from the future. Before Kafka 3.6, \
+                 both are message.timestamp.difference.max.ms"
+                .to_owned(),
+        })
+    }
+}
+
+impl MirrorReport {
+    /// The message with its remedy, for the cluster in which the topic has `role`.
+    pub fn explain(&self, role: Role, cluster_id: &str) -> String {
+        let (message, remedy) = match self.message.split_once(LEGACY_REMEDY) {
+            Some((message, _)) => (message, Some(start_over(role, cluster_id))),
+            None => (self.message.as_str(), self.cause.remedy(role, cluster_id)),
+        };
+        match remedy {
+            Some(remedy) => format!("{}. {remedy}", message.trim_end_matches('.')),
+            None => message.to_owned(),
+        }
+    }
+}
+
+fn start_over(role: Role, cluster_id: &str) -> String {
+    if role == Role::Mirror {
+        format!(
+            "The mirror keeps its records: use them with `corelog mirror failover`. To start over, \
+             delete the mirrored topic at cluster {cluster_id}, and run `corelog mirror include`, \
+             or `promote --reverse` again if that made it a standby"
+        )
+    } else {
+        format!(
+            "Keep the topic at cluster {cluster_id}, which has the newest records. To start over, \
+             delete the standby's topic at the other cluster, and run `corelog mirror promote \
+             --reverse` again"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_primary_is_never_advised_to_delete_its_topic() {
+        let legacy = format!("a gap{LEGACY_REMEDY}, or delete the mirrored topic to start over");
+        for (cause, message) in [
+            (MirrorCause::Tombstones, "a gap".to_owned()),
+            (MirrorCause::Other, legacy),
+        ] {
+            let report = MirrorReport {
+                cause,
+                message,
+                ..MirrorReport::default()
+            };
+            let at_standby = report.explain(Role::Mirror, "A");
+            assert!(at_standby.contains("delete the mirrored topic at cluster A"));
+            let at_primary = report.explain(Role::Writable, "B");
+            assert!(at_primary.starts_with("a gap. Keep the topic at cluster B"));
+            assert!(!at_primary.contains("delete the mirrored topic"));
+        }
+    }
+}
