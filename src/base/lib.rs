@@ -12,6 +12,7 @@ mod incarnation;
 mod mirror;
 mod mirror_cause;
 mod mirror_hold;
+mod pair;
 mod pauses;
 mod principal;
 mod random;
@@ -38,6 +39,10 @@ pub use mirror::{
 };
 pub use mirror_cause::MirrorCause;
 pub use mirror_hold::{HoldState, MirrorHold};
+pub use pair::{
+    Exclusion, PairChange, PairPattern, SettingsUpdate, SourceSetting, SourceSettings,
+    UnmirroredTopic,
+};
 pub use pauses::Pauses;
 pub use principal::Principal;
 pub use random::{Random, entropy, fill_with_entropy};

@@ -122,6 +122,7 @@ impl AdminRequest {
             | Self::Admit(_) => 3,
             Self::Force(_) | Self::Finalize { .. } => 4,
             Self::ReportFile(_) | Self::Policy(_) => 5,
+            Self::Mirror(parts) if parts.iter().any(MirrorRequest::is_about_pair) => 7,
             Self::Mirror(_) | Self::Envelope(..) => 6,
         }
     }

@@ -171,6 +171,52 @@ impl Client {
         Ok(found)
     }
 
+    /// Sets values on many topics. Each topic has its own outcome: it takes all of its values, or none.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked.
+    pub async fn set_topics_settings(
+        &self,
+        topics: &[(&str, &Values)],
+        validate_only: bool,
+    ) -> Result<BTreeMap<String, Result<(), Error>>, Error> {
+        let mut outcomes = BTreeMap::new();
+        // Kafka's controller takes 10,000 records per request, and writes one per value.
+        for topics in topics.chunks(TOPICS_MAX / 4) {
+            let mut resources = Vec::new();
+            for (topic, values) in topics {
+                let configs = values
+                    .iter()
+                    .map(|(name, value)| IncrementalAlterableConfig {
+                        name,
+                        config_operation: 0,
+                        value: Some(value.as_str()),
+                    });
+                resources.push(IncrementalAlterConfigsResource {
+                    resource_type: TOPIC,
+                    resource_name: topic,
+                    configs: configs.collect(),
+                });
+            }
+            let request = IncrementalAlterConfigsRequest {
+                resources: resources.into(),
+                validate_only,
+            };
+            let reply = self
+                .answered(|| self.call_controller(&request, Duration::ZERO))
+                .await?;
+            let response: IncrementalAlterConfigsResponse<'_> = reply.read()?;
+            for result in response.responses.iter() {
+                let name = result.resource_name;
+                let outcome = check(result.error_code, result.error_message, || {
+                    format!("change the configuration of '{name}'")
+                });
+                outcomes.insert(name.to_owned(), outcome);
+            }
+        }
+        Ok(outcomes)
+    }
+
     /// A broker's own settings are known only to itself.
     async fn configs_of(
         &self,

@@ -33,6 +33,7 @@ mod lane;
 mod log_dirs;
 mod metadata;
 mod mirror;
+mod mirror_pair;
 mod moves;
 mod network;
 mod offsets;
@@ -79,6 +80,7 @@ pub use health::{ClusterHealth, Finding, LackingCopy, LackingPartition, NodeHeal
 pub use log_dirs::{LogDir, ReplicaSize};
 pub use metadata::{Broker, Metadata, PartitionMetadata, TopicFilter, TopicMetadata};
 pub use mirror::{MirrorAppend, MirrorEnds, MirroredTopic};
+pub use mirror_pair::{PairPatterns, PairTopic};
 pub use moves::{NodeWish, PartitionMove};
 pub use network::{Connecting, Network, Socket};
 pub use offsets::{DeletedRecords, FoundOffset, Isolation, OffsetAt};

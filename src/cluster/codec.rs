@@ -12,7 +12,7 @@
 //! ...  zeros up to a multiple of 8
 //! ```
 //!
-//! The (kind, version) pair selects a type of `v1` to `v6`, which are frozen. A snapshot is written in
+//! The (kind, version) pair selects a type of `v1` to `v7`, which are frozen. A snapshot is written in
 //! the version that belongs to the cluster's level, so that every node can read it; each other kind in its
 //! newest version. Integrity is the log's matter: every entry has a CRC.
 
@@ -23,8 +23,8 @@ use rkyv::util::AlignedVec;
 use corelog_base::{NodeId, TopicId};
 
 use crate::record::{
-    ConfigScope, ConfigsChanged, LEVEL, LEVEL_FEATURE, LEVEL_OF_MIRRORS, LEVEL_OF_MOVES,
-    LEVEL_OF_SAFETY_RULES, Node, Record, Snapshot, TopicCreated,
+    ConfigScope, ConfigsChanged, LEVEL, LEVEL_FEATURE, LEVEL_OF_MIRROR_FACTS, LEVEL_OF_MIRRORS,
+    LEVEL_OF_MOVES, LEVEL_OF_SAFETY_RULES, Node, Record, Snapshot, TopicCreated,
 };
 use crate::v1::{
     ClusterV1, ConfigsChangedV1, FeatureV1, NodeV1, PartitionsAddedV1, ProducerIdsV1, SnapshotV1,
@@ -35,6 +35,7 @@ use crate::v3::{AdmittedV1, MovedV1, MovingV1, NodeRemovedV1, SnapshotV3};
 use crate::v4::{NodeFileV1, SettingsV1, SnapshotV4, TopicPinnedV1};
 use crate::v5::{PolicyChangeV1, PolicyRequestV1, SnapshotV5};
 use crate::v6::{MirrorV1, SnapshotV6};
+use crate::v7::{PairChangeV1, SnapshotV7};
 use crate::{ClusterId, Error, Kind, PolicyRequest};
 
 const FORMAT: u16 = 1;
@@ -62,6 +63,7 @@ mod kind {
     pub(super) const TOPIC_PINNED: u16 = 19;
     pub(super) const POLICY: u16 = 20;
     pub(super) const MIRROR: u16 = 21;
+    pub(super) const PAIR: u16 = 22;
 }
 
 /// The data of one entry.
@@ -151,6 +153,7 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
         }
         Record::Snapshot(image) => archive_snapshot(image),
         Record::Mirror(topic, target) => (kind::MIRROR, 1, bytes!(&MirrorV1::new(*topic, target))),
+        Record::Pair(change) => (kind::PAIR, 1, bytes!(&PairChangeV1::from(change.clone()))),
         Record::Policy(change) => (kind::POLICY, 1, bytes!(&PolicyChangeV1::from(change))),
     }
 }
@@ -170,6 +173,7 @@ fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
 
 fn archive_snapshot(image: &Snapshot) -> (u16, u16, AlignedVec) {
     match image.features.get(LEVEL_FEATURE).copied().unwrap_or(1) {
+        LEVEL_OF_MIRROR_FACTS.. => (kind::SNAPSHOT, 7, bytes!(&SnapshotV7::from(image))),
         LEVEL_OF_MIRRORS.. => (kind::SNAPSHOT, 6, bytes!(&SnapshotV6::from(image))),
         LEVEL_OF_SAFETY_RULES.. => (kind::SNAPSHOT, 5, bytes!(&SnapshotV5::from(image))),
         LEVEL_OF_MOVES.. => (kind::SNAPSHOT, 3, bytes!(&SnapshotV3::from(image))),
@@ -277,6 +281,8 @@ fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
         (kind::SNAPSHOT, 4) => snapshot(Snapshot::try_from(value!(SnapshotV4))?)?,
         (kind::SNAPSHOT, 5) => snapshot(Snapshot::try_from(value!(SnapshotV5))?)?,
         (kind::SNAPSHOT, 6) => snapshot(Snapshot::try_from(value!(SnapshotV6))?)?,
+        (kind::SNAPSHOT, 7) => snapshot(Snapshot::try_from(value!(SnapshotV7))?)?,
+        (kind::PAIR, 1) => Record::Pair(value!(PairChangeV1).try_into()?),
         (kind::MIRROR, 1) => value!(MirrorV1).into_record()?,
         (kind::POLICY, 1) => Record::Policy(value!(PolicyChangeV1).try_into()?),
         _ => return Err(unknown(kind, version)),

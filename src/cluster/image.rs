@@ -9,6 +9,7 @@ mod doubts;
 mod enforcement;
 mod files;
 mod members;
+mod pairs;
 mod policy;
 mod recovery;
 mod snapshot;
@@ -16,12 +17,15 @@ mod snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use corelog_base::{GroupId, Member, MirrorTarget, NodeId, PartitionIndex, TopicId};
+use corelog_base::{
+    GroupId, Member, MirrorTarget, NodeId, PartitionIndex, SourceSettings, TopicId,
+};
 
 pub use self::change::Change;
 use self::configs::keep_durable;
 pub use self::describe::{ConfigSynonym, DescribedConfig};
 pub use self::enforcement::{ACL_SCOPE_FEATURE, AclScope, AclStance};
+use self::pairs::Pairs;
 use crate::config::{Configs, Layers, Local};
 use crate::load::Load;
 use crate::names::collision_key;
@@ -41,6 +45,7 @@ pub struct Topic {
     settings: TopicSettings,
     is_pinned: bool,
     mirror: Option<MirrorTarget>,
+    source_settings: SourceSettings,
 }
 
 impl Topic {
@@ -124,6 +129,7 @@ pub struct Image {
     next_producer: i64,
     partition_count: u64,
     policy: Policy,
+    pairs: Arc<Pairs>,
 }
 
 impl Default for Image {
@@ -164,6 +170,7 @@ impl Image {
             next_producer: 0,
             partition_count: 0,
             policy: Policy::default(),
+            pairs: Arc::default(),
         };
         image.settings = BrokerSettings::resolve(&image.layers());
         image
@@ -390,6 +397,7 @@ impl Image {
             Record::ConfigsChanged(changed) => self.configure(changed),
             Record::TopicPinned { topic, is_pinned } => self.pin(*topic, *is_pinned),
             Record::Mirror(topic, target) => self.set_mirror(*topic, target),
+            Record::Pair(change) => self.change_pair(change),
             Record::NodeFile(file) => self.note_file(file),
             Record::ClusterSettings(values) => self.record_settings(values),
             Record::ProducerIds { next } => {
@@ -427,6 +435,7 @@ impl Image {
             configs,
             is_pinned: false,
             mirror: None,
+            source_settings: SourceSettings::new(),
         };
         let taken = self.names.insert(created.name.as_str().into(), created.id);
         assert!(taken.is_none(), "a name belongs to one topic");

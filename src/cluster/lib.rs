@@ -37,6 +37,7 @@ mod v3;
 mod v4;
 mod v5;
 mod v6;
+mod v7;
 
 pub use caller_codec::{decode_caller, encode_caller};
 pub use codec::{decode, decode_policy_request, encode, encode_policy_request};
@@ -55,12 +56,13 @@ pub use names::{check_topic_name, is_internal};
 pub use observed::{DiskUsage, Observed, ReplicaSize};
 pub use plan::{
     Admission, ConfigChange, ConfigOperation, ConfigResource, FileReport, MetadataReplica,
-    MirrorRequest, NewPartitions, PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK,
-    Reassignment, Survivor, TopicSpec, check_mirror_level, check_policy_level,
-    drains_without_space, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs,
-    plan_create_topic, plan_delete_topic, plan_file, plan_finalize, plan_force_reconfigure,
-    plan_level, plan_mirror, plan_moved, plan_node_state, plan_policy, plan_producer_ids,
-    plan_reassign, plan_register_node, plan_replication_factor, plan_steps, repeated,
+    MirrorRequest, NewPartitions, PAIR_PATTERNS_BYTES_MAX, PARTITIONS_MAX,
+    PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment, Survivor, TopicSpec,
+    check_mirror_level, check_pair_level, check_policy_level, drains_without_space,
+    plan_add_partitions, plan_admit, plan_bootstrap, plan_configs, plan_create_topic,
+    plan_delete_topic, plan_file, plan_finalize, plan_force_reconfigure, plan_level, plan_mirror,
+    plan_moved, plan_node_state, plan_policy, plan_producer_ids, plan_reassign, plan_register_node,
+    plan_replication_factor, plan_steps, repeated,
 };
 pub use policy::{
     Acl, AclFilter, AclOperation, Acls, Action, CLUSTER_RESOURCE, Caller, Credential, Decision,

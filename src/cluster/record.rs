@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use corelog_base::{GroupId, Member, MirrorTarget, NodeId, PartitionIndex, TopicId};
+use corelog_base::{GroupId, Member, MirrorTarget, NodeId, PairChange, PartitionIndex, TopicId};
 
 use crate::ClusterId;
 use crate::policy::{Policy, PolicyChange};
@@ -69,6 +69,9 @@ pub enum Record {
     Policy(PolicyChange),
     /// The role that a topic's partitions shall take. From level 6 on.
     Mirror(TopicId, MirrorTarget),
+    /// A fact about a pair of clusters changes. From level 7 on. Of an update of settings, only the
+    /// topic and the source's settings count: the topic's own are in a record beside it.
+    Pair(PairChange),
 }
 
 /// The feature whose level says which records and peer messages the cluster may use.
@@ -362,6 +365,8 @@ pub struct Snapshot {
     /// The topics that are pinned.
     pub pinned: Vec<TopicId>,
     pub mirrors: Vec<(TopicId, MirrorTarget)>,
+    /// The changes that make the facts about pairs of clusters.
+    pub pairs: Vec<PairChange>,
     pub brokers: BTreeMap<String, String>,
     pub broker: BTreeMap<NodeId, BTreeMap<String, String>>,
     /// By the ids of groups.

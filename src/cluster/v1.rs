@@ -291,6 +291,7 @@ impl From<SnapshotV1> for Snapshot {
             groups: BTreeMap::new(),
             pinned: Vec::new(),
             mirrors: Vec::new(),
+            pairs: Vec::new(),
             policy: Policy::default(),
             files: Vec::new(),
             cluster_settings: None,

@@ -248,6 +248,7 @@ impl TryFrom<SnapshotV2> for Snapshot {
             groups: image.groups.into_iter().map(group).collect_tree(),
             pinned: Vec::new(),
             mirrors: Vec::new(),
+            pairs: Vec::new(),
             policy: Policy::default(),
             files: Vec::new(),
             cluster_settings: None,

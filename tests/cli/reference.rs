@@ -299,6 +299,9 @@ fn acl_note(key: ApiKey) -> &'static str {
         ApiKey::AlterMirror => {
             "To create a topic, also ClusterAction, and as CreateTopics. To change a role, Alter on the cluster."
         }
+        ApiKey::MirrorPair => {
+            "To store a pattern, also ClusterAction. For settings, that and AlterConfigs on the topic. Other changes need Alter on the cluster."
+        }
         ApiKey::DescribeTransactions => "Topics without Describe are left out.",
         ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupDescribe

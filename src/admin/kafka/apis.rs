@@ -102,6 +102,8 @@ static ADMIN_APIS: &[Api] = api_rows! {
         Needs::on_group(Delete).and_topic(Read);
     AlterMirror 0..=0, Estimate::Handler, handler!(handlers::alter_mirror::handle),
         Needs::on_cluster(Describe).and_topic(Describe) => refusals::alter_mirror;
+    MirrorPair 0..=0, Estimate::Handler, handler!(handlers::mirror_pair::handle),
+        Needs::on_cluster(Describe).and_topic(DescribeConfigs) => refusals::mirror_pair;
 };
 
 /// Waits until this node has each change that any node has acknowledged. Without a controller, the

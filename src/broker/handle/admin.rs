@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use corelog_base::{ProducerEpoch, ProducerId};
-use corelog_cluster::{PolicyRequest, check_mirror_level, check_policy_level};
+use corelog_cluster::{
+    LEVEL_OF_MIRROR_FACTS, PolicyRequest, check_mirror_level, check_pair_level, check_policy_level,
+};
 
 use super::file;
 use crate::admin::{AdminReply, AdminRequest};
@@ -48,6 +50,7 @@ impl Broker {
     async fn check_level(&self, request: &AdminRequest) -> Result<()> {
         let check = match request {
             AdminRequest::Policy(_) => check_policy_level,
+            AdminRequest::Mirror(_) if request.level() == LEVEL_OF_MIRROR_FACTS => check_pair_level,
             AdminRequest::Mirror(_) => check_mirror_level,
             _ => return Ok(()),
         };

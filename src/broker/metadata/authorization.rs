@@ -1,5 +1,6 @@
 //! What each change of the metadata needs of the ACLs. The listeners ask for the same before they pass a change on.
 
+use corelog_base::PairChange;
 use corelog_cluster::AclOperation::{Alter, AlterConfigs, ClusterAction, Create, Delete, Write};
 use corelog_cluster::{
     AclOperation, Action, CLUSTER_RESOURCE, ConfigChange, ConfigResource, Image, MirrorRequest,
@@ -80,7 +81,11 @@ fn of_configs(image: &Image, resource: &ConfigResource, changes: &[ConfigChange]
 fn of_mirror(request: &MirrorRequest) -> Vec<Action> {
     match request {
         MirrorRequest::Create(new, _) => vec![topic(Create, &new.name), cluster(ClusterAction)],
-        MirrorRequest::Set(..) => vec![cluster(Alter)],
+        MirrorRequest::Pair(PairChange::FollowSettings(update)) => {
+            vec![topic(AlterConfigs, &update.topic), cluster(ClusterAction)]
+        }
+        MirrorRequest::Pair(PairChange::SetPattern(..)) => vec![cluster(ClusterAction)],
+        MirrorRequest::Set(..) | MirrorRequest::Pair(_) => vec![cluster(Alter)],
     }
 }
 

@@ -12,7 +12,7 @@ use crate::Error;
 use crate::api::{MarkerEpoch, OffsetQuery};
 use crate::findings::Severity;
 use crate::remote::samples::parts::Named;
-use crate::remote::samples::{errors, level_4, level_4_answers, level_5, level_6};
+use crate::remote::samples::{errors, level_4, level_4_answers, level_5, level_6, level_7};
 
 /// Collects a part of each value that matches a pattern.
 macro_rules! pick {
@@ -34,6 +34,7 @@ fn named_frames() -> Named<Frame> {
         errors::frames(),
         level_5::frames(),
         level_6::frames(),
+        level_7::frames(),
     ];
     levels.into_iter().flatten().collect()
 }
@@ -235,10 +236,15 @@ fn each_admin_request_has_a_sample() {
     let mirrors = pick!(admin_requests(), Mirror(requests) => requests).concat();
     assert_each_variant!(
         &mirrors,
-        [MirrorRequest::Create(..), MirrorRequest::Set(..)]
+        [
+            MirrorRequest::Create(..),
+            MirrorRequest::Set(..),
+            MirrorRequest::Pair(_)
+        ]
     );
-    let roles = mirrors.iter().map(|request| match request {
-        MirrorRequest::Create(_, target) | MirrorRequest::Set(_, target) => target.role,
+    let roles = mirrors.iter().filter_map(|request| match request {
+        MirrorRequest::Create(_, target) | MirrorRequest::Set(_, target) => Some(target.role),
+        MirrorRequest::Pair(_) => None,
     });
     assert_each_variant!(
         roles,

@@ -12,27 +12,30 @@ pub(super) struct MirrorRequestV1 {
     /// None if the topic exists.
     new: Option<TopicSpecV1>,
     /// The wanted target as a record of the metadata. The id of a new topic is zero.
+    /// From level 7 on, it may be the change of a pair of clusters instead.
     record: Vec<u8>,
 }
 
 impl MirrorRequestV1 {
     pub(super) fn new(request: &MirrorRequest) -> Self {
-        let (new, id, target) = match request {
-            MirrorRequest::Create(spec, target) => (Some(spec.into()), TopicId::ZERO, target),
-            MirrorRequest::Set(id, target) => (None, *id, target),
+        let (new, record) = match request.clone() {
+            MirrorRequest::Create(spec, target) => {
+                (Some((&spec).into()), Record::Mirror(TopicId::ZERO, target))
+            }
+            MirrorRequest::Set(id, target) => (None, Record::Mirror(id, target)),
+            MirrorRequest::Pair(change) => (None, Record::Pair(change)),
         };
-        let record = encode(&[Record::Mirror(id, target.clone())]).to_vec();
+        let record = encode(&[record]).to_vec();
         Self { new, record }
     }
 
-    /// None if the record is no target.
+    /// None if the record is of another kind.
     pub(super) fn into_request(self) -> Option<MirrorRequest> {
-        let Record::Mirror(id, target) = decode(&self.record).ok()?.pop()? else {
-            return None;
-        };
-        Some(match self.new {
-            Some(spec) => MirrorRequest::Create(spec.into(), target),
-            None => MirrorRequest::Set(id, target),
+        Some(match (self.new, decode(&self.record).ok()?.pop()?) {
+            (Some(spec), Record::Mirror(_, target)) => MirrorRequest::Create(spec.into(), target),
+            (None, Record::Mirror(id, target)) => MirrorRequest::Set(id, target),
+            (None, Record::Pair(change)) => MirrorRequest::Pair(change),
+            _ => return None,
         })
     }
 }

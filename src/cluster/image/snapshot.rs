@@ -33,6 +33,7 @@ impl Image {
             topics: self.topics().map(topic).collect(),
             pinned: pinned.map(|topic| topic.id).collect(),
             mirrors: self.topics().filter_map(mirror).collect(),
+            pairs: self.pair_changes(),
             brokers: self.brokers.clone(),
             broker: self.broker.clone(),
             groups: self.groups.clone(),
@@ -80,6 +81,9 @@ impl Image {
         }
         for (topic, target) in &snapshot.mirrors {
             let _ = image.set_mirror(*topic, target);
+        }
+        for change in &snapshot.pairs {
+            let _ = image.change_pair(change);
         }
         for topic in &snapshot.pinned {
             let _ = image.pin(*topic, true);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{CollectTree, NodeId, Unit};
 
+use super::pairs::note_chosen_settings;
 use super::pins::unpin;
 use crate::config::{
     Access, BALANCE, CORDONED, ConfigType, Contradiction, DEAD_LETTER_TOPIC, Definition, Layers,
@@ -136,13 +137,18 @@ pub fn plan_configs(
         keep_on_disk(name, &mut wanted)?;
     }
     let contradictions = contradictions(image, &target, &wanted);
-    let unpinned = match target.scope {
-        ConfigScope::Topic(id) => image.topic(id).and_then(|t| unpin(t, changes, replace)),
-        _ => None,
-    };
+    let mut beside = Vec::new();
+    if let ConfigScope::Topic(id) = target.scope
+        && let Some(topic) = image.topic(id)
+    {
+        beside.extend(unpin(topic, changes, replace));
+        // A request that replaces all settings also repeats those that nobody has chosen.
+        let named = if replace { &[] } else { changes };
+        beside.extend(note_chosen_settings(topic, &wanted, named));
+    }
     let changes = difference(target.current, wanted);
     if changes.is_empty() {
-        return Ok(unpinned.into_iter().collect());
+        return Ok(beside);
     }
     refuse(contradictions, &changes)?;
     for (name, value) in &changes {
@@ -152,7 +158,7 @@ pub fn plan_configs(
         scope: target.scope,
         changes,
     });
-    Ok([changed].into_iter().chain(unpinned).collect())
+    Ok([changed].into_iter().chain(beside).collect())
 }
 
 /// A partition's role stands in its log, so that log must lose nothing. The topic never inherits its durability.

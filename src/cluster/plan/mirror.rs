@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{CollectTree, MirrorTarget, Role, TopicId};
+use corelog_base::{CollectTree, MirrorTarget, PairChange, Role, TopicId};
 
 use super::cluster::require_level;
 use super::configs::keep_on_disk;
+use super::pairs::{end_exclusion, plan_pair, restore_retention};
 use super::topics::{TopicSpec, plan_create_topic, topic_of};
 use crate::names::is_internal;
 use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRRORS, Record};
@@ -18,14 +19,20 @@ pub enum MirrorRequest {
     Create(TopicSpec, MirrorTarget),
     /// Replaces the target that has this target's revision. That of an ordinary topic is 0.
     Set(TopicId, MirrorTarget),
+    /// Changes a fact about a pair of clusters. From level 7 on.
+    Pair(PairChange),
 }
 
 impl MirrorRequest {
     pub fn new_topic(&self) -> Option<&TopicSpec> {
         match self {
             Self::Create(spec, _) => Some(spec),
-            Self::Set(..) => None,
+            Self::Set(..) | Self::Pair(_) => None,
         }
+    }
+
+    pub fn is_about_pair(&self) -> bool {
+        matches!(self, Self::Pair(_))
     }
 }
 
@@ -42,7 +49,8 @@ pub fn plan_mirror(
     check_mirror_level(image)?;
     match request {
         MirrorRequest::Create(spec, wanted) => create(image, observed, spec, wanted, fresh),
-        MirrorRequest::Set(id, wanted) => set(topic_of(image, *id)?, wanted),
+        MirrorRequest::Set(id, wanted) => set(image, topic_of(image, *id)?, wanted),
+        MirrorRequest::Pair(change) => plan_pair(image, change),
     }
 }
 
@@ -78,10 +86,11 @@ fn create(
         ..wanted.clone()
     };
     records.push(Record::Mirror(id, first));
+    records.extend(end_exclusion(image, &spec.name));
     Ok(records)
 }
 
-fn set(topic: &Topic, wanted: &MirrorTarget) -> Result<Vec<Record>, Error> {
+fn set(image: &Image, topic: &Topic, wanted: &MirrorTarget) -> Result<Vec<Record>, Error> {
     let (name, present) = (&topic.name, topic.mirror());
     check(name, wanted)?;
     let (revision, role, generation) = present.map_or((0, Role::Writable, 0), |has| {
@@ -110,19 +119,22 @@ fn set(topic: &Topic, wanted: &MirrorTarget) -> Result<Vec<Record>, Error> {
             "topic {name} mirrors another topic: promote it, or delete it"
         )));
     }
-    // The inherited value becomes the topic's own, so that no default of the brokers changes it.
-    let durability = topic.settings().durability.name().to_owned();
-    let mut own = BTreeMap::from([("durability".to_owned(), durability)]);
-    keep_on_disk(name, &mut own)?;
-    let pin = Record::ConfigsChanged(ConfigsChanged {
-        scope: ConfigScope::Topic(topic.id),
-        changes: own.into_iter().map(|(k, v)| (k, Some(v))).collect_tree(),
-    });
-    let pin = present.is_none().then_some(pin);
-    Ok(pin
-        .into_iter()
-        .chain([Record::Mirror(topic.id, next)])
-        .collect())
+    let mut records = Vec::new();
+    if present.is_none() {
+        // The value becomes the topic's own, so that no default of the brokers changes it.
+        let mut own = BTreeMap::new();
+        keep_on_disk(name, &mut own)?;
+        records.push(Record::ConfigsChanged(ConfigsChanged {
+            scope: ConfigScope::Topic(topic.id),
+            changes: own.into_iter().map(|(k, v)| (k, Some(v))).collect_tree(),
+        }));
+        records.extend(end_exclusion(image, name));
+    }
+    if (role, next.role) == (Role::Mirror, Role::Writable) {
+        records.extend(restore_retention(topic));
+    }
+    records.push(Record::Mirror(topic.id, next));
+    Ok(records)
 }
 
 /// A writable topic is fenced before it becomes a mirror, so that its open transactions can end.

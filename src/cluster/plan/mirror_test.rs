@@ -89,11 +89,7 @@ fn a_topic_with_a_role_stays_on_disk() {
         refused
     );
     let _ = create(&mut image, id(1), &weak);
-    assert_eq!(ask(&mut image, Set(id(1), target(0, Fenced))), refused);
-
     let topic = ConfigResource::Topic("t".into());
-    let defaults = plan_configs(&image, &topic, &[], true).unwrap();
-    let _ = apply(&mut image, &defaults);
     assert_eq!(ask(&mut image, Set(id(1), target(0, Fenced))), Ok((1, 1)));
     assert_eq!(image.topic(id(1)).unwrap().configs()["durability"], "disk");
     assert_eq!(plan_configs(&image, &topic, &[], true), Ok(Vec::new()));

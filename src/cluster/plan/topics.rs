@@ -6,6 +6,7 @@ use corelog_base::{ColdSort, CollectTree, Member, NodeId, PartitionIndex, TopicI
 
 use super::configs::{refuse, topic_config};
 use super::moves::record;
+use super::pairs::exclude_deleted;
 use super::pins::has_pins;
 use crate::Observed;
 use crate::config::{BALANCE, ConfigSource, TAKES_DEAD_LETTERS, broker_definition};
@@ -327,7 +328,7 @@ pub(super) fn check_reachable(observed: &Observed, replicas: &[Vec<NodeId>]) -> 
     }
 }
 
-/// The record that deletes a topic.
+/// The records that delete a topic.
 ///
 /// # Errors
 /// `UnknownTopicId`, `DeletionDisabled`.
@@ -336,8 +337,9 @@ pub fn plan_delete_topic(image: &Image, id: TopicId) -> Result<Vec<Record>, Erro
         let why = "deleting topics is switched off (delete.topic.enable)";
         return Err(Error::new(Kind::DeletionDisabled, why));
     }
-    topic_of(image, id)?;
-    Ok(vec![Record::TopicDeleted(id)])
+    let mut records = vec![Record::TopicDeleted(id)];
+    records.extend(exclude_deleted(image, topic_of(image, id)?));
+    Ok(records)
 }
 
 pub(super) fn topic_of(image: &Image, id: TopicId) -> Result<&Topic, Error> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use corelog_base::PairChange;
 use corelog_broker::{AdminRequest, Error, Outcomes};
 use corelog_cluster::{
     ConfigChange, ConfigOperation, ConfigResource, ConfigType, Definition, Image, MirrorRequest,
@@ -222,6 +223,7 @@ fn created(topic: &TopicSpec) -> String {
 fn mirrored(image: &Image, request: &MirrorRequest) -> String {
     let (start, target) = match request {
         MirrorRequest::Create(new, target) => (created(new), target),
+        MirrorRequest::Pair(change) => return pair_changed(change),
         MirrorRequest::Set(id, target) => {
             let name = image.topic(*id).map(|topic| topic.name.clone());
             let name = name.unwrap_or_else(|| id.to_string());
@@ -230,6 +232,26 @@ fn mirrored(image: &Image, request: &MirrorRequest) -> String {
     };
     let (role, source, reverse) = (target.role.name(), target.source, target.reverse);
     format!("{start}: role={role}, source={source}, reverse={reverse}")
+}
+
+fn pair_changed(change: &PairChange) -> String {
+    match change {
+        PairChange::SetPattern(stored, _) => {
+            format!("stored the mirror pattern {}", text(&stored.pattern))
+        }
+        PairChange::RemovePattern(stored) => {
+            format!("removed the mirror pattern {}", text(&stored.pattern))
+        }
+        PairChange::Exclude(topic, _) => format!("excluded topic {} from mirroring", text(topic)),
+        PairChange::Include(topic) => format!("included topic {} in mirroring", text(topic)),
+        PairChange::FollowSettings(update) => {
+            let mut sentence = format!("followed the source of topic {}", text(&update.topic));
+            for (name, value) in &update.values {
+                sentence += &format!(", {}={}", text(name), shown(name, Some(value)));
+            }
+            sentence
+        }
+    }
 }
 
 fn owner(resource: &ConfigResource) -> String {

@@ -9,4 +9,5 @@ pub(super) mod level_4;
 pub(super) mod level_4_answers;
 pub(super) mod level_5;
 pub(super) mod level_6;
+pub(super) mod level_7;
 pub(super) mod parts;

@@ -1,0 +1,49 @@
+//! Samples of the frames that nodes send from feature level 7 on.
+
+use corelog_base::{
+    Exclusion, PairChange, PairPattern, SettingsUpdate, SourceSetting, UnmirroredTopic,
+};
+use corelog_cluster::MirrorRequest;
+
+use super::parts::{Named, TOPIC, ask_controller};
+use crate::admin::AdminRequest;
+use crate::remote::Frame;
+
+pub(in crate::remote) fn frames() -> Named<Frame> {
+    let changes = pair_changes().map(MirrorRequest::Pair).to_vec();
+    vec![(
+        "admin/mirror/pair",
+        ask_controller(AdminRequest::Mirror(changes)),
+    )]
+}
+
+fn pair_changes() -> [PairChange; 5] {
+    let pattern = PairPattern {
+        source_cluster: "cluster".into(),
+        pattern: "orders-*".into(),
+    };
+    let unmirrored = UnmirroredTopic {
+        topic: "orders-us".into(),
+        message: "message".into(),
+        remedy: "remedy".into(),
+    };
+    let retention = SourceSetting {
+        value: "1".into(),
+        last_followed: "2".into(),
+        is_overridden: false,
+    };
+    [
+        PairChange::SetPattern(pattern.clone(), vec![unmirrored]),
+        PairChange::RemovePattern(pattern),
+        PairChange::Exclude("excluded".into(), Exclusion::MirrorDeleted(TOPIC)),
+        PairChange::Include("included".into()),
+        PairChange::FollowSettings(SettingsUpdate {
+            topic: "orders-eu".into(),
+            source: TOPIC,
+            revision: 3,
+            values: [("segment.ms".into(), "4".into())].into(),
+            source_settings: [("retention.ms".into(), retention)].into(),
+            replaces_overrides: true,
+        }),
+    ]
+}
