@@ -23,9 +23,9 @@ class Mirror:
     def command(self, *words):
         return [self.binary, "mirror", *words, *self.destination]
 
-    def start(self):
+    def start(self, *flags):
         with open(self.log, "a") as log:
-            self.process = subprocess.Popen(self.command("run", *self.source, "--topics", TOPICS, "--acls"), stdout=log, stderr=log)
+            self.process = subprocess.Popen(self.command("run", *self.source, "--topics", TOPICS, "--acls", *flags), stdout=log, stderr=log)
 
     def check_runs(self):
         assert self.process.poll() is None, f"the mirror has ended by itself with {self.process.returncode}"
@@ -42,6 +42,7 @@ class Mirror:
         done = self.call(*words, *self.source, "--yes", "--timeout", f"{WAIT_SECONDS}s")
         print(f"$ corelog mirror {' '.join(words)}\n{done.stderr}{done.stdout}", flush=True)
         assert done.returncode == code, f"{words[0]} ended with {done.returncode}, not {code}"
+        return done.stderr + done.stdout
 
     def wait(self, what, kind, names, is_reached):
         """Until the status has such a row for each name. `kind` is topic or group."""

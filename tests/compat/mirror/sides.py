@@ -160,11 +160,23 @@ def both(options, count):
         theirs = [zookeeper.Kafka(folder, port, *helpers, settings[at] | {"broker.id": at + 1}) for at, port in enumerate(ports)]
     else:
         theirs = kafka_nodes(folder, options.port, count, lambda node: settings[node - 1], f"{options.jars}/*")
+    ours = corelog_side("corelog", options, ports_from(options.port + PORTS_OF_A_NODE * count, count), authority, store)
+    return Side("Kafka", theirs, options, authority.pem, helpers), ours
+
+
+def two_corelogs(options):
+    """A primary of one node and a standby of three, neither of them started."""
+    authority = Authority(options.folder, "company")
+    store, ports = authority.issue("broker", PASSWORD), ports_from(options.port, 4)
+    return corelog_side("primary", options, ports[:1], authority, store), corelog_side("standby", options, ports[1:], authority, store)
+
+
+def corelog_side(name, options, ports, authority, store):
     flags = ["--insecure", "-s", "log.journal_file_bytes=32MiB"]
-    ours = [SecureNode(folder, port + PORTS_OF_A_NODE * count, options.binary, flags) for port in ports]
-    for number, node in enumerate(ours, 1):
-        config = write(f"{folder}/corelog-{node.port}.properties", common_settings(node.port, store))
+    nodes = [SecureNode(options.folder, port, options.binary, flags) for port in ports]
+    for number, node in enumerate(nodes, 1):
+        config = write(f"{options.folder}/corelog-{node.port}.properties", common_settings(node.port, store))
         node.options += ["--node-id", str(number), "--config", config]
-        if count > 1:
-            node.join(",".join(node.name for node in ours))
-    return Side("Kafka", theirs, options, authority.pem, helpers), Side("corelog", ours, options, authority.pem)
+        if len(nodes) > 1:
+            node.join(",".join(node.name for node in nodes))
+    return Side(name, nodes, options, authority.pem)

@@ -3,20 +3,14 @@
 No committed record may be missing, doubled or at another offset, on either side.
 """
 
-import argparse
-import pathlib
-import shutil
-import signal
-import sys
-import time
-
 import logs
 import odd_logs
 import sides
 from applications import ORDERS, PARTITIONS, STATE, Group, Load, producer_of, send
 from confluent_kafka import Producer
-from odd_logs import COMPACTED, DAY_MS, GAPS, LATE
+from odd_logs import COMPACTED, GAPS, LATE
 from probe import until
+from scenario import Scenario, main
 
 import mirror
 
@@ -25,12 +19,11 @@ EQUAL, SPLIT = [ORDERS, STATE, GAPS, LATE], "shop-split"
 APPLICATION = {f"--topic {mirror.TOPICS}": "read write", "--group *": "read", "--transactional-id app-*": "write"}
 
 
-class Takeover:
+class Takeover(Scenario):
     def __init__(self, options):
-        self.options = options
-        self.kafka, self.corelog = self.sides = sides.both(options, 1 if options.short else 3)
-        self.nodes = [node for side in self.sides for node in side.servers]
-        self.mirror, self.load = mirror.Mirror(self.kafka, self.corelog, options), Load()
+        super().__init__(options, *sides.both(options, 1 if options.short else 3))
+        self.kafka, self.corelog = self.sides
+        self.load = Load()
         self.groups = [Group("java", "range" if options.kafka3 else "consumer"), Group("librdkafka", "range")]
         # By topic and partition: the promotion offset, and the offsets from there to the failback.
         self.promoted, self.returned = {}, {}
@@ -40,18 +33,9 @@ class Takeover:
         back = [self.promote, self.kill_on_the_way_back, self.fail_back, self.write_to_kafka, self.compare, self.check_groups]
         return [*there, *back, self.fail_back_with_new_offsets]
 
-    def start_clusters(self):
-        for node in self.nodes:
-            node.spawn()
-        for side, user, permissions in [(self.kafka, mirror.KAFKA_USER, mirror.TO_RUN), (self.corelog, mirror.CORELOG_USER, mirror.AT_CORELOG)]:
-            side.start()
-            side.add_user("app")
-            side.add_user(user)
-            side.allow(user, permissions)
+    def fill_kafka(self):
         # At corelog, the application has only the ACLs that the mirror brings.
         self.kafka.allow("app", APPLICATION)
-
-    def fill_kafka(self):
         self.kafka.create(ORDERS, PARTITIONS)
         self.kafka.create(STATE, configs={**COMPACTED, "segment.ms": "2000"})
         self.kafka.create(SPLIT)
@@ -99,13 +83,10 @@ class Takeover:
         self.kafka.allow(mirror.KAFKA_USER, mirror.TO_SWITCH)
         if self.options.kafka3:
             self.kafka.allow(mirror.KAFKA_USER, {"--cluster": "cluster-action"})
-        # Records that corelog compacts before they have gone back would end the equality of offsets.
-        self.kafka.alter(STATE, "min.compaction.lag.ms", DAY_MS)
         self.load.start(self.kafka)
         self.load.advance()
         self.stop_groups()
         self.mirror.wait("safe to move", "group", [group.name for group in self.groups], lambda row: row["safe_to_move"])
-        until("the changed setting", lambda: self.corelog.setting(STATE, "min.compaction.lag.ms") == DAY_MS)
         self.mirror.wait_until_running([*EQUAL, SPLIT], "mirror")
         self.mirror.switch("promote", mirror.TOPICS, "--reverse")
         self.load.stop()
@@ -197,48 +178,13 @@ class Takeover:
         for group in self.groups:
             group.stop(self.load)
 
-    def explain(self):
-        tails = {"the producers' errors": self.load.errors[-5:]}
-        tails |= {group.name: group.member.said[-5:] for group in self.groups if group.member}
-        for path in sorted(pathlib.Path(self.options.folder).glob("*.log")):
-            tails[path] = path.read_text(errors="replace").splitlines()[-80 if path.stem == "mirror" else -8 :]
-        for name, lines in tails.items():
-            print(f"-- {name}", *lines, sep="\n", flush=True)
-        status = self.mirror.call("status")
-        print(f"-- corelog mirror status\n{status.stdout}{status.stderr}", flush=True)
+    def client_outputs(self):
+        return {"the producers' errors": self.load.errors} | {group.name: group.member.said for group in self.groups if group.member}
 
     def close(self):
         self.load.stopped.set()
-        for one in [self.mirror, *(group.member for group in self.groups), *self.nodes]:
-            if one and one.process:
-                one.process.kill()
-                one.process.wait()
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    for name in ["--build", "--jars", "--binary"]:
-        parser.add_argument(name, required=True)
-    parser.add_argument("--short", action="store_true", help="one node on each side instead of three")
-    parser.add_argument("--kafka3", help="a directory with the jars of a Kafka 3, which is then the source")
-    parser.add_argument("--port", type=int, default=21092)
-    options = parser.parse_args()
-    options.folder = f"{options.build}/mirror"
-    shutil.rmtree(options.folder, ignore_errors=True)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
-    takeover = Takeover(options)
-    try:
-        for step in takeover.steps():
-            started = time.monotonic()
-            step()
-            print(f"pass {step.__name__} ({time.monotonic() - started:.1f} s)", flush=True)
-    except BaseException:
-        print(f"FAIL {step.__name__}", flush=True)
-        takeover.explain()
-        raise
-    finally:
-        takeover.close()
+        super().close(*(group.member for group in self.groups))
 
 
 if __name__ == "__main__":
-    main()
+    main(Takeover, __doc__)

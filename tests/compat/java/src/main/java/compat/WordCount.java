@@ -23,6 +23,7 @@ public final class WordCount {
     config.put("state.dir", args[4]);
     config.put("processing.guarantee", "exactly_once_v2");
     config.put("commit.interval.ms", "200");
+    config.put("repartition.purge.interval.ms", "1000");
     config.put("statestore.cache.max.bytes", "0");
     config.put("num.stream.threads", "2");
     config.put("consumer.auto.offset.reset", "earliest");
