@@ -1,14 +1,16 @@
 //! ACLs: who may do what (KIP-140, KIP-290).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corelog_base::NodeId;
 use corelog_wire::kafka::{
     AclCreation, CreateAclsRequest, CreateAclsResponse, DeleteAclsFilter, DeleteAclsRequest,
-    DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse,
+    DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClusterRequest,
+    DescribeClusterResponse, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 
 use crate::client::ANY_VERSION;
-use crate::each::whole;
 use crate::error::check;
 use crate::{Client, Error, Kind, Reply};
 
@@ -101,6 +103,9 @@ pub struct Acl {
 }
 
 impl Acl {
+    /// The name of the only resource of the type cluster.
+    pub const CLUSTER: &str = "kafka-cluster";
+
     /// Whether its pattern matches this resource.
     pub fn covers(&self, resource: AclResource, name: &str) -> bool {
         self.resource == resource
@@ -121,19 +126,60 @@ impl Client {
         described(&self.answered(|| self.call_any(&request)).await?)
     }
 
-    /// All ACLs in order, once per broker. A change reaches the brokers one by one.
+    /// All ACLs that one broker enforces, in order. A change reaches the brokers one by one.
     ///
     /// # Errors
-    /// As [`Client::acls`], of any broker.
-    pub async fn acls_of_each_broker(&self) -> Result<Vec<Vec<Acl>>, Error> {
-        let answers = self.ask_each(|node| async move {
-            let request = describe_all();
-            let reply = self
-                .call_node(node, ANY_VERSION, &request, Duration::ZERO)
-                .await?;
-            Ok(vec![described(&reply)?])
+    /// As [`Client::acls`], but nothing is tried again.
+    pub async fn acls_of_broker(&self, node: NodeId) -> Result<Vec<Acl>, Error> {
+        let request = describe_all();
+        let reply = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
+        described(&reply.await?)
+    }
+
+    /// The operations that this client may do on the cluster and on these topics (KIP-430), by
+    /// type and name of the resource. It needs no ACL. The result lacks a topic that doesn't
+    /// exist, and each resource for which the broker reports no operations.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked.
+    pub async fn authorized_operations(
+        &self,
+        topics: &[&str],
+    ) -> Result<BTreeMap<(AclResource, String), Vec<AclOperation>>, Error> {
+        let topics = topics.iter().map(|name| MetadataRequestTopic {
+            name: Some(name),
+            ..Default::default()
         });
-        whole(answers.await?)
+        let request = MetadataRequest {
+            topics: Some(topics.collect()),
+            allow_auto_topic_creation: false,
+            include_cluster_authorized_operations: false,
+            include_topic_authorized_operations: true,
+        };
+        let mut found = BTreeMap::new();
+        let reply = self.answered(|| self.call_any(&request)).await?;
+        for topic in reply.read::<MetadataResponse<'_>>()?.topics.iter() {
+            let operations = match topic.error_code {
+                ErrorCode::NONE => operations_of(topic.topic_authorized_operations),
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED => Some(Vec::new()),
+                _ => None,
+            };
+            let key = topic.name.map(|name| (AclResource::Topic, name.to_owned()));
+            found.extend(key.zip(operations));
+        }
+        let request = DescribeClusterRequest {
+            include_cluster_authorized_operations: true,
+            ..Default::default()
+        };
+        let reply = match self.answered(|| self.call_any(&request)).await {
+            Err(error) if error.kind == Kind::Unsupported => return Ok(found),
+            reply => reply?,
+        };
+        let response: DescribeClusterResponse<'_> = reply.read()?;
+        if let Some(operations) = operations_of(response.cluster_authorized_operations) {
+            found.insert((AclResource::Cluster, Acl::CLUSTER.to_owned()), operations);
+        }
+        Ok(found)
     }
 
     /// Each ACL has its own outcome, in the order given. One that exists is no error.
@@ -197,6 +243,16 @@ impl Client {
         })
         .await
     }
+}
+
+/// Decodes a bit set, in which bit n stands for the operation numbered n. A broker that doesn't
+/// report operations sends a negative number.
+fn operations_of(bits: i32) -> Option<Vec<AclOperation>> {
+    let all = AclOperation::ALL.iter().copied();
+    (bits >= 0).then(|| {
+        all.filter(|operation| bits & (1 << *operation as i32) != 0)
+            .collect()
+    })
 }
 
 fn describe_all() -> DescribeAclsRequest<'static> {

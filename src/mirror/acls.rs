@@ -9,6 +9,7 @@ use corelog_client::{
 };
 use corelog_wire::kafka::ErrorCode;
 
+use crate::permissions::{AclIndex, EVERYONE};
 use crate::{Error, Note, Sides};
 
 /// An ACL has disappeared once so many listings in a row lack it. One listing may be from a broker that lags.
@@ -28,6 +29,9 @@ pub(crate) struct Access {
 pub(crate) struct AclFollower {
     /// The source's own ACLs, each with the number of the latest listings that lacked it.
     seen: BTreeMap<Acl, u8>,
+    /// The ACLs whose change the last round did not follow. They stay spared while a moved group
+    /// restarts, and has no members.
+    spared: BTreeSet<Acl>,
 }
 
 struct Listings {
@@ -41,7 +45,7 @@ struct Listings {
 struct Plan {
     add: Vec<Acl>,
     remove: Vec<Acl>,
-    /// They may be of a fence, so the operator decides.
+    /// They may be of a fence, or concern an application that has moved, so the operator decides.
     withheld: Vec<Acl>,
     extra: Vec<Acl>,
 }
@@ -103,14 +107,27 @@ impl AclFollower {
         let failed = |error| Error::of(error, "--acls: ask the destination");
         let destination = sides.destination.acls().await.map_err(failed)?;
         let topics = sides.destination.mirrored_topics().await.map_err(failed)?;
-        let plan = self.plan(&Listings {
+        let listings = Listings {
             source: source.into_iter().collect(),
             destination: destination.into_iter().collect(),
             targets: topics
                 .into_iter()
                 .map(|topic| (topic.name, topic.target))
                 .collect(),
-        });
+        };
+        let mut plan = self.plan(&listings);
+        let mut moved = BTreeSet::new();
+        if plan.restrictions().next().is_some() {
+            let mut groups = sides.destination.list_groups().await.map_err(failed)?;
+            groups.retain(|group| !["Empty", "Dead"].contains(&group.state.as_str()));
+            moved = listings.moved_principals(groups.iter().map(|group| group.id.as_str()));
+        }
+        self.spare(&mut plan, &moved);
+        for principal in BTreeSet::from_iter(self.spared.iter().map(|acl| &acl.principal)) {
+            access.warnings.push(format!(
+                "the source has restricted {principal}, but --acls doesn't follow that, because applications that have moved may need these ACLs. To restrict it at the destination too, use 'corelog acl'"
+            ));
+        }
         access.missing_acls = plan.withheld.iter().map(words).collect();
         access.extra_acls = plan.extra.iter().map(words).collect();
         // Changes that forbid come first. If one is refused, nothing more is allowed on that type of resource.
@@ -173,9 +190,80 @@ impl AclFollower {
         }
         plan
     }
+
+    /// Takes the changes out of the plan that would lock out an application that has moved.
+    /// Operators lock it out of the source, so that it can't go back by mistake.
+    fn spare(&mut self, plan: &mut Plan, moved: &BTreeSet<String>) {
+        let is_spared = |acl: &&Acl| {
+            self.spared.contains(*acl)
+                || moved.contains(&acl.principal)
+                || (acl.principal == EVERYONE && !moved.is_empty())
+                // Any user may have moved, and needs its own groups and transactional ids.
+                || moved.contains(EVERYONE)
+        };
+        self.spared = plan.restrictions().filter(is_spared).cloned().collect();
+        // An allow without the deny that limits it would open more than the source does.
+        let denies = self
+            .spared
+            .iter()
+            .filter(|acl| acl.permission == AclPermission::Deny);
+        let limited = BTreeSet::from_iter(denies.map(|acl| (acl.resource, acl.principal.as_str())));
+        let is_limited = |acl: &Acl| {
+            limited.iter().any(|(resource, principal)| {
+                *resource == acl.resource
+                    && (*principal == acl.principal
+                        || [*principal, &acl.principal].contains(&EVERYONE))
+            })
+        };
+        let is_kept = |acl: &Acl, opening| {
+            self.spared.contains(acl) || (acl.permission == opening && is_limited(acl))
+        };
+        plan.withheld.extend(
+            plan.add
+                .extract_if(.., |acl| is_kept(acl, AclPermission::Allow)),
+        );
+        plan.extra.extend(
+            plan.remove
+                .extract_if(.., |acl| is_kept(acl, AclPermission::Deny)),
+        );
+    }
+}
+
+impl Plan {
+    /// The changes that take a permission away.
+    fn restrictions(&self) -> impl Iterator<Item = &Acl> {
+        let added = self
+            .add
+            .iter()
+            .filter(|acl| acl.permission == AclPermission::Deny);
+        let removed = self
+            .remove
+            .iter()
+            .filter(|acl| acl.permission == AclPermission::Allow);
+        added.chain(removed)
+    }
 }
 
 impl Listings {
+    /// The principals that the destination allows to use a promoted topic, or one of the groups
+    /// that have members there.
+    fn moved_principals<'a>(&'a self, groups: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
+        let acls = AclIndex::of(self.destination.iter().cloned());
+        let promoted = self
+            .targets
+            .iter()
+            .filter(|(_, target)| target.role != Role::Mirror);
+        let topics = promoted.map(|(name, _)| acls.on(AclResource::Topic, name));
+        let groups = groups.map(|group| acls.on(AclResource::Group, group));
+        let mut moved = BTreeSet::new();
+        for resource in topics.chain(groups) {
+            for operation in [AclOperation::Read, AclOperation::Write] {
+                moved.extend(resource.grants(operation).map(|acl| acl.principal.clone()));
+            }
+        }
+        moved
+    }
+
     fn target(&self, acl: &Acl) -> Option<&MirrorTarget> {
         self.targets.get(&acl.name).filter(|_| names_one_topic(acl))
     }

@@ -3,6 +3,7 @@
 use corelog_base::TopicId;
 
 use super::*;
+use crate::permissions::permissions_test::acls;
 
 fn write(permission: AclPermission) -> Vec<Acl> {
     vec![Acl {
@@ -90,4 +91,41 @@ fn a_promoted_topic_keeps_its_acls() {
     for _ in 0..3 {
         assert_eq!(follower.plan(&promoted).extra, acl);
     }
+}
+
+/// The plan after the source has shown the destination's ACLs once, and then `source` twice.
+fn plan_after(source: &[Acl], destination: &[Acl], role: Role, groups: &[&str]) -> Plan {
+    let mut follower = AclFollower::default();
+    follower.plan(&listings(destination, destination, 1));
+    let mut changed = listings(source, destination, 1);
+    changed.targets.get_mut("t").unwrap().role = role;
+    follower.plan(&changed);
+    let mut plan = follower.plan(&changed);
+    follower.spare(&mut plan, &changed.moved_principals(groups.iter().copied()));
+    let mut later = follower.plan(&changed);
+    follower.spare(&mut later, &BTreeSet::new());
+    assert_eq!(plan, later, "a restart of the application changes nothing");
+    plan
+}
+
+#[test]
+fn a_moved_application_keeps_its_prefix_and_group_acls() {
+    let app = acls("allow app write topic t*; allow app read group g");
+    let other = acls("allow other read topic u");
+    let both = [app.clone(), other.clone()].concat();
+    assert_eq!(plan_after(&[], &both, Role::Mirror, &[]).remove, both);
+    for (role, groups) in [(Role::Writable, &[][..]), (Role::Mirror, &["g"])] {
+        let plan = plan_after(&[], &both, role, groups);
+        assert_eq!((&plan.extra, &plan.remove), (&app, &other));
+    }
+}
+
+#[test]
+fn a_moved_application_gets_no_deny_and_no_allow_that_the_deny_limits() {
+    let app = acls("allow app write topic t*");
+    let added = acls("deny app all topic t*; allow app read topic *");
+    let source = [app.clone(), added.clone()].concat();
+    assert_eq!(plan_after(&source, &app, Role::Mirror, &[]).add, added);
+    let plan = plan_after(&source, &app, Role::Writable, &[]);
+    assert_eq!((plan.add, plan.withheld), (Vec::new(), added));
 }

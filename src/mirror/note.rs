@@ -18,6 +18,8 @@ pub struct Note {
     pub has_fence: bool,
     /// The id of the cluster whose promotion has fenced this topic, or has made it a mirror.
     pub fenced_by: Option<String>,
+    /// The operator has ended the way back, so the source has records beyond the promotion offset.
+    pub has_ended_reverse: bool,
 }
 
 /// A command that has started and not ended.

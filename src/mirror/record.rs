@@ -42,6 +42,7 @@ impl Record {
         }
         if role == Role::Mirror {
             self.topic.target.reverse = false;
+            self.note.has_ended_reverse = false;
         }
     }
 

@@ -3,19 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{MirrorTarget, Role};
-use corelog_client::{Acl, Error as ClientError, MirroredTopic};
+use corelog_client::{Acl, Error as ClientError, MirroredTopic, TopicFilter};
 use corelog_wire::kafka::ErrorCode;
+use tokio::time::{Instant, sleep};
 
 use super::cluster::Cluster;
 use super::record::{Record, is_unchanged, those};
-use super::rules::{denial, fence_of};
-use super::wait::{Obstacle, Wait};
+use super::wait::{LOOK_EVERY, Obstacle, Wait, all};
+use crate::permissions::{AclIndex, denial, fence_of, unfenceable};
 use crate::{Error, Kind, Note, Sides, Step};
 
 /// A further round needs a change by another command.
 const ROUNDS_MAX: u32 = 16;
 /// Kafka's controller bounds the records of one request.
-const ACLS_PER_REQUEST_MAX: usize = 1000;
+pub(super) const ACLS_PER_REQUEST_MAX: usize = 1000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Fence<'a> {
@@ -55,11 +56,15 @@ impl<'a> Fence<'a> {
                 .map(|record| (record.topic.name.clone(), Vec::new()))
                 .collect());
         }
-        let acls = self.acls().await?.into_iter().flatten().collect();
-        records
-            .iter()
-            .map(|record| Ok((record.topic.name.clone(), fence_of(record, &acls, own)?)))
-            .collect()
+        let acls = AclIndex::of(self.acls(records).await?.into_iter().flatten());
+        let design = |record: &Record| match fence_of(record, &acls, own) {
+            Some(principals) => Ok((record.topic.name.clone(), principals)),
+            None => Err(Error::new(
+                Kind::Refused,
+                unfenceable(record.name()).to_string(),
+            )),
+        };
+        records.iter().map(design).collect()
     }
 
     /// Sets and lifts fences as the current records say.
@@ -137,9 +142,10 @@ impl<'a> Fence<'a> {
     ) -> Result<(), Error> {
         let now: BTreeMap<&str, &Record> =
             now.iter().map(|record| (record.name(), record)).collect();
+        let before = BTreeSet::from_iter(before.iter().map(Record::name));
         let edit = |twin: &mut Record| {
             let record = now[twin.name()];
-            let was_set = before.iter().any(|old| old.name() == record.name());
+            let was_set = before.contains(record.name());
             let lifts = !record.wants_fence() && (record.note.has_fence || was_set);
             if record.wants_fence() && is_free(twin) {
                 twin.enter(Role::Fenced, Step::None);
@@ -168,7 +174,7 @@ impl<'a> Fence<'a> {
             // A principal that was not allowed to create them is not allowed to delete them either.
             if deleted.is_err()
                 && self
-                    .acls()
+                    .acls(now)
                     .await?
                     .iter()
                     .flatten()
@@ -187,16 +193,12 @@ impl<'a> Fence<'a> {
         Ok(())
     }
 
-    async fn acls(self) -> Result<Vec<Vec<Acl>>, Error> {
-        match self.there.client.acls_of_each_broker().await {
-            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
-                Ok(vec![Vec::new()])
-            }
-            listed => listed.map_err(|error| self.there.failed("list the ACLs", error)),
-        }
+    async fn acls(self, records: &[Record]) -> Result<Vec<Vec<Acl>>, Error> {
+        let topics = Vec::from_iter(records.iter().map(Record::name));
+        acls_of_leaders(self.there, &topics).await
     }
 
-    /// Waits until every broker of the source does what the records say.
+    /// Waits until every leader at the source does what the records say.
     pub(super) async fn await_effect(
         self,
         records: &[Record],
@@ -234,7 +236,7 @@ impl<'a> Fence<'a> {
         if ours.is_empty() {
             return Ok(None);
         }
-        let brokers = self.acls().await?;
+        let brokers = self.acls(records).await?;
         let differs = |acl: &&Acl| {
             brokers
                 .iter()
@@ -242,13 +244,13 @@ impl<'a> Fence<'a> {
         };
         Ok(ours.iter().find(differs).map(|acl| {
             format!(
-                "a broker of the source doesn't show the change of the ACL for {} on topic '{}'",
+                "a broker of the source doesn't show the change of the ACL for {} on topic '{}'. Check that no other tool reverts ACLs there",
                 acl.principal, acl.name
             )
         }))
     }
 
-    /// Lifts the fences of the records that say "lifting". They forget a fence only once no broker has it.
+    /// Lifts the fences of the records that say "lifting". They forget a fence only once no leader has it.
     pub(super) async fn finish_lifting(self, records: &mut [Record]) -> Result<(), Error> {
         let lifting = those(records, |record| record.note.step == Step::Lifting);
         if lifting.is_empty() {
@@ -265,6 +267,48 @@ impl<'a> Fence<'a> {
         };
         self.here.change(records, forget).await
     }
+}
+
+/// The sorted ACLs of each broker that leads a partition of these topics. Only leaders take
+/// writes, so another broker may be dead. Without a leader, any broker answers.
+pub(super) async fn acls_of_leaders(
+    cluster: Cluster<'_>,
+    topics: &[&str],
+) -> Result<Vec<Vec<Acl>>, Error> {
+    let started = Instant::now();
+    loop {
+        match acls_of_leaders_once(cluster, topics).await {
+            Err(error)
+                if error.is_retriable()
+                    && started.elapsed() < cluster.client.options().retry_for =>
+            {
+                sleep(LOOK_EVERY).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn acls_of_leaders_once(
+    cluster: Cluster<'_>,
+    topics: &[&str],
+) -> Result<Vec<Vec<Acl>>, Error> {
+    let metadata = cluster.client.metadata(TopicFilter::Named(topics)).await;
+    let metadata = metadata.map_err(|error| cluster.failed("describe the topics", error))?;
+    let partitions = metadata
+        .topics
+        .values()
+        .flat_map(|topic| topic.partitions.values());
+    let leaders = BTreeSet::from_iter(partitions.filter_map(|partition| partition.leader));
+    let listed = move |answer: Result<Vec<Acl>, ClientError>| match answer {
+        Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(Vec::new()),
+        answer => answer.map_err(|error| cluster.failed("list the ACLs", error)),
+    };
+    if leaders.is_empty() {
+        return Ok(vec![listed(cluster.client.acls().await)?]);
+    }
+    let list = |node| async move { listed(cluster.client.acls_of_broker(node).await) };
+    all(leaders.into_iter().map(list)).await
 }
 
 fn is_free(twin: &Record) -> bool {

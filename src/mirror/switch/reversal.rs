@@ -1,7 +1,9 @@
 //! Prepares the source to take the records of promoted topics.
 
-use corelog_base::Role;
-use corelog_client::{ConfigResource, NewTopic};
+use std::collections::{BTreeMap, BTreeSet};
+
+use corelog_base::{MirrorTarget, Role};
+use corelog_client::{AclOperation, AclResource, NewTopic};
 
 use super::cluster::Cluster;
 use super::fence::Fence;
@@ -9,7 +11,8 @@ use super::plan::Line;
 use super::record::{Record, those};
 use super::rules::divergence;
 use super::wait::{Wait, all};
-use crate::rules::effective;
+use crate::permissions::Login;
+use crate::rules::{SETTINGS, effective};
 use crate::{Error, Kind, Note, Sides, Step, back};
 
 #[derive(Clone, Copy)]
@@ -30,10 +33,7 @@ impl<'a> Reversal<'a> {
 
     pub(super) async fn check_allowed(self, records: &[Record]) -> Result<(), Error> {
         if !self.sides.source_has_roles {
-            let checks = records
-                .iter()
-                .map(|record| back::check(self.sides, record.name()));
-            return all(checks).await.map(drop);
+            return self.check_kafka_takes_writes(records).await;
         }
         // As our mirror, the source's topic would forget the way back to its own source.
         let twins = Fence::of(self.sides).twins(records).await?;
@@ -42,15 +42,35 @@ impl<'a> Reversal<'a> {
         };
         match twins.iter().find(serves_third) {
             Some(twin) => Err(twin.refusal(format_args!(
-                "the source sends its records back to the cluster {}. Leave out --reverse",
+                "the source sends its records back to the cluster {}. Leave out --reverse, or run 'corelog mirror end-reverse' against the source first",
                 twin.note.source_cluster
             ))),
             None => Ok(()),
         }
     }
 
+    /// One request covers all topics. A trial write follows for the first topic, because Kafka's
+    /// versions need different ACLs for markers, and for each topic that the answer leaves in doubt.
+    async fn check_kafka_takes_writes(self, records: &[Record]) -> Result<(), Error> {
+        let mut topics = Vec::from_iter(records.iter().map(Record::name));
+        let login = Login::read(self.there, &topics).await?;
+        let first = topics.first().copied();
+        let may_write = |topic: &str| login.may(AclOperation::Write, AclResource::Topic, topic);
+        if let Some(denied) = topics.iter().find(|topic| may_write(topic) == Some(false)) {
+            let why = format!(
+                "topic '{denied}': the way back needs Write on the source's topic. If the fence denies the mirror's own principal, name that with --source-principal"
+            );
+            return Err(Error::new(Kind::Refused, why));
+        }
+        topics.retain(|topic| Some(*topic) == first || may_write(topic).is_none());
+        let trials = Vec::from_iter(topics.iter().map(|topic| back::check(self.sides, topic)));
+        all(trials.into_iter()).await.map(drop)
+    }
+
     /// A line for each partition of these promoted topics whose source doesn't end at the promotion offset.
     pub(super) async fn divergences(self, records: &[Record]) -> Result<Vec<Line>, Error> {
+        // Records that have gone back are not stranded.
+        let records = &those(records, |record| !record.note.has_ended_reverse);
         if records.is_empty() {
             return Ok(Vec::new());
         }
@@ -77,10 +97,15 @@ impl<'a> Reversal<'a> {
     }
 
     pub(super) async fn check_ends(self, records: &[Record]) -> Result<(), Error> {
+        let ended = records
+            .iter()
+            .filter(|record| record.note.has_ended_reverse);
+        let ended = Vec::from_iter(ended.map(|record| Line::of(record, "its way back was ended")));
         let lines: Vec<String> = self
             .divergences(records)
             .await?
             .iter()
+            .chain(&ended)
             .map(Line::to_string)
             .collect();
         if lines.is_empty() {
@@ -110,8 +135,9 @@ impl<'a> Reversal<'a> {
         let fence = Fence::of(self.sides);
         let mut twins = fence.twins(records).await?;
         self.here.check_unchanged(records).await?;
+        let by_name = BTreeMap::from_iter(records.iter().map(|record| (record.name(), record)));
         let turn = |twin: &mut Record| {
-            let record = records.iter().find(|record| record.name() == twin.name());
+            let record = by_name.get(twin.name());
             if let Some(record) = record.filter(|_| fence.holds(twin)) {
                 self.make_mirror(twin, record);
             }
@@ -153,45 +179,54 @@ impl<'a> Reversal<'a> {
         records: &mut [Record],
         missing: &[String],
     ) -> Result<(), Error> {
-        for record in records
-            .iter_mut()
-            .filter(|record| missing.contains(&record.topic.name))
-        {
-            let mut twin = Fence::of(self.sides).first_twin(record);
-            self.make_mirror(&mut twin, record);
-            let wanted = [(self.like(record).await?, twin.topic.target)];
-            let created = self.there.client.create_mirrors(&wanted).await;
-            let twins = self.there.namesakes(std::slice::from_ref(&*record)).await?;
-            let Some(twin) = twins.values().find(|twin| twin.mirrors(record)) else {
-                let created = created.and_then(|each| each.into_iter().collect::<Result<(), _>>());
-                created.map_err(|error| self.there.failed("create a mirror", error))?;
-                return Err(record.refusal("it was deleted again at the source"));
-            };
-            let adopt = |record: &mut Record| {
-                (record.topic.target.source, record.topic.target.reverse) = (twin.topic.id, true);
-                (record.note.step, record.note.has_fence) = (Step::None, true);
-            };
-            self.here
-                .change(std::slice::from_mut(record), adopt)
-                .await?;
+        let missing = BTreeSet::from_iter(missing.iter().map(String::as_str));
+        let promoted = those(records, |record| missing.contains(record.name()));
+        if promoted.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let wanted = self.mirrors_of(&promoted).await?;
+        let created = self.there.client.create_mirrors(&wanted).await;
+        let twins = self.there.namesakes(&promoted).await?;
+        let twin_of =
+            |record: &Record| twins.get(record.name()).filter(|twin| twin.mirrors(record));
+        let adopt = |record: &mut Record| {
+            if let Some(twin) = twin_of(record) {
+                record.topic.target.source = twin.topic.id;
+                record.topic.target.reverse = true;
+                record.note.step = Step::None;
+                record.note.has_fence = true;
+                record.note.has_ended_reverse = false;
+            }
+        };
+        self.here.change(records, adopt).await?;
+        let Some(record) = promoted.iter().find(|record| twin_of(record).is_none()) else {
+            return Ok(());
+        };
+        let created = created.and_then(|each| each.into_iter().collect::<Result<(), _>>());
+        created.map_err(|error| self.there.failed("create a mirror", error))?;
+        Err(record.refusal("it was deleted again at the source"))
     }
 
-    /// The topic with the settings that a mirror takes.
-    async fn like(self, record: &Record) -> Result<NewTopic, Error> {
-        let name = record.topic.name.clone();
-        let resource = ConfigResource::Topic(name.clone());
-        let entries = self.here.client.describe_configs(&resource).await;
-        let entries = entries.map_err(|error| self.here.failed("read the settings", error))?;
-        let settings = entries
-            .into_iter()
-            .filter_map(|entry| Some((entry.name, entry.value?)));
-        Ok(NewTopic {
-            name,
-            partitions: i32::try_from(record.topic.partitions).ok(),
-            replicas: None,
-            configs: effective(settings.collect()).into_iter().collect(),
-        })
+    /// The mirrors that the source needs for these topics, with their settings.
+    async fn mirrors_of(self, records: &[Record]) -> Result<Vec<(NewTopic, MirrorTarget)>, Error> {
+        let failed = |error| self.here.failed("read the settings", error);
+        let names = Vec::from_iter(records.iter().map(Record::name));
+        let settings = self.here.client.topics_settings(&names, SETTINGS).await;
+        let mut settings = BTreeMap::from_iter(settings.map_err(failed)?);
+        let mirror_of = |record: &Record| {
+            let Some(settings) = settings.remove(record.name()) else {
+                return Err(record.refusal("the destination reports no settings for it"));
+            };
+            let mut twin = Fence::of(self.sides).first_twin(record);
+            self.make_mirror(&mut twin, record);
+            let topic = NewTopic {
+                name: record.topic.name.clone(),
+                partitions: i32::try_from(record.topic.partitions).ok(),
+                replicas: None,
+                configs: effective(settings.map_err(failed)?).into_iter().collect(),
+            };
+            Ok((topic, twin.topic.target))
+        };
+        records.iter().map(mirror_of).collect()
     }
 }

@@ -1,10 +1,9 @@
 //! The decisions of the commands, without I/O.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use corelog_base::{CopyState, MirrorReport, MirrorStanding, Offset, Role};
-use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, AclResource, TopicMetadata};
+use corelog_client::TopicMetadata;
 
 use super::record::Record;
 use super::wait::Obstacle;
@@ -13,45 +12,6 @@ use crate::{Error, Kind, Step};
 
 /// Producers stop until the lag is gone, so no command starts with more.
 const LAG_MAX: Duration = Duration::from_secs(5);
-
-/// One ACL of a fence.
-pub(super) fn denial(topic: &str, principal: &str) -> Acl {
-    Acl {
-        principal: principal.to_owned(),
-        permission: AclPermission::Deny,
-        resource: AclResource::Topic,
-        name: topic.to_owned(),
-        pattern: AclPattern::Literal,
-        operation: AclOperation::Write,
-        host: "*".to_owned(),
-    }
-}
-
-/// The principals of the fence: those on record, and each other writer but `own`. A denial that exists and is not on record
-/// is somebody else's, so it is left out and never removed.
-pub(super) fn fence_of(
-    record: &Record,
-    acls: &BTreeSet<Acl>,
-    own: Option<&str>,
-) -> Result<Vec<String>, Error> {
-    let writes = |acl: &&Acl| {
-        acl.permission == AclPermission::Allow
-            && matches!(acl.operation, AclOperation::Write | AclOperation::All)
-            && acl.covers(AclResource::Topic, record.name())
-            && Some(acl.principal.as_str()) != own
-    };
-    let mut fence: BTreeSet<&String> = acls
-        .iter()
-        .filter(writes)
-        .map(|acl| &acl.principal)
-        .collect();
-    if fence.is_empty() && !record.note.has_fence {
-        return Err(record.refusal("no ACL of the source allows another principal to write, so no ACL can fence it. Stop its producers, and add --no-fence"));
-    }
-    fence.retain(|principal| !acls.contains(&denial(record.name(), principal)));
-    fence.extend(&record.note.fence);
-    Ok(fence.into_iter().cloned().collect())
-}
 
 /// Refuses a record that belongs to another source, or that another cluster has taken over.
 pub(super) fn check_owner(record: &Record, source_cluster: &str) -> Result<(), Error> {

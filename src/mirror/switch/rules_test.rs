@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{CopyState, MirrorReport, MirrorStanding, MirrorTarget, Offset, Role, TopicId};
-use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, MirroredTopic};
+use corelog_client::MirroredTopic;
 
 use super::record::Record;
 use super::rules::*;
@@ -30,54 +30,6 @@ fn record(role: Role, step: Step) -> Record {
         target,
     })
     .unwrap()
-}
-
-fn allow(topic: &str, principal: &str) -> Acl {
-    Acl {
-        permission: AclPermission::Allow,
-        ..denial(topic, principal)
-    }
-}
-
-fn fence(recorded: &[&str], acls: &[Acl]) -> Option<String> {
-    let mut record = record(Role::Mirror, Step::None);
-    record.note.fence = recorded.iter().map(|name| name.to_string()).collect();
-    record.note.has_fence = !recorded.is_empty();
-    let fence = fence_of(&record, &acls.iter().cloned().collect(), Some("mirror"));
-    Some(fence.ok()?.join(" "))
-}
-
-#[test]
-fn the_fence_denies_each_writer_but_the_mirror() {
-    let acls = [
-        allow("orders", "mirror"),
-        allow("ord", "other"),
-        Acl {
-            operation: AclOperation::Read,
-            ..allow("orders", "reader")
-        },
-        allow("orders", "a"),
-        allow("*", "a"),
-        Acl {
-            operation: AclOperation::All,
-            ..allow("*", "b")
-        },
-        Acl {
-            pattern: AclPattern::Prefixed,
-            ..allow("ord", "c")
-        },
-    ];
-    assert_eq!(fence(&[], &acls).unwrap(), "a b c");
-    assert_eq!(fence(&[], &acls[..3]), None);
-    assert_eq!(fence(&[], &[]), None);
-}
-
-#[test]
-fn the_fence_owns_only_the_denials_that_it_has_recorded() {
-    let acls = [allow("*", "a"), allow("*", "b"), denial("orders", "a")];
-    assert_eq!(fence(&[], &acls).unwrap(), "b");
-    assert_eq!(fence(&["a"], &acls).unwrap(), "a b");
-    assert_eq!(fence(&["gone"], &[]).unwrap(), "gone");
 }
 
 #[test]

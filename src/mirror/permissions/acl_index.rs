@@ -1,0 +1,121 @@
+//! Evaluates a listing of ACLs as Kafka's authorizer does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
+
+/// The principal that stands for all users.
+pub(crate) const EVERYONE: &str = "User:*";
+
+/// The ACLs of one cluster. A lookup doesn't depend on the number of other resources.
+#[derive(Default)]
+pub(crate) struct AclIndex {
+    by_name: BTreeMap<String, BTreeSet<Acl>>,
+    principals: BTreeSet<String>,
+}
+
+/// The ACLs that cover one resource, by principal.
+pub(crate) struct ResourceAcls<'a>(BTreeMap<&'a str, Vec<&'a Acl>>);
+
+impl AclIndex {
+    pub(crate) fn of(acls: impl IntoIterator<Item = Acl>) -> Self {
+        let mut index = Self::default();
+        for acl in acls {
+            index.principals.insert(acl.principal.clone());
+            index
+                .by_name
+                .entry(acl.name.clone())
+                .or_default()
+                .insert(acl);
+        }
+        index
+    }
+
+    pub(crate) fn on(&self, resource: AclResource, name: &str) -> ResourceAcls<'_> {
+        let prefixes = name.char_indices().map(|(end, _)| &name[..end]);
+        let named = prefixes
+            .chain([name, "*"])
+            .filter_map(|key| self.by_name.get(key));
+        let mut by_principal: BTreeMap<&str, Vec<&Acl>> = BTreeMap::new();
+        for acl in named.flatten().filter(|acl| acl.covers(resource, name)) {
+            by_principal.entry(&acl.principal).or_default().push(acl);
+        }
+        ResourceAcls(by_principal)
+    }
+
+    /// The ACLs that cover every resource which the pattern of `acl` covers.
+    pub(super) fn on_pattern_of(&self, acl: &Acl) -> ResourceAcls<'_> {
+        match acl.pattern {
+            // No literal name ends with this character.
+            AclPattern::Prefixed => self.on(acl.resource, &format!("{}\0", acl.name)),
+            _ => self.on(acl.resource, &acl.name),
+        }
+    }
+
+    pub(super) fn on_cluster(&self) -> ResourceAcls<'_> {
+        self.on(AclResource::Cluster, Acl::CLUSTER)
+    }
+
+    /// The ACLs that allow writing with a transactional id.
+    pub(super) fn transaction_grants(&self) -> impl Iterator<Item = &Acl> {
+        self.by_name.values().flatten().filter(|acl| {
+            acl.resource == AclResource::TransactionalId && grants(acl, AclOperation::Write)
+        })
+    }
+
+    pub(super) fn contains(&self, acl: &Acl) -> bool {
+        self.by_name
+            .get(&acl.name)
+            .is_some_and(|named| named.contains(acl))
+    }
+
+    pub(super) fn has_principal(&self, principal: &str) -> bool {
+        self.principals.contains(principal)
+    }
+}
+
+impl<'a> ResourceAcls<'a> {
+    /// The ACLs that allow this operation, also where a deny overrides them.
+    pub(crate) fn grants(&self, operation: AclOperation) -> impl Iterator<Item = &'a Acl> {
+        self.iter().filter(move |acl| grants(acl, operation))
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &'a Acl> {
+        self.0.values().flatten().copied()
+    }
+
+    /// Whether the principal of `client` may do the operation from the host of `client`.
+    pub(super) fn allows(&self, client: &Acl, operation: AclOperation) -> bool {
+        let principals = [client.principal.as_str(), EVERYONE].into_iter();
+        let mut matching = principals
+            .filter_map(|principal| self.0.get(principal))
+            .flatten()
+            .filter(|acl| acl.host == "*" || acl.host == client.host);
+        matching.clone().any(|acl| grants(acl, operation))
+            && !matching.any(|acl| denies(acl, operation))
+    }
+
+    /// Whether no ACL covers the resource, so that `allow.everyone.if.no.acl.found` decides.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.values().all(Vec::is_empty)
+    }
+
+    pub(super) fn remove(&mut self, unwanted: &Acl) {
+        if let Some(acls) = self.0.get_mut(unwanted.principal.as_str()) {
+            acls.retain(|acl| *acl != unwanted);
+        }
+    }
+}
+
+fn grants(acl: &Acl, operation: AclOperation) -> bool {
+    use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    let is_implied = matches!(
+        (acl.operation, operation),
+        (All, _) | (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+    );
+    acl.permission == AclPermission::Allow && (acl.operation == operation || is_implied)
+}
+
+pub(super) fn denies(acl: &Acl, operation: AclOperation) -> bool {
+    acl.permission == AclPermission::Deny && [operation, AclOperation::All].contains(&acl.operation)
+}

@@ -1,0 +1,237 @@
+//! Compares what the applications of some topics may do before and after a switch.
+
+use std::collections::BTreeSet;
+
+use corelog_base::Role;
+use corelog_client::AclOperation::{self, Alter, ClusterAction, Delete, Read, Write};
+use corelog_client::{Acl, AclResource};
+
+use super::acl_index::{AclIndex, EVERYONE, ResourceAcls, denies};
+use super::fence_acls::denial;
+use super::findings::{Findings, finding};
+use super::snapshot::{AclListing, ClusterPermissions, PermissionSnapshot};
+use crate::difference::SwitchDirection;
+use crate::record::Record;
+use crate::{Difference, Severity};
+
+/// Kafka Streams needs Delete to purge its repartition topics.
+const COMPARED_ON_TOPICS: [AclOperation; 3] = [Read, Write, Delete];
+
+/// The principals that ACLs allow to read or write the topics at the old primary, without the mirror.
+pub(super) fn principals<'a>(snapshot: &'a PermissionSnapshot<'_>) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::new();
+    let Some(acls) = snapshot.primaries().0.listed() else {
+        return found;
+    };
+    for record in snapshot.moving() {
+        let acls = acls.on(AclResource::Topic, record.name());
+        let grants = acls.grants(Read).chain(acls.grants(Write));
+        found.extend(grants.map(|acl| acl.principal.as_str()));
+    }
+    found.retain(|principal| !is_mirror(snapshot, principal));
+    found
+}
+
+pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) {
+    let (old, new) = snapshot.primaries();
+    let principals = principals(snapshot);
+    let no_acls = AclIndex::default();
+    let (before, after) = match (&old.acls, &new.acls) {
+        (AclListing::Listed(before), AclListing::Listed(after)) => (before, after),
+        (AclListing::NoAuthorizer, AclListing::Listed(after)) => (&no_acls, after),
+        (_, AclListing::NoAuthorizer) if !principals.is_empty() => {
+            let message = format!(
+                "the {} enforces no ACLs, but the {} does",
+                new.side, old.side
+            );
+            let remedy = "Secure it first, unless every client may use these topics.";
+            return findings.add(finding(Severity::Warning, message).with_remedy(remedy));
+        }
+        _ => return,
+    };
+    let comparison = AclComparison {
+        snapshot,
+        old,
+        new,
+        before,
+        after,
+        principals,
+    };
+    for record in snapshot.moving() {
+        comparison.check_topic(record, findings);
+    }
+    for group in snapshot.groups {
+        comparison.check_group(group, findings);
+    }
+    comparison.check_transactional_ids(findings);
+}
+
+fn is_mirror(snapshot: &PermissionSnapshot<'_>, principal: &str) -> bool {
+    snapshot.source.is_mirror(principal) || snapshot.destination.is_mirror(principal)
+}
+
+/// The ACLs of the old and the new primary.
+struct AclComparison<'a> {
+    snapshot: &'a PermissionSnapshot<'a>,
+    old: &'a ClusterPermissions,
+    new: &'a ClusterPermissions,
+    before: &'a AclIndex,
+    after: &'a AclIndex,
+    /// See [`principals`].
+    principals: BTreeSet<&'a str>,
+}
+
+impl AclComparison<'_> {
+    fn check_topic(&self, record: &Record, findings: &mut Findings) {
+        let topic = record.name();
+        let mut before = self.before.on(AclResource::Topic, topic);
+        let mut after = self.after.on(AclResource::Topic, topic);
+        let at_source = if record.role() == Role::Mirror {
+            &mut before
+        } else {
+            &mut after
+        };
+        for principal in &record.note.fence {
+            at_source.remove(&denial(topic, principal));
+        }
+        for operation in COMPARED_ON_TOPICS {
+            for grant in before.grants(operation) {
+                if self.is_lost(grant, operation, [&before, &after]) {
+                    findings.add_for_topic(topic, self.loss(grant, operation, "the topic", &after));
+                }
+            }
+            for deny in before.iter().filter(|acl| denies(acl, operation)) {
+                if after.allows(deny, operation) {
+                    let message = format!(
+                        "only the {} denies {operation:?} to {}",
+                        self.old.side, deny.principal
+                    );
+                    let remedy = format!("Run 'corelog acl deny' against the {}.", self.new.side);
+                    findings.add_for_topic(
+                        topic,
+                        finding(Severity::Warning, message).with_remedy(remedy),
+                    );
+                }
+            }
+        }
+        if let Some(difference) = self.ungoverned("the topic", [&before, &after]) {
+            findings.add_for_topic(topic, difference);
+        }
+    }
+
+    fn check_group(&self, group: &str, findings: &mut Findings) {
+        let before = self.before.on(AclResource::Group, group);
+        let after = self.after.on(AclResource::Group, group);
+        let what = format!("group '{group}'");
+        for grant in before.grants(Read) {
+            if self.is_lost(grant, Read, [&before, &after]) {
+                findings.add(self.loss(grant, Read, &what, &after).with_group(group));
+            }
+        }
+        if let Some(difference) = self.ungoverned(&what, [&before, &after]) {
+            findings.add(difference.with_group(group));
+        }
+    }
+
+    fn check_transactional_ids(&self, findings: &mut Findings) {
+        for grant in self.before.transaction_grants() {
+            let before = self.before.on_pattern_of(grant);
+            let after = self.after.on_pattern_of(grant);
+            if self.is_lost(grant, Write, [&before, &after]) {
+                let what = format!(
+                    "the {} transactional id '{}'",
+                    grant.pattern.name(),
+                    grant.name
+                );
+                findings.add(self.loss(grant, Write, &what, &after));
+            }
+        }
+    }
+
+    /// Whether `grant` allows an application of these topics something that the new primary doesn't.
+    fn is_lost(
+        &self,
+        grant: &Acl,
+        operation: AclOperation,
+        [before, after]: [&ResourceAcls<'_>; 2],
+    ) -> bool {
+        let principal = grant.principal.as_str();
+        let uses_topics = self.principals.contains(principal)
+            || self.principals.contains(EVERYONE)
+            || (principal == EVERYONE && !self.principals.is_empty());
+        uses_topics
+            && !is_mirror(self.snapshot, principal)
+            && before.allows(grant, operation)
+            && !after.allows(grant, operation)
+    }
+
+    /// Describes a lost permission. It blocks only if the new primary knows the principal: an
+    /// application may have another name there.
+    fn loss(
+        &self,
+        grant: &Acl,
+        operation: AclOperation,
+        what: &str,
+        after: &ResourceAcls<'_>,
+    ) -> Difference {
+        let principal = &grant.principal;
+        let (old, new) = (self.old.side, self.new.side);
+        let remedy = match self.snapshot.direction {
+            SwitchDirection::ToDestination => {
+                "Allow it there with 'corelog acl allow', or with 'corelog mirror run --acls'."
+            }
+            SwitchDirection::ToSource => "Allow it there with 'corelog acl allow'.",
+        };
+        if !self.after.has_principal(principal) {
+            let message =
+                format!("{principal} may use {what} at the {old}, but has no ACL at the {new}");
+            return finding(Severity::Warning, message).with_remedy(remedy);
+        }
+        let may_allow_everyone = !self.new.is_corelog && after.is_empty();
+        let severity = if may_allow_everyone || is_administrator(self.before, grant) {
+            Severity::Warning
+        } else {
+            Severity::Blocking
+        };
+        let message =
+            format!("{principal} has {operation:?} on {what} at the {old}, but not at the {new}");
+        finding(severity, message).with_remedy(remedy)
+    }
+
+    /// Finds a resource that applications may use without an ACL, and that none allows them after
+    /// the switch.
+    fn ungoverned(
+        &self,
+        what: &str,
+        [before, after]: [&ResourceAcls<'_>; 2],
+    ) -> Option<Difference> {
+        let has_application = |all: &AclIndex, acls: &ResourceAcls<'_>| {
+            let mut grants = acls.grants(Read).chain(acls.grants(Write));
+            grants
+                .any(|acl| !is_mirror(self.snapshot, &acl.principal) && !is_administrator(all, acl))
+        };
+        let may_allow_everyone = !self.old.is_corelog || self.old.listed().is_none();
+        if !may_allow_everyone
+            || has_application(self.before, before)
+            || has_application(self.after, after)
+        {
+            return None;
+        }
+        let message = format!(
+            "no ACL allows an application to use {what}. The {} may allow everyone, but the {} enforces ACLs",
+            self.old.side, self.new.side
+        );
+        Some(finding(Severity::Warning, message).with_remedy(
+            "Allow the applications their topics, groups and transactional ids there, with 'corelog acl allow'.",
+        ))
+    }
+}
+
+/// Whether the principal of `acl` is an operator, a broker or a mirror, and so no application.
+fn is_administrator(acls: &AclIndex, acl: &Acl) -> bool {
+    let on_cluster = acls.on_cluster();
+    let mut grants = on_cluster
+        .grants(Alter)
+        .chain(on_cluster.grants(ClusterAction));
+    acl.principal != EVERYONE && grants.any(|grant| grant.principal == acl.principal)
+}

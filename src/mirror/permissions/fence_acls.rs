@@ -1,0 +1,166 @@
+//! The ACLs that fence a topic in Kafka: whom they deny, and whether they still stand.
+
+use std::collections::BTreeSet;
+
+use corelog_base::Role;
+use corelog_client::AclOperation::{Alter, Write};
+use corelog_client::{Acl, AclPattern, AclPermission, AclResource};
+
+use super::acl_index::{AclIndex, EVERYONE};
+use super::findings::{Findings, finding, with_topics};
+use super::login::TOPIC_OPERATIONS;
+use super::snapshot::{AclListing, ClusterPermissions, PermissionSnapshot};
+use crate::record::Record;
+use crate::{Difference, Severity, Step};
+
+/// One ACL of a fence.
+pub(crate) fn denial(topic: &str, principal: &str) -> Acl {
+    Acl {
+        principal: principal.to_owned(),
+        permission: AclPermission::Deny,
+        resource: AclResource::Topic,
+        name: topic.to_owned(),
+        pattern: AclPattern::Literal,
+        operation: Write,
+        host: "*".to_owned(),
+    }
+}
+
+/// The principals of the fence: those on record, and each other writer but `own`. A denial that
+/// exists and is not on record is somebody else's, so it is left out and never removed.
+///
+/// None if no ACL can fence the topic.
+pub(crate) fn fence_of(record: &Record, acls: &AclIndex, own: Option<&str>) -> Option<Vec<String>> {
+    let is_other = |principal: &&String| Some(principal.as_str()) != own;
+    let is_denied = |principal: &&String| acls.contains(&denial(record.name(), principal));
+    let on_topic = acls.on(AclResource::Topic, record.name());
+    let writers = on_topic.grants(Write).map(|acl| &acl.principal);
+    let mut fence = BTreeSet::from_iter(writers.filter(is_other));
+    if fence.is_empty() && !record.note.has_fence {
+        return None;
+    }
+    fence.retain(|principal| !is_denied(principal));
+    // An earlier fence may have denied the mirror. Once that ACL is deleted, it stays away.
+    let recorded = record.note.fence.iter();
+    fence.extend(recorded.filter(|principal| is_other(principal) || is_denied(principal)));
+    Some(fence.into_iter().cloned().collect())
+}
+
+/// The refusal for a topic that no ACL can fence.
+pub(crate) fn unfenceable(topic: &str) -> Difference {
+    with_topics(no_writers(), &[topic.to_owned()])
+}
+
+fn no_writers() -> Difference {
+    let message = "no ACL of the source allows another principal to write, so no ACL can fence it";
+    finding(Severity::Fatal, message).with_remedy("Stop its producers, and add --no-fence.")
+}
+
+pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) {
+    let source = &snapshot.source;
+    let no_acls = AclIndex::default();
+    let acls = match &source.acls {
+        _ if source.is_corelog => return,
+        AclListing::Listed(acls) => acls,
+        AclListing::NoAuthorizer => &no_acls,
+        AclListing::Refused(_) => return,
+    };
+    let fencing = snapshot.promotion().filter(|flags| !flags.no_fence);
+    let is_restricted = source.login.is_restricted();
+    for record in snapshot
+        .records
+        .iter()
+        .filter(|record| record.note.step == Step::None)
+    {
+        let is_promoted = record.role() != Role::Mirror;
+        let found = match fencing {
+            Some(flags) if !is_promoted || (flags.reverse && !record.is_reversed()) => {
+                let severity = if flags.reverse && is_restricted {
+                    Severity::Blocking
+                } else {
+                    Severity::Warning
+                };
+                let is_suspect = |acl: &Acl| is_restricted || acls.on_cluster().allows(acl, Alter);
+                match fence_of(record, acls, source.principal.as_deref()) {
+                    Some(_) => denies_mirror(record.name(), source, is_suspect, severity),
+                    None => Some(no_writers()),
+                }
+            }
+            _ if is_promoted && record.note.has_fence => gap(record, source, acls),
+            _ => None,
+        };
+        if let Some(difference) = found {
+            findings.add_for_topic(record.name(), difference);
+        }
+    }
+}
+
+/// Finds that the fence would deny the mirror itself. No request reports a login's principal, so
+/// this looks for a fenced principal whose ACLs give exactly the operations that the login has.
+fn denies_mirror(
+    topic: &str,
+    source: &ClusterPermissions,
+    is_suspect: impl Fn(&Acl) -> bool,
+    severity: Severity,
+) -> Option<Difference> {
+    let acls = source.listed()?.on(AclResource::Topic, topic);
+    let writers = || acls.grants(Write).filter(|acl| is_suspect(acl));
+    if writers().any(|acl| acl.principal == EVERYONE) {
+        let message =
+            "the fence will deny Write to User:*, so only a super user can take records back";
+        let remedy =
+            "Allow Write to each producer by name instead, or stop them and add --no-fence.";
+        return Some(finding(severity, message).with_remedy(remedy));
+    }
+    if source.acl_of_mirror(topic).is_some() {
+        return None;
+    }
+    let fits_login = |acl: &&Acl| {
+        TOPIC_OPERATIONS.into_iter().all(|operation| {
+            source.login.may(operation, AclResource::Topic, topic)
+                == Some(acls.allows(acl, operation))
+        })
+    };
+    let suspects = BTreeSet::from_iter(
+        writers()
+            .filter(fits_login)
+            .map(|acl| acl.principal.as_str()),
+    );
+    if suspects.is_empty() {
+        return None;
+    }
+    let message = format!(
+        "the mirror's login seems to be {}, which the fence will deny, so no record could go back",
+        Vec::from_iter(suspects).join(" or ")
+    );
+    let remedy = "Name the mirror's principal with --source-principal.";
+    Some(finding(severity, message).with_remedy(remedy))
+}
+
+/// Finds the principals that may write to the source of a promoted topic in spite of its fence.
+fn gap(record: &Record, source: &ClusterPermissions, acls: &AclIndex) -> Option<Difference> {
+    let topic = record.name();
+    let acls = acls.on(AclResource::Topic, topic);
+    // A writer that the fence never denied may be the mirror, unless the mirror's name is known.
+    let is_mirror_known = source.acl_of_mirror(topic).is_some();
+    let is_unfenced = |acl: &&Acl| {
+        let is_producer = record.note.fence.contains(&acl.principal) || is_mirror_known;
+        is_producer && !source.is_mirror(&acl.principal) && acls.allows(acl, Write)
+    };
+    let writers = acls.grants(Write).filter(is_unfenced);
+    let writers = BTreeSet::from_iter(writers.map(|acl| acl.principal.as_str()));
+    let message = if !writers.is_empty() {
+        format!(
+            "the fence no longer holds: {} may write at the source",
+            Vec::from_iter(writers).join(", ")
+        )
+    } else if acls.is_empty() && source.login.may(Write, AclResource::Topic, topic) == Some(true) {
+        "the fence no longer holds: no ACL is left at the source, which may allow everyone"
+            .to_owned()
+    } else {
+        return None;
+    };
+    Some(finding(Severity::Warning, message).with_remedy(
+        "Run 'corelog acl deny USER --operation write --topic TOPIC' against the source. If the producers have gone back, run 'corelog mirror failback --new-offsets'.",
+    ))
+}

@@ -1,0 +1,21 @@
+//! The comparison of permissions: those of the mirror, of the fence, and of applications.
+//!
+//! A broker reports what the mirror's own login may do, so that part is exact. For other principals
+//! there are only the ACLs, which show neither super users nor `allow.everyone.if.no.acl.found`.
+//! Nothing here changes an ACL.
+
+mod acl_index;
+mod applications;
+mod comparison;
+mod fence_acls;
+mod findings;
+mod login;
+mod needs;
+#[cfg(test)]
+pub(crate) mod permissions_test;
+mod snapshot;
+
+pub(crate) use acl_index::{AclIndex, EVERYONE};
+pub(crate) use comparison::differences;
+pub(crate) use fence_acls::{denial, fence_of, unfenceable};
+pub(crate) use login::Login;
