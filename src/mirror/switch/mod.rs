@@ -4,6 +4,7 @@
 //! topic by compare-and-set before it touches the source. So a command can be repeated after a kill, or run twice at
 //! once. All topics of a command take each step together. No command deletes a record.
 
+mod end_reverse;
 mod failback;
 mod failover;
 mod fence;
@@ -11,15 +12,20 @@ mod history;
 mod plan;
 mod promotion;
 mod quiescence;
+mod reattach;
 mod reports;
 mod reversal;
 mod rules;
 #[cfg(test)]
 mod rules_test;
+mod unfence;
 
 use crate::{cluster, record, wait};
 
+pub use end_reverse::EndReverse;
 pub use failback::Failback;
 pub use failover::Failover;
 pub use plan::{Line, Plan};
 pub use promotion::Promotion;
+pub use reattach::Reattach;
+pub use unfence::{Unfence, UnfencePlan};

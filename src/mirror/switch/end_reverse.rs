@@ -1,0 +1,85 @@
+//! Ends the way back of promoted topics, without their source.
+
+use corelog_base::{MirrorStanding, Role};
+use corelog_client::Client;
+
+use super::plan::{Line, Plan};
+use super::rules::offsets;
+use crate::cluster::Cluster;
+use crate::record::{Record, partitions, those};
+use crate::{Error, Step};
+
+/// The command `mirror end-reverse`. The source keeps its fence.
+pub struct EndReverse {
+    pub destination: Client,
+}
+
+impl EndReverse {
+    /// Names the offsets that have not gone back.
+    ///
+    /// # Errors
+    /// `Refused` if a pattern matches no mirrored topic, or a switch has started on one.
+    pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
+        let records = Cluster::destination(&self.destination)
+            .select(patterns)
+            .await?;
+        let reversed = partitions(&those(&records, Record::is_reversed));
+        let standings = self.destination.mirror_standings(&reversed).await;
+        let mut lines = Vec::new();
+        for record in &records {
+            if record.role() == Role::Mirror {
+                lines.push(Line::of(
+                    record,
+                    "is a mirror here. A way back ends at the cluster that takes the writes",
+                ));
+            } else if !record.is_reversed() {
+                lines.push(Line::of(record, "has no way back"));
+            } else if record.note.step != Step::None {
+                return Err(record.refusal("a switch has started. Run that command again, or end it with 'corelog mirror failover'"));
+            } else {
+                lines.push(Line::of(record, format!(
+                    "its records will no longer go back to the cluster {}. That can't be undone, and later writes there are not reported as stranded",
+                    record.note.source_cluster
+                )));
+                for at in record.partitions() {
+                    let standing = standings.get(&at).and_then(|found| found.as_ref().ok());
+                    let text = unreturned(standing)
+                        .map(|text| format!("partition {}: {text}", at.partition));
+                    lines.extend(text.map(|text| Line::of(record, text)));
+                }
+            }
+        }
+        Ok(Plan { lines, records })
+    }
+
+    /// # Errors
+    /// If the cluster refuses, or another command has changed a topic since the plan.
+    pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
+        let mut records = those(&plan.records, Record::is_reversed);
+        let end = |record: &mut Record| {
+            record.topic.target.reverse = false;
+            record.note.has_ended_reverse = true;
+        };
+        Cluster::destination(&self.destination)
+            .change(&mut records, end)
+            .await?;
+        let text = "its way back has ended. Nothing was changed at the source";
+        Ok(records
+            .iter()
+            .map(|record| Line::of(record, text))
+            .collect())
+    }
+}
+
+/// The offsets of a partition that the source lacks, in words. None if it has all.
+fn unreturned(standing: Option<&MirrorStanding>) -> Option<String> {
+    let Some(standing) = standing else {
+        return Some("its leader doesn't answer, so the source may lack records".to_owned());
+    };
+    let reported = standing
+        .report
+        .as_ref()
+        .and_then(|(report, _)| report.source_end);
+    let returned = reported.or(standing.promotion_offset).unwrap_or_default();
+    offsets(returned, standing.end).map(|range| format!("the source may lack {range}"))
+}

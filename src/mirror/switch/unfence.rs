@@ -1,0 +1,217 @@
+//! Lifts the fence at a source, without the destination that has its record.
+
+use std::collections::BTreeSet;
+
+use corelog_base::Role;
+use corelog_client::{Acl, Client, Kind as ClientKind, TopicFilter};
+
+use super::fence::{ACLS_PER_REQUEST_MAX, acls_of_leaders};
+use super::plan::Line;
+use crate::cluster::Cluster;
+use crate::permissions::denial;
+use crate::record::Record;
+use crate::wait::{Obstacle, Wait};
+use crate::{Error, Kind, Selection, Step};
+
+const CONSEQUENCE: &str = "will take writes at the source. It lacks the records and group offsets that have not come back, and the destination is not fenced";
+const OUTCOME: &str = "its fence is lifted. Keep producers away from the destination. Once that is back, 'corelog mirror failback --new-offsets' brings its remaining records";
+
+/// The command `mirror unfence`.
+pub struct Unfence {
+    pub source: Client,
+    /// The principals that stay denied. Kafka doesn't store who has created an ACL, so an
+    /// operator's own denial looks like one of a fence.
+    pub keep: Vec<String>,
+}
+
+/// The fences that [`Unfence`] has found. It lifts no others.
+#[derive(Default)]
+pub struct UnfencePlan {
+    pub lines: Vec<Line>,
+    /// The fences in Kafka.
+    denials: Vec<Acl>,
+    /// The fences in corelog.
+    records: Vec<Record>,
+}
+
+impl Unfence {
+    /// # Errors
+    /// `Refused` if a pattern matches no topic, or a topic is a mirror; what the source refuses.
+    pub async fn plan(&self, patterns: &[String]) -> Result<UnfencePlan, Error> {
+        let selection = Selection::parse(patterns)?;
+        let source = Cluster::source(&self.source);
+        let metadata = self.source.metadata(TopicFilter::All).await;
+        let metadata = metadata.map_err(|error| source.failed("list the topics", error))?;
+        let mut topics = Vec::from_iter(metadata.topics.keys().map(String::as_str));
+        topics.retain(|topic| selection.matches(topic));
+        let mut plan = UnfencePlan::default();
+        match self.source.mirrored_topics().await {
+            Ok(mirrored) => {
+                for topic in mirrored
+                    .into_iter()
+                    .filter(|topic| selection.matches(&topic.name))
+                {
+                    plan.add_role(Record::of(topic)?)?;
+                }
+            }
+            Err(error) if error.kind == ClientKind::Unsupported => {
+                let acls = acls_of_leaders(source, &topics)
+                    .await?
+                    .into_iter()
+                    .flatten();
+                plan.add_denials(acls.collect(), &selection, &self.keep)?;
+            }
+            Err(error) => return Err(source.failed("list the mirrors", error)),
+        }
+        let fenced = plan.topics();
+        // The fence of a deleted topic stays in Kafka, and can be lifted too.
+        topics.extend(&fenced);
+        if let Some(pattern) = selection.unmatched(&topics).first() {
+            let why =
+                format!("'{pattern}' matches no topic that this user may describe at the source");
+            return Err(Error::new(Kind::Refused, why));
+        }
+        let summary = |topic| {
+            line(
+                topic,
+                if fenced.contains(topic) {
+                    CONSEQUENCE
+                } else {
+                    "has no fence"
+                },
+            )
+        };
+        let summaries = Vec::from_iter(BTreeSet::from_iter(topics).into_iter().map(summary));
+        plan.lines.extend(summaries);
+        Ok(plan)
+    }
+
+    /// Returns once the leaders take writes.
+    ///
+    /// # Errors
+    /// What the source refuses; `TimedOut` if a leader keeps its fence.
+    pub async fn run(&self, mut plan: UnfencePlan) -> Result<Vec<Line>, Error> {
+        let source = Cluster::source(&self.source);
+        let mut wait = Wait::for_brokers();
+        if !plan.records.is_empty() {
+            let lift = |record: &mut Record| record.enter(Role::Writable, Step::None);
+            source.change(&mut plan.records, lift).await?;
+            source.await_roles(&plan.records, &mut wait).await?;
+        }
+        for denials in plan.denials.chunks(ACLS_PER_REQUEST_MAX) {
+            let outcomes = self.source.delete_acls(denials).await;
+            let outcome = outcomes.and_then(|each| each.into_iter().collect::<Result<(), _>>());
+            let what = "delete the fence's ACLs, which needs Alter on the cluster,";
+            outcome.map_err(|error| source.failed(what, error))?;
+        }
+        while !plan.denials.is_empty() && wait.goes_on(plan.remaining_denial(source)).await? {}
+        Ok(plan
+            .topics()
+            .into_iter()
+            .map(|topic| line(topic, OUTCOME))
+            .collect())
+    }
+}
+
+impl UnfencePlan {
+    fn add_role(&mut self, record: Record) -> Result<(), Error> {
+        match record.role() {
+            Role::Writable => {}
+            Role::Fenced if record.note.fenced_by.is_some() => self.records.push(record),
+            _ => return Err(record.refusal("at the source it is a mirror, or a failback has fenced it. Run 'corelog mirror failover' against that cluster")),
+        }
+        Ok(())
+    }
+
+    fn add_denials(
+        &mut self,
+        mut acls: BTreeSet<Acl>,
+        selection: &Selection,
+        keep: &[String],
+    ) -> Result<(), Error> {
+        acls.retain(|acl| {
+            acl.name != "*"
+                && selection.matches(&acl.name)
+                && *acl == denial(&acl.name, &acl.principal)
+        });
+        // A mistyped principal must not cost the ACL that it was to keep.
+        if let Some(unknown) = keep
+            .iter()
+            .find(|kept| acls.iter().all(|acl| acl.principal != **kept))
+        {
+            let why =
+                format!("--keep names {unknown}, but no such ACL denies it Write on these topics");
+            return Err(Error::new(Kind::Refused, why));
+        }
+        for acl in acls
+            .into_iter()
+            .filter(|acl| !keep.contains(&acl.principal))
+        {
+            let text = format!(
+                "the ACL that denies Write to {0} will be deleted. If it is your own, add --keep {0}",
+                acl.principal
+            );
+            self.lines.push(line(&acl.name, &text));
+            self.denials.push(acl);
+        }
+        Ok(())
+    }
+
+    fn topics(&self) -> BTreeSet<&str> {
+        let denied = self.denials.iter().map(|acl| acl.name.as_str());
+        denied
+            .chain(self.records.iter().map(Record::name))
+            .collect()
+    }
+
+    async fn remaining_denial(&self, source: Cluster<'_>) -> Result<Obstacle, Error> {
+        let listings = acls_of_leaders(source, &Vec::from_iter(self.topics())).await?;
+        let is_listed = |acl: &&Acl| {
+            listings
+                .iter()
+                .any(|listed| listed.binary_search(acl).is_ok())
+        };
+        let remaining = self.denials.iter().find(is_listed);
+        Ok(remaining.map(|acl| {
+            format!(
+                "a broker of the source still has the fence of topic '{}'",
+                acl.name
+            )
+        }))
+    }
+}
+
+fn line(topic: &str, text: &str) -> Line {
+    Line {
+        topic: topic.to_owned(),
+        text: text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::permissions::permissions_test::acls;
+
+    #[test]
+    fn only_acls_with_the_form_of_a_fence_are_deleted() {
+        let listed = acls(
+            "deny app write topic t; deny own write topic t; deny app write topic other; \
+             deny app write topic t*; deny app write topic *; deny app all,read topic t; \
+             allow app write topic t; deny app write transactional-id t",
+        );
+        let deleted = |keep: &str| {
+            let mut plan = UnfencePlan::default();
+            let selection = Selection::parse(&["?".to_owned()]).unwrap();
+            plan.add_denials(
+                listed.iter().cloned().collect(),
+                &selection,
+                &[keep.to_owned()],
+            )
+            .ok()?;
+            Some(plan.denials)
+        };
+        assert_eq!(deleted("User:own").unwrap(), listed[..1]);
+        assert_eq!(deleted("User:typo"), None);
+    }
+}
