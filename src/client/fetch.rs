@@ -1,6 +1,5 @@
 //! One fetch request to one leader.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +31,23 @@ pub struct FetchLimits {
     pub bytes_max: i32,
     pub partition_bytes_max: i32,
     pub isolation: Isolation,
+    /// Also reads the deleted records that corelog retains for a mirror's way back.
+    pub is_way_back: bool,
+}
+
+impl FetchLimits {
+    /// The limits of a fetch that doesn't wait for new records.
+    pub(crate) fn immediate(isolation: Isolation, bytes_max: u32) -> Self {
+        let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
+        Self {
+            wait: Duration::ZERO,
+            bytes_min: 1,
+            bytes_max,
+            partition_bytes_max: bytes_max,
+            isolation,
+            is_way_back: false,
+        }
+    }
 }
 
 /// Asks `node` for what is wanted.
@@ -49,6 +65,7 @@ pub(crate) async fn fetch(
         bytes_max: options.fetch_bytes_max,
         partition_bytes_max: options.partition_bytes_max,
         isolation: options.isolation,
+        is_way_back: false,
     };
     let (range, request) = fetch_request(&wanted, limits);
     connection.call(range, &request, limits.wait).await
@@ -61,7 +78,7 @@ pub(crate) fn fetch_request(
 ) -> (RangeInclusive<i16>, FetchRequest<'_>) {
     let by_id = wanted.iter().all(|wanted| wanted.topic_id != TopicId::ZERO);
     let range = if by_id { 4..=i16::MAX } else { 4..=12 };
-    let request = FetchRequest {
+    let mut request = FetchRequest {
         max_wait_ms: milliseconds(limits.wait),
         min_bytes: limits.bytes_min,
         max_bytes: limits.bytes_max,
@@ -69,33 +86,29 @@ pub(crate) fn fetch_request(
         topics: fetch_topics(wanted, limits.partition_bytes_max),
         ..Default::default()
     };
+    if limits.is_way_back {
+        request.replica_id = FetchRequest::WAY_BACK_REPLICA_ID;
+        request.replica_state.replica_id = FetchRequest::WAY_BACK_REPLICA_ID;
+    }
     (range, request)
 }
 
-/// The partitions by topic; topics, and partitions within one, in the order given, for that is the
-/// order in which a broker fills its answer.
+/// The partitions in the order given, which is the order in which a broker fills its answer. So a
+/// topic may appear more than once, as in the requests of Kafka's consumer.
 fn fetch_topics(wanted: &[Wanted], partition_max_bytes: i32) -> Array<'_, FetchTopic<'_>> {
-    let mut topics: Vec<(&Wanted, Vec<FetchPartition>)> = Vec::new();
-    let mut places: BTreeMap<&str, usize> = BTreeMap::new();
-    for wanted in wanted {
-        let place = *places.entry(&wanted.partition.topic).or_insert_with(|| {
-            topics.push((wanted, Vec::new()));
-            topics.len() - 1
-        });
-        topics[place].1.push(FetchPartition {
-            partition: wanted.partition.partition.0,
-            current_leader_epoch: wanted.epoch.0,
-            fetch_offset: wanted.from.0,
-            partition_max_bytes,
-            ..Default::default()
-        });
-    }
-    topics
-        .into_iter()
-        .map(|(wanted, partitions)| FetchTopic {
-            topic: &wanted.partition.topic,
-            topic_id: wanted.topic_id,
-            partitions: partitions.into(),
+    let partition = |wanted: &Wanted| FetchPartition {
+        partition: wanted.partition.partition.0,
+        current_leader_epoch: wanted.epoch.0,
+        fetch_offset: wanted.from.0,
+        partition_max_bytes,
+        ..Default::default()
+    };
+    wanted
+        .chunk_by(|one, next| one.partition.topic == next.partition.topic)
+        .map(|run| FetchTopic {
+            topic: &run[0].partition.topic,
+            topic_id: run[0].topic_id,
+            partitions: run.iter().map(partition).collect(),
         })
         .collect()
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, ProducerId, TopicId};
@@ -24,7 +23,7 @@ const BY_ID_FROM: i16 = 13;
 const LEADER_ONLY_UNTIL: i16 = 10;
 /// The bytes per partition in successive requests for first batches. Most batches are small.
 const FIRST_BATCH_BYTES: [i32; 3] = [16 << 10, 128 << 10, 2 << 20];
-const FIRST_BATCHES_BYTES_MAX: i32 = 16 << 20;
+const FIRST_BATCHES_BYTES_MAX: u32 = 16 << 20;
 /// Every message format has its version at this position.
 const MAGIC_AT: usize = 16;
 
@@ -114,14 +113,34 @@ impl Client {
         isolation: Isolation,
         bytes_max: u32,
     ) -> Result<RawFetched, Error> {
-        let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
+        let limits = FetchLimits::immediate(isolation, bytes_max);
+        self.fetch_raw_within(partition, from, limits).await
+    }
+
+    /// As [`Client::fetch_raw`], with [`FetchLimits::is_way_back`].
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn fetch_raw_for_way_back(
+        &self,
+        partition: &TopicPartition,
+        from: Offset,
+        isolation: Isolation,
+        bytes_max: u32,
+    ) -> Result<RawFetched, Error> {
         let limits = FetchLimits {
-            wait: Duration::ZERO,
-            bytes_min: 1,
-            bytes_max,
-            partition_bytes_max: bytes_max,
-            isolation,
+            is_way_back: true,
+            ..FetchLimits::immediate(isolation, bytes_max)
         };
+        self.fetch_raw_within(partition, from, limits).await
+    }
+
+    async fn fetch_raw_within(
+        &self,
+        partition: &TopicPartition,
+        from: Offset,
+        limits: FetchLimits,
+    ) -> Result<RawFetched, Error> {
         let mut backoff =
             Backoff::new(self).unknown_topic_tries(self.options().unknown_topic_tries);
         loop {
@@ -176,13 +195,7 @@ impl LeaderCall for FirstHeaders<'_> {
         let mut left = Vec::from_iter(items.iter().map(|(at, from)| wanted_at(&known, at, *from)));
         let mut headers = Vec::new();
         let mut sizes = FIRST_BATCH_BYTES.into_iter();
-        let mut limits = FetchLimits {
-            wait: Duration::ZERO,
-            bytes_min: 1,
-            bytes_max: FIRST_BATCHES_BYTES_MAX,
-            partition_bytes_max: 0,
-            isolation: Isolation::Uncommitted,
-        };
+        let mut limits = FetchLimits::immediate(Isolation::Uncommitted, FIRST_BATCHES_BYTES_MAX);
         // Each answer settles at least one partition, because its first batch may have any size.
         while !left.is_empty() {
             limits.partition_bytes_max = sizes.next().unwrap_or(limits.partition_bytes_max);
@@ -310,13 +323,7 @@ mod tests {
             .await
             .unwrap();
         let connection = client.open(&addresses[0]).await.unwrap();
-        let limits = FetchLimits {
-            wait: Duration::ZERO,
-            bytes_min: 1,
-            bytes_max: 1,
-            partition_bytes_max: 1,
-            isolation: Isolation::Uncommitted,
-        };
+        let limits = FetchLimits::immediate(Isolation::Uncommitted, 1);
         let refused = Err(Some(ErrorCode::UNKNOWN_TOPIC_ID));
         for (topic_id, expected) in [(TOPIC_ID, Ok(Offset(5))), (TopicId([9; 16]), refused)] {
             let partition = Arc::new(TopicPartition::new(TOPIC, PartitionIndex(0)));

@@ -1,18 +1,18 @@
 //! What the partitions of one direction share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{MirrorStanding, Offset};
 use corelog_client::{
-    Client, Error, Isolation, MirrorAppend, MirrorEnds, OffsetAt, TopicPartition,
+    Client, Error, Isolation, MirrorAppend, MirrorEnds, OffsetAt, TopicFilter, TopicPartition,
 };
 use corelog_wire::kafka::ErrorCode;
 use tokio::time::{Instant, sleep};
 
-use super::appender;
-use super::fetcher::{self, Budget, Fetched, Want};
+use super::appender::{self, RequestLimits};
+use super::fetcher::{self, Budget, FetchLane, Fetched, Want};
 use super::link::{Halt, Link, Links, Pending, look_up};
 
 /// A cluster, and its name for people. The name stays on the way back.
@@ -36,6 +36,9 @@ pub(super) struct Brokers {
     holder: u64,
     budget: Arc<Budget>,
     fetchers: Links<Want, Option<Fetched>>,
+    slow_fetchers: Links<Want, Option<Fetched>>,
+    request_limits: Arc<RequestLimits>,
+    absences: Links<TopicPartition, ()>,
     appenders: Links<MirrorAppend, MirrorEnds>,
     standings: Links<TopicPartition, MirrorStanding>,
     starts: Links<TopicPartition, Offset>,
@@ -46,6 +49,9 @@ impl Side {
     pub(super) fn halt(&self, error: &Error) -> Halt {
         match error.code() {
             Some(ErrorCode::FENCED_INSTANCE_ID) => Halt::Standby,
+            Some(
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            ) => Halt::Forbidden(self.explain(error)),
             _ => Halt::Retry(self.explain(error)),
         }
     }
@@ -73,6 +79,34 @@ impl Side {
         let found = self.client.mirror_standings(&partitions).await.into_iter();
         found
             .map(|(at, found)| (at, found.map_err(|error| self.halt(&error))))
+            .collect()
+    }
+
+    async fn absences(
+        self,
+        partitions: Vec<TopicPartition>,
+    ) -> BTreeMap<TopicPartition, Result<(), Halt>> {
+        let names = BTreeSet::from_iter(partitions.iter().map(|at| at.topic.as_str()));
+        let names = Vec::from_iter(names);
+        let answer = self
+            .client
+            .metadata_in_turn(TopicFilter::Named(&names))
+            .await;
+        let side = self.name;
+        let check = |at: &TopicPartition| {
+            let metadata = answer.as_ref().map_err(|error| self.halt(error))?;
+            let topic = metadata.topics.get(&at.topic);
+            match topic.map(|topic| (topic.error, topic.partitions.contains_key(&at.partition))) {
+                Some((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::NONE, false)) => Ok(()),
+                Some((ErrorCode::TOPIC_AUTHORIZATION_FAILED, _)) => Err(Halt::Forbidden(format!(
+                    "the mirror's user lacks Read on the topic at the {side}"
+                ))),
+                _ => Err(Halt::Retry(format!("the {side} doesn't list the topic"))),
+            }
+        };
+        partitions
+            .iter()
+            .map(|at| (at.clone(), check(at)))
             .collect()
     }
 
@@ -124,6 +158,9 @@ impl Brokers {
             holder,
             budget: Arc::new(Budget::new(rate)),
             fetchers: Links::new(side.name),
+            slow_fetchers: Links::new(side.name),
+            request_limits: Arc::default(),
+            absences: Links::new(side.name),
             appenders: Links::new(side.name),
             standings: Links::new(side.name),
             starts: Links::new(side.name),
@@ -133,12 +170,17 @@ impl Brokers {
     }
 
     /// Its answer is None if the offset is out of range.
-    pub(super) fn fetcher(&self, address: &str) -> Link<Want, Option<Fetched>> {
-        self.fetchers.get(address, |queue| {
+    pub(super) fn fetcher(&self, address: &str, lane: FetchLane) -> Link<Want, Option<Fetched>> {
+        let links = match lane {
+            FetchLane::Quick => &self.fetchers,
+            FetchLane::Slow => &self.slow_fetchers,
+        };
+        links.get(address, |queue| {
             fetcher::serve(
                 self.side.clone(),
                 address.to_owned(),
                 Arc::clone(&self.budget),
+                lane,
                 queue,
             )
         })
@@ -146,8 +188,28 @@ impl Brokers {
 
     pub(super) fn appender(&self, address: &str) -> Link<MirrorAppend, MirrorEnds> {
         self.appenders.get(address, |queue| {
-            appender::serve(self.side.clone(), address.to_owned(), self.holder, queue)
+            appender::serve(
+                self.side.clone(),
+                address.to_owned(),
+                self.holder,
+                Arc::clone(&self.request_limits),
+                queue,
+            )
         })
+    }
+
+    /// The broker's `socket.request.max.bytes`, if an append may have exceeded it.
+    pub(super) fn request_bytes_max(&self, address: &str) -> Option<usize> {
+        self.request_limits.get(address)
+    }
+
+    /// Succeeds if the cluster, asked by name, answers that the partition doesn't exist. A listing
+    /// doesn't prove that, because it also omits what is forbidden.
+    pub(super) fn confirm_absence(&self, at: &TopicPartition) -> Pending<()> {
+        let side = self.side.clone();
+        let serve = |queue| look_up(queue, move |all| side.clone().absences(all));
+        // Any broker answers, so all partitions share one link.
+        self.absences.get("", serve).ask(at.clone())
     }
 
     pub(super) fn standing(&self, address: &str, at: &TopicPartition) -> Pending<MirrorStanding> {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use corelog_base::ColdSort;
 use corelog_client::{Error, FetchLimits, Isolation, Kind, RawFetched, Wanted};
 use corelog_wire::kafka::ErrorCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -23,6 +24,18 @@ const PARTITION_BYTES_MAX: i32 = 2 << 20;
 const PARTITION_HEADER_BYTES: usize = 64;
 /// A partition that misses a fetch waits so long for the next.
 const WAIT_MAX: Duration = Duration::from_millis(200);
+/// Ten times the wait of a consumer with default settings.
+pub(super) const SLOW_WAIT: Duration = Duration::from_secs(5);
+
+/// One of the two fetches that may be under way to a broker.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(super) enum FetchLane {
+    #[default]
+    Quick,
+    /// For partitions that are behind and got no batch. A broker may give up a read from its remote
+    /// tier when the fetch's wait is over, and a long wait would delay the other partitions.
+    Slow,
+}
 
 pub(super) struct Want {
     pub(super) wanted: Wanted,
@@ -30,6 +43,8 @@ pub(super) struct Want {
     pub(super) due: Instant,
     /// It learns the high watermark while other partitions fill the answers.
     pub(super) tracker: Option<Tracker>,
+    /// The same for all partitions of a link. See [`FetchLimits::is_way_back`].
+    pub(super) is_way_back: bool,
 }
 
 pub(super) struct Fetched {
@@ -68,6 +83,7 @@ impl Budget {
             bytes_max: i32::try_from(share.clamp(1, FETCH_BYTES_MAX)).unwrap_or(i32::MAX),
             partition_bytes_max: PARTITION_BYTES_MAX,
             isolation: Isolation::Uncommitted,
+            is_way_back: false,
         }
     }
 
@@ -96,6 +112,7 @@ pub(super) async fn serve(
     side: Side,
     address: String,
     budget: Arc<Budget>,
+    lane: FetchLane,
     mut queue: Queue<Want, Option<Fetched>>,
 ) {
     let mut asked = Vec::new();
@@ -107,15 +124,38 @@ pub(super) async fn serve(
         Err(error) => return fail(queue, asked, side.halt(&error)).await,
     };
     let mut busy = Instant::now();
+    let mut is_by_backlog = false;
     while gather(&mut queue, &mut asked).await {
-        // A partition with a backlog is back soon, and must not wait behind a long poll of the idle ones.
-        let (started, wait) = (Instant::now(), (busy.elapsed() / 2).min(WAIT_MAX));
-        let wanted: Vec<Wanted> = asked.iter().map(|(want, _)| want.wanted.clone()).collect();
-        let limits = budget.limits(side.client.known().brokers.len(), wait);
-        let outcomes = match connection.fetch_raw(&wanted, limits).await {
-            Ok(outcomes) => outcomes,
+        let started = Instant::now();
+        let wait = match lane {
+            // A partition with a backlog is back soon, and must not wait behind a long poll.
+            FetchLane::Quick => (busy.elapsed() / 2).min(WAIT_MAX),
+            FetchLane::Slow => SLOW_WAIT,
+        };
+        // Every second fetch serves small backlogs first, so a first copy doesn't delay partitions
+        // that keep up. The other fetches serve all partitions in turn, so none starves.
+        let order = if is_by_backlog {
+            order_by_backlog(&asked)
+        } else {
+            Vec::from_iter(0..asked.len())
+        };
+        let wanted = Vec::from_iter(order.iter().map(|index| asked[*index].0.wanted.clone()));
+        let limits = FetchLimits {
+            is_way_back: asked[0].0.is_way_back,
+            ..budget.limits(side.client.known().brokers.len(), wait)
+        };
+        let answer = match connection.fetch_raw(&wanted, limits).await {
+            Ok(answer) => answer,
             Err(error) => return fail(queue, asked, side.halt(&error)).await,
         };
+        let mut outcomes = vec![None; asked.len()];
+        for (index, outcome) in order.iter().zip(answer) {
+            outcomes[*index] = outcome;
+        }
+        is_by_backlog = !is_by_backlog
+            && asked.iter().zip(&outcomes).any(
+                |((want, _), outcome)| matches!(outcome, Some(Ok(raw)) if is_unserved(want, raw)),
+            );
         let bytes: usize = outcomes
             .iter()
             .flatten()
@@ -123,9 +163,9 @@ pub(super) async fn serve(
             .map(|raw| raw.batches.len())
             .sum();
         if bytes == 0 {
-            asked = hand_out(&side, asked, outcomes, started, None);
+            asked = hand_out(&side, asked, outcomes, order[0], started, None);
             // A broker may answer at once although it has nothing.
-            sleep_until(started + wait).await;
+            sleep_until(started + wait.min(WAIT_MAX)).await;
             continue;
         }
         let memory = budget
@@ -134,12 +174,24 @@ pub(super) async fn serve(
         if outcomes.iter().flatten().flatten().any(leaves_backlog) {
             busy = Instant::now();
         }
-        asked = hand_out(&side, asked, outcomes, started, memory);
+        asked = hand_out(&side, asked, outcomes, order[0], started, memory);
         match budget.spend(bytes, started) {
             Some(next) => sleep_until(next).await,
             None => tokio::task::yield_now().await,
         }
     }
+}
+
+/// The indexes of the questions, with the smallest backlog first.
+fn order_by_backlog(asked: &[Asked]) -> Vec<usize> {
+    let rank = |(want, _): &Asked| want.tracker.as_ref().map(|of| of.lock().backlog_rank());
+    let mut ranked = Vec::from_iter(asked.iter().map(rank).zip(0..));
+    ranked.cold_sort();
+    ranked.into_iter().map(|(_, index)| index).collect()
+}
+
+fn is_unserved(want: &Want, raw: &RawFetched) -> bool {
+    raw.batches.is_empty() && want.wanted.from < raw.high_watermark
 }
 
 fn leaves_backlog(raw: &RawFetched) -> bool {
@@ -149,10 +201,12 @@ fn leaves_backlog(raw: &RawFetched) -> bool {
 
 /// Gives back the questions that stay. Those for which the answer had no space come first, because only the first batch of
 /// an answer may exceed the limits. `memory` is None for an answer without batches.
+/// `first_index` is the question that came first in the request.
 fn hand_out(
     side: &Side,
     asked: Vec<Asked>,
     outcomes: Vec<Outcome>,
+    first_index: usize,
     started: Instant,
     memory: Option<Arc<OwnedSemaphorePermit>>,
 ) -> Vec<Asked> {
@@ -166,10 +220,10 @@ fn hand_out(
                 memory: memory.clone(),
             })),
             Some(Ok(raw))
-                if want.wanted.from < raw.high_watermark && memory.is_some() && place > 0 =>
+                if is_unserved(&want, &raw) && memory.is_some() && place != first_index =>
             {
                 if let Some(tracker) = &want.tracker {
-                    tracker.lock().passed_over(raw.high_watermark, started);
+                    tracker.lock().passed_over(&raw, started);
                 }
                 passed_over.push((want, reply));
                 continue;

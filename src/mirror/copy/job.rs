@@ -24,6 +24,8 @@ pub(super) struct TopicJob {
     pub(super) duty: Duty,
     /// On the way back, the promoted topic gets the reports too. This is its generation.
     pub(super) promoted_generation: Option<u32>,
+    /// The topic that the records come from has a role, so it may have been promoted.
+    pub(super) source_has_role: bool,
     /// None until the source's settings were asked for.
     pub(super) facts: Option<Result<Facts, Halt>>,
 }
@@ -76,6 +78,26 @@ impl Job {
             from,
             epoch: leader.epoch,
         }
+    }
+
+    /// Whether the records go from a promoted topic to its former source.
+    pub(super) fn is_way_back(&self) -> bool {
+        self.topic.promoted_generation.is_some()
+    }
+
+    /// The word for the cluster that the records come from. On the way back, both clusters show
+    /// the reports, and "source" would mean another cluster at each.
+    pub(super) fn sender(&self) -> &'static str {
+        if self.is_way_back() {
+            "primary"
+        } else {
+            "source"
+        }
+    }
+
+    /// The source's `delete.retention.ms`, if it is known to compact the topic.
+    pub(super) fn delete_retention(&self) -> Option<Duration> {
+        self.topic.facts.as_ref()?.as_ref().ok()?.delete_retention
     }
 
     pub(super) fn remark(&self) -> &str {

@@ -53,6 +53,7 @@ impl Jobs {
             self.assign();
             self.log_progress();
             tokio::select! {
+                biased;
                 Ok(()) = self.direction.from.changed() => {}
                 Ok(()) = self.direction.to.changed() => {}
                 Ok(()) = self.facts.changed() => {}
@@ -119,6 +120,7 @@ impl Jobs {
             generation: target.generation,
             duty,
             promoted_generation: promoted.map(|topic| topic.target.generation),
+            source_has_role: from.mirrors.contains_key(&topic.name),
             facts: facts.filter(|_| duty != Duty::Watch),
         }))
     }

@@ -13,6 +13,8 @@ use crate::rules::Stop;
 pub(super) enum Halt {
     /// The text names the cluster.
     Retry(String),
+    /// As `Retry`, for a missing ACL, which the text names.
+    Forbidden(String),
     /// Another process holds the partition.
     Standby,
     Stop(Stop),

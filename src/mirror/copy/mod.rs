@@ -9,6 +9,7 @@ mod engine;
 mod fetcher;
 mod job;
 mod jobs;
+mod level;
 mod link;
 mod partition;
 mod progress;

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CopyState, MirrorReport, MirrorStanding, Role};
+use corelog_base::{CopyState, MirrorCause, MirrorReport, MirrorStanding, Role};
 use corelog_client::{MirrorAppend, MirrorEnds};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -13,15 +13,17 @@ use tokio::time::{Instant, timeout};
 use super::engine::Engine;
 use super::job::{Duty, Job};
 use super::link::{Halt, Pending};
-use super::progress::{Claim, Tracker};
+use super::progress::{Claim, Tracker, Trouble};
 use super::session;
-use crate::rules::{Stop, reported_divergence};
+use crate::rules::{Stop, reported_stop};
 
 const TICK: Duration = Duration::from_millis(500);
 /// The first failure may only mean that a new leader is not ready yet.
 const FIRST_RETRY: Duration = Duration::from_millis(50);
 /// An unchanged report is repeated after this, and a lasting failure is tried again.
 const REPEAT: Duration = Duration::from_secs(2);
+/// Each try fetches the batch that was too large.
+const LARGE_BATCH_REPEAT: Duration = Duration::from_secs(10);
 /// An election or a new role ends a few sessions, which is nobody's concern.
 const QUIET_FAILURES_MAX: u32 = 4;
 
@@ -38,6 +40,7 @@ pub(super) async fn serve(engine: Arc<Engine>, jobs: watch::Receiver<Job>, track
         tracker,
     };
     tokio::select! {
+        biased;
         () = partition.work() => {}
         () = partition.report() => {}
     }
@@ -50,6 +53,7 @@ impl Partition {
         loop {
             let job = jobs.borrow_and_update().clone();
             tokio::select! {
+                biased;
                 changed = jobs.changed() => if changed.is_err() { return },
                 () = self.attempt(&job, &mut stops) => {}
             }
@@ -66,44 +70,68 @@ impl Partition {
         let lasts = failure_count > QUIET_FAILURES_MAX;
         let suspected = stops.suspected.take().filter(|_| failure_count > 1);
         let pause = match halt {
+            Halt::Stop(Stop::BatchTooLarge { .. }) if lasts => LARGE_BATCH_REPEAT,
             _ if lasts => REPEAT,
             Halt::Retry(_) if failure_count == 1 => FIRST_RETRY,
             _ => TICK,
         };
+        let retrying = |cause, why: String| Trouble::new(CopyState::Retrying, cause, why);
+        let stopped = |stop: &Stop| {
+            Trouble::new(
+                CopyState::Stopped,
+                stop.cause(),
+                stop.describe(job.sender()),
+            )
+        };
         match halt {
             Halt::Standby => self.tracker.lock().claim = Claim::Standby,
-            Halt::Retry(why) if lasts && stops.confirmed.is_none() => {
-                self.trouble(job, CopyState::Retrying, why)
-            }
-            // These follow the metadata, which may be a lagging broker's.
-            Halt::Stop(stop @ (Stop::Deleted | Stop::Recreated)) => {
-                self.trouble(job, CopyState::Stopped, stop.to_string())
-            }
+            Halt::Retry(_) | Halt::Forbidden(_) if !lasts || stops.confirmed.is_some() => {}
+            Halt::Retry(why) => self.trouble(job, retrying(MirrorCause::Other, why)),
+            Halt::Forbidden(why) => self.trouble(job, retrying(MirrorCause::Forbidden, why)),
+            Halt::Stop(stop) if !stop.is_final() => self.trouble(job, stopped(&stop)),
             Halt::Stop(stop) if suspected.as_ref() == Some(&stop) => {
-                self.trouble(job, CopyState::Stopped, stop.to_string());
+                self.trouble(job, stopped(&stop));
                 stops.confirmed = Some(stop);
             }
             Halt::Stop(stop) => stops.suspected = Some(stop),
-            Halt::Retry(_) => {}
         }
         self.engine.tick(pause).await;
     }
 
-    fn trouble(&self, job: &Job, state: CopyState, why: String) {
+    fn trouble(&self, job: &Job, trouble: Trouble) {
         let mut progress = self.tracker.lock();
         match &progress.trouble {
-            Some((_, said)) if *said == why => return,
-            Some((CopyState::Stranded, _)) if state == CopyState::Retrying => return,
-            _ if state == CopyState::Stopped => tracing::error!("{} is stopped: {why}", job.at),
-            _ => tracing::warn!("{}: {why}", job.at),
+            Some(known) if *known == trouble => return,
+            Some(known)
+                if known.state == CopyState::Stranded && trouble.state == CopyState::Retrying =>
+            {
+                return;
+            }
+            _ => progress.trouble = Some(trouble),
         }
-        progress.trouble = Some((state, why));
+        let (role, brokers) = if job.is_way_back() {
+            (Role::Writable, &self.engine.from)
+        } else {
+            (Role::Mirror, &self.engine.to)
+        };
+        let cluster = brokers.side.client.known();
+        let report = progress.report("", Instant::now());
+        let text = report.explain(role, cluster.cluster_id.as_deref().unwrap_or_default());
+        if report.state == CopyState::Stopped {
+            tracing::error!("{} is stopped: {text}", job.at);
+        } else {
+            tracing::warn!("{}: {text}", job.at);
+        }
     }
 
     async fn session(&self, job: &Job, stop: Option<Stop>) -> Result<Infallible, Halt> {
         let standing = self.claim(job).await?;
-        if let Some(stop) = stop.or_else(|| reported_divergence(&standing)) {
+        let reported = reported_stop(&standing).filter(|_| job.topic.duty != Duty::Watch);
+        if let Some(stop) = stop.or(reported) {
             return Err(stop.into());
+        }
+        if job.from == Err(Stop::Deleted.into()) {
+            self.engine.from.confirm_absence(&job.at).answer().await?;
         }
         if job.topic.duty == Duty::Watch {
             return self.watch(job, &standing).await;
@@ -127,6 +155,7 @@ impl Partition {
     /// Reads where the log stands, and becomes its holder.
     async fn claim(&self, job: &Job) -> Result<MirrorStanding, Halt> {
         let (to, address) = (&self.engine.to, job.to.clone()?.address);
+        let requested = Instant::now();
         let standing = to.standing(&address, &job.at).answer().await?;
         if standing.generation != job.topic.generation || standing.role == Role::Promoting {
             return Err(Halt::Retry(format!(
@@ -135,20 +164,11 @@ impl Partition {
             )));
         }
         let report = {
-            let (mut progress, now) = (self.tracker.lock(), Instant::now());
-            if progress.claim != Claim::Held {
-                progress.inherit(&standing, now);
-            }
-            progress.reached(MirrorEnds {
-                log_start: standing.log_start,
-                end: standing.end,
-            });
-            Some(progress.report(job.remark(), now))
+            let mut progress = self.tracker.lock();
+            progress.resume(&standing, requested);
+            progress.report(job.remark(), Instant::now())
         };
-        let claimed = to.appender(&address).ask(MirrorAppend {
-            report,
-            ..job.part()
-        });
+        let claimed = to.appender(&address).ask(self.report_part(job, report));
         claimed.answer().await?;
         self.tracker.lock().claim = Claim::Held;
         Ok(standing)
@@ -180,7 +200,10 @@ impl Partition {
                     "offsets {promoted} to {} are only at the source. Move its producers, and save these records with `corelog consume`",
                     end.plus(-1)
                 );
-                self.trouble(job, CopyState::Stranded, why);
+                self.trouble(
+                    job,
+                    Trouble::new(CopyState::Stranded, MirrorCause::Other, why),
+                );
             } else {
                 self.tracker.lock().succeeded();
             }
@@ -218,6 +241,19 @@ impl Partition {
         }
     }
 
+    /// A report for the receiving cluster. That of a mirror carries the facts to store.
+    fn report_part(&self, job: &Job, report: MirrorReport) -> MirrorAppend {
+        let facts = self
+            .tracker
+            .lock()
+            .facts(job.delete_retention(), Instant::now());
+        MirrorAppend {
+            report: Some(report),
+            progress: (job.topic.duty != Duty::Watch).then_some(facts),
+            ..job.part()
+        }
+    }
+
     /// To the mirror's leader, and on the way back to the promoted partition's.
     fn send(
         &self,
@@ -228,14 +264,13 @@ impl Partition {
             let progress = self.tracker.lock();
             (progress.claim, progress.end)
         };
-        if claim != Claim::Held {
+        // The primary also learns why this process cannot claim the standby's partition.
+        let is_held = claim == Claim::Held;
+        if claim == Claim::Standby || !is_held && report.cause != MirrorCause::Forbidden {
             return (None, None);
         }
-        let own = job.to.as_ref().ok().map(|leader| {
-            let part = MirrorAppend {
-                report: Some(report.clone()),
-                ..job.part()
-            };
+        let own = job.to.as_ref().ok().filter(|_| is_held).map(|leader| {
+            let part = self.report_part(job, report.clone());
             self.engine.to.appender(&leader.address).ask(part)
         });
         let echo = job
@@ -245,7 +280,7 @@ impl Partition {
             .zip(job.topic.promoted_generation)
             .map(|(leader, generation)| {
                 let report = Some(MirrorReport {
-                    source_end: Some(end),
+                    source_end: is_held.then_some(end),
                     ..report.clone()
                 });
                 let part = MirrorAppend {

@@ -1,14 +1,17 @@
 //! How far one partition is. It lasts from one session to the next, and gives the reports.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use corelog_base::{CopyState, MirrorReport, MirrorStanding, Offset};
-use corelog_client::MirrorEnds;
+use corelog_base::{CopyState, MirrorCause, MirrorProgress, MirrorReport, MirrorStanding, Offset};
+use corelog_client::{MirrorEnds, RawFetched};
 use tokio::time::Instant;
 
-use crate::rules::reported_divergence;
+use super::fetcher::FetchLane;
+use super::level::LevelTime;
+use crate::rules::reported_stop;
 
 const STARTING: &str = "the mirror process is starting";
 const MARKS_MAX: usize = 32;
@@ -16,6 +19,10 @@ const MARKS_MAX: usize = 32;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Without an answer for so long, a lag of zero means nothing.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A partition that is behind is no longer running after so long without an append.
+const STALL_MAX: Duration = Duration::from_secs(10);
+/// The same while other partitions fill the source's answers, as in a large first copy.
+const QUEUED_STALL_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Default)]
 pub(super) struct Tracker(Arc<Mutex<Progress>>);
@@ -28,23 +35,76 @@ pub(super) enum Claim {
     Standby,
 }
 
+/// What a report says of a partition that is not running.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Trouble {
+    pub(super) state: CopyState,
+    pub(super) cause: MirrorCause,
+    pub(super) message: String,
+}
+
+/// The offsets at the end of the source's log for which it delivers no batch.
+#[derive(Clone, Debug)]
+pub(super) struct EmptyTail {
+    pub(super) offsets: Range<Offset>,
+    pub(super) since: Instant,
+    /// Compaction is the only explanation that remains.
+    pub(super) is_gap: bool,
+}
+
+/// An end of the source's log that the mirror has yet to reach.
+#[derive(Clone, Copy)]
+struct Mark {
+    end: Offset,
+    /// When the source got the oldest offset after the mark before.
+    since: Instant,
+    /// When the source's log last ended here.
+    seen: Instant,
+}
+
+/// The time for which a partition has been behind without an append.
+#[derive(Clone, Copy)]
+struct Stall {
+    since: Instant,
+    /// Other partitions have filled the source's last answer.
+    is_queued: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) claim: Claim,
     pub(super) log_start: Offset,
     pub(super) end: Offset,
-    pub(super) source_start: Offset,
+    /// With the time of the answer.
+    source_start: Option<(Offset, Instant)>,
     pub(super) source_end: Option<Offset>,
     pub(super) skipped_offsets: u64,
-    pub(super) trouble: Option<(CopyState, String)>,
+    pub(super) trouble: Option<Trouble>,
     /// Sessions that have ended since the last success.
     pub(super) failure_count: u32,
     /// The mirror has reached an end that it saw at the source.
     has_caught_up: bool,
     /// When `source_end` was seen.
     seen: Option<Instant>,
-    /// Ends of the source beyond ours, each with the time of its oldest offset.
-    marks: VecDeque<(Offset, Instant)>,
+    marks: VecDeque<Mark>,
+    level: LevelTime,
+    stall: Option<Stall>,
+    pub(super) lane: FetchLane,
+    empty_tail: Option<EmptyTail>,
+}
+
+impl Trouble {
+    pub(super) fn new(state: CopyState, cause: MirrorCause, message: impl Into<String>) -> Self {
+        Self {
+            state,
+            cause,
+            message: message.into(),
+        }
+    }
+
+    fn of(report: &MirrorReport) -> Self {
+        Self::new(report.state, report.cause, &report.message)
+    }
 }
 
 impl Tracker {
@@ -54,8 +114,26 @@ impl Tracker {
 }
 
 impl Progress {
+    /// Starts a session from the leader's answer to a request that was sent at `requested`.
+    pub(super) fn resume(&mut self, standing: &MirrorStanding, requested: Instant) {
+        // A log that went back, as to a backup, lacks what this process remembers of it.
+        if self.claim != Claim::Held || standing.end < self.end {
+            self.inherit(standing, requested);
+        }
+        self.reached(MirrorEnds {
+            log_start: standing.log_start,
+            end: standing.end,
+        });
+        self.raise_level(LevelTime::of(standing.last_level, requested));
+        if let LevelTime::At(time) = self.level
+            && standing.end > Offset(0)
+        {
+            self.seen.get_or_insert(time);
+        }
+    }
+
     /// Takes over from the last holder, as far as the leader remembers its report.
-    pub(super) fn inherit(&mut self, standing: &MirrorStanding, now: Instant) {
+    fn inherit(&mut self, standing: &MirrorStanding, now: Instant) {
         *self = Self {
             claim: self.claim,
             failure_count: self.failure_count,
@@ -63,9 +141,12 @@ impl Progress {
             ..Self::default()
         };
         self.trouble
-            .get_or_insert_with(|| (CopyState::Retrying, STARTING.to_owned()));
-        if let Some(stop) = reported_divergence(standing) {
-            self.trouble = Some((CopyState::Stopped, stop.to_string()));
+            .get_or_insert_with(|| Trouble::new(CopyState::Retrying, MirrorCause::Other, STARTING));
+        if reported_stop(standing).is_some() {
+            self.trouble = standing
+                .report
+                .as_ref()
+                .map(|(report, _)| Trouble::of(report));
         }
         if let Some((report, age)) = standing
             .report
@@ -74,7 +155,7 @@ impl Progress {
         {
             (self.source_end, self.skipped_offsets) = (report.source_end, report.skipped_offsets);
             if report.state == CopyState::Stranded {
-                self.trouble = Some((report.state, report.message.clone()));
+                self.trouble = Some(Trouble::of(report));
             }
             if standing.end > Offset(0) {
                 self.assume_lag(report.lag.saturating_add(*age), now);
@@ -85,6 +166,60 @@ impl Progress {
     /// Has no effect if the lag is known.
     pub(super) fn assume_lag(&mut self, lag: Duration, now: Instant) {
         self.seen = self.seen.or(now.checked_sub(lag));
+    }
+
+    pub(super) fn level(&self) -> LevelTime {
+        self.level
+    }
+
+    pub(super) fn raise_level(&mut self, level: LevelTime) {
+        self.level = self.level.max(level);
+    }
+
+    /// The time since the log was last level. Where that is unknown, the lag stands in for it.
+    pub(super) fn level_age(&self, now: Instant) -> Duration {
+        self.level.age(now).unwrap_or_else(|| self.lag(now))
+    }
+
+    /// Records the source's answer to a fetch that was sent at `requested`.
+    pub(super) fn saw_answer(&mut self, raw: &RawFetched, requested: Instant) {
+        self.source_start = Some((raw.log_start, requested));
+        self.empty_tail.take_if(|tail| {
+            !raw.batches.is_empty() && !tail.is_gap || tail.offsets.end != raw.high_watermark
+        });
+        // No record is missing in a gap, and a lag would keep a promotion from starting.
+        let source_end = self.last_gap().map_or(raw.high_watermark, |gap| gap.start);
+        self.saw(source_end, requested);
+        // A partition that has waited for its turn gets new time for its append.
+        let stall = self
+            .stall
+            .filter(|stall| !stall.is_queued || raw.batches.is_empty());
+        let since = stall.map_or(requested, |stall| stall.since);
+        self.stall = (source_end > self.end).then_some(Stall {
+            since,
+            is_queued: false,
+        });
+    }
+
+    /// Records that the source delivers no batch for the last offsets of its log.
+    pub(super) fn saw_empty_tail(
+        &mut self,
+        offsets: Range<Offset>,
+        now: Instant,
+    ) -> &mut EmptyTail {
+        self.trouble
+            .take_if(|trouble| trouble.state == CopyState::Retrying);
+        self.empty_tail.take_if(|tail| tail.offsets != offsets);
+        self.empty_tail.get_or_insert(EmptyTail {
+            offsets,
+            since: now,
+            is_gap: false,
+        })
+    }
+
+    fn last_gap(&self) -> Option<&Range<Offset>> {
+        let tail = self.empty_tail.as_ref()?;
+        (tail.is_gap && tail.offsets.start == self.end).then_some(&tail.offsets)
     }
 
     pub(super) fn saw(&mut self, source_end: Offset, now: Instant) {
@@ -101,29 +236,50 @@ impl Progress {
         if source_end == self.end {
             self.marks.clear();
             self.has_caught_up = true;
+            self.raise_level(LevelTime::At(now));
         }
-        if source_end > self.marks.back().map_or(self.end, |(end, _)| *end) {
-            self.marks.push_back((source_end, since));
+        match self.marks.back_mut() {
+            Some(last) if last.end == source_end => last.seen = now,
+            Some(last) if last.end > source_end => {}
+            _ if source_end == self.end => {}
+            _ => self.marks.push_back(Mark {
+                end: source_end,
+                since,
+                seen: now,
+            }),
         }
         if self.marks.len() > MARKS_MAX {
             // The two closest marks become one with the older time, so the lag is never understated.
-            let span = |index: &usize| self.marks[index + 1].1 - self.marks[index - 1].1;
+            let span = |index: &usize| self.marks[index + 1].since - self.marks[index - 1].since;
             let index = (1..MARKS_MAX).min_by_key(span).unwrap_or(1);
-            self.marks[index - 1].0 = self.marks[index].0;
-            self.marks.remove(index);
+            self.marks[index].since = self.marks[index - 1].since;
+            self.marks.remove(index - 1);
         }
     }
 
     /// The source has answered, but other partitions have filled the answer.
-    pub(super) fn passed_over(&mut self, source_end: Offset, now: Instant) {
-        self.saw(source_end, now);
-        self.trouble.take_if(|(_, why)| why.as_str() == STARTING);
+    pub(super) fn passed_over(&mut self, raw: &RawFetched, requested: Instant) {
+        self.saw_answer(raw, requested);
+        if let Some(stall) = &mut self.stall {
+            stall.is_queued = self.empty_tail.is_none();
+        }
+        self.trouble.take_if(|trouble| trouble.message == STARTING);
     }
 
     pub(super) fn reached(&mut self, ends: MirrorEnds) {
-        (self.log_start, self.end) = (ends.log_start, ends.end);
-        self.has_caught_up |= self.marks.front().is_some_and(|(end, _)| *end <= ends.end);
-        self.marks.retain(|(end, _)| *end > ends.end);
+        while let Some(&mark) = self.marks.front().filter(|mark| mark.end <= ends.end) {
+            self.has_caught_up = true;
+            self.raise_level(LevelTime::At(mark.seen));
+            self.marks.pop_front();
+        }
+        if ends.end > self.end {
+            self.stall = (!self.marks.is_empty()).then(|| Stall {
+                since: Instant::now(),
+                is_queued: false,
+            });
+        }
+        self.log_start = ends.log_start;
+        self.end = ends.end;
     }
 
     pub(super) fn succeeded(&mut self) {
@@ -132,7 +288,7 @@ impl Progress {
 
     /// For how long the source may have had the oldest offset that the mirror lacks.
     pub(super) fn lag(&self, now: Instant) -> Duration {
-        let since = self.marks.front().map(|(_, since)| *since).or(self.seen);
+        let since = self.marks.front().map(|mark| mark.since).or(self.seen);
         since.map_or(Duration::ZERO, |since| now - since)
     }
 
@@ -141,32 +297,101 @@ impl Progress {
     }
 
     pub(super) fn lag_records(&self) -> u64 {
-        let from = self.end.max(self.source_start);
+        let from = self.end.max(self.source_start());
         self.source_end
             .map_or(0, |end| end.0.max(from.0).abs_diff(from.0))
+    }
+
+    /// A sort key that puts small backlogs first, and first copies last.
+    pub(super) fn backlog_rank(&self) -> (bool, u64) {
+        (!self.has_caught_up, self.lag_records())
+    }
+
+    fn source_start(&self) -> Offset {
+        self.source_start.map_or(Offset(0), |(start, _)| start)
+    }
+
+    /// The facts that the mirror's leader stores.
+    pub(super) fn facts(&self, delete_retention: Option<Duration>, now: Instant) -> MirrorProgress {
+        let recent_start = self
+            .source_start
+            .filter(|(_, seen)| now - *seen <= SILENCE_MAX);
+        MirrorProgress {
+            level: match self.level {
+                LevelTime::At(time) => Some((self.end, now - time)),
+                LevelTime::Unknown | LevelTime::Never => None,
+            },
+            source_start: recent_start.map(|(start, _)| start),
+            delete_retention,
+        }
+    }
+
+    /// The trouble of a partition for which no request has failed.
+    fn silent_trouble(&self, now: Instant) -> Option<Trouble> {
+        let end = self.end;
+        let (cause, message) = match self.stall {
+            Some(stall) if stall.is_queued && now - stall.since > QUEUED_STALL_MAX => (
+                MirrorCause::Other,
+                format!(
+                    "offset {end} waits behind other partitions. Raise --rate, or split the \
+                     topics among several mirror processes"
+                ),
+            ),
+            Some(stall) if !stall.is_queued && now - stall.since > STALL_MAX => (
+                MirrorCause::NoProgress,
+                format!(
+                    "the mirror is behind, and makes no progress at offset {end}. A slow remote \
+                     tier, a quota or a low --rate can cause that"
+                ),
+            ),
+            _ if self.seen.is_some_and(|seen| now - seen > SILENCE_MAX) => (
+                MirrorCause::Other,
+                "the source is slow to answer".to_owned(),
+            ),
+            _ => return None,
+        };
+        Some(Trouble::new(CopyState::Retrying, cause, message))
+    }
+
+    /// The message of a running partition.
+    fn remark(&self, topic_remark: &str, now: Instant) -> String {
+        let source_start = self.source_start();
+        if let Some(gap) = self.last_gap() {
+            format!(
+                "compaction has removed offsets {} to {} at the end of the source's log. A switch \
+                 fills that gap",
+                gap.start,
+                gap.end.plus(-1)
+            )
+        } else if !topic_remark.is_empty() {
+            topic_remark.to_owned()
+        } else if self
+            .stall
+            .is_some_and(|stall| now - stall.since > STALL_MAX)
+        {
+            "the partition waits for its turn behind others".to_owned()
+        } else if source_start > self.log_start && self.end >= source_start {
+            format!(
+                "the source has deleted the records before offset {source_start}. Only \
+                 --follow-deletes follows that"
+            )
+        } else {
+            String::new()
+        }
     }
 
     /// `remark` is the message if the partition has nothing worse to say.
     pub(super) fn report(&self, remark: &str, now: Instant) -> MirrorReport {
         let is_level = self.marks.is_empty();
-        let (state, message) = match &self.trouble {
-            Some(trouble) => trouble.clone(),
-            None if is_level && self.lag(now) > SILENCE_MAX => (
-                CopyState::Retrying,
-                "the source is slow to answer".to_owned(),
-            ),
-            None if remark.is_empty()
-                && self.source_start > self.log_start
-                && self.end >= self.source_start =>
-            {
-                let message = format!(
-                    "the source has deleted the records before offset {}. Only --follow-deletes follows that",
-                    self.source_start
-                );
-                (CopyState::Running, message)
-            }
-            None => (CopyState::Running, remark.to_owned()),
-        };
+        let (state, cause, message) =
+            match self.trouble.clone().or_else(|| self.silent_trouble(now)) {
+                Some(trouble) => (trouble.state, trouble.cause, trouble.message),
+                None => (
+                    CopyState::Running,
+                    MirrorCause::Other,
+                    self.remark(remark, now),
+                ),
+            };
         let is_current = is_level && state == CopyState::Running;
         MirrorReport {
             state,
@@ -178,79 +403,12 @@ impl Progress {
                 self.lag(now)
             },
             skipped_offsets: self.skipped_offsets,
-            cause: corelog_base::MirrorCause::Other,
+            cause,
             message,
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::rules::Stop;
-
-    #[test]
-    fn the_lag_is_the_age_of_the_oldest_missing_offset_also_after_a_restart() {
-        let start = Instant::now();
-        let at = |seconds: i64| start + Duration::from_secs(seconds.unsigned_abs());
-        let ends = MirrorEnds {
-            log_start: Offset(0),
-            end: Offset(600),
-        };
-        let mut first = Progress::default();
-        for second in 1..=1000 {
-            first.saw(Offset(second), at(second));
-        }
-        assert_eq!(first.marks.len(), MARKS_MAX);
-        first.reached(ends);
-        let report = first.report("", at(1000));
-        assert!((399..480).contains(&report.lag.as_secs()), "{report:?}");
-        assert_eq!(report.lag_records, 400);
-
-        let (mut second, age) = (Progress::default(), Duration::from_secs(50));
-        let standing = MirrorStanding {
-            end: ends.end,
-            report: Some((report.clone(), age)),
-            ..MirrorStanding::default()
-        };
-        second.inherit(&standing, at(1050));
-        second.reached(ends);
-        second.saw(Offset(1050), at(1050));
-        assert_eq!(second.lag(at(1050)), report.lag + age);
-    }
-
-    #[test]
-    fn a_restart_keeps_only_a_stop_for_another_last_batch() {
-        let now = Instant::now();
-        for (stop, state) in [
-            (Stop::Diverged(Offset(5)), CopyState::Stopped),
-            (Stop::Diverged(Offset(4)), CopyState::Retrying),
-            (Stop::Deleted, CopyState::Retrying),
-        ] {
-            let report = MirrorReport {
-                state: CopyState::Stopped,
-                message: stop.to_string(),
-                ..MirrorReport::default()
-            };
-            let standing = MirrorStanding {
-                end: Offset(6),
-                report: Some((report, Duration::ZERO)),
-                ..MirrorStanding::default()
-            };
-            let mut progress = Progress::default();
-            progress.inherit(&standing, now);
-            assert_eq!(progress.report("", now).state, state, "{stop}");
-        }
-    }
-
-    #[test]
-    fn a_silent_source_is_not_taken_for_an_idle_one() {
-        let (mut progress, now) = (Progress::default(), Instant::now());
-        progress.saw(Offset(0), now);
-        assert_eq!(progress.report("", now + PAUSE_MAX).lag, Duration::ZERO);
-        assert_eq!(
-            progress.report("", now + SILENCE_MAX * 2).state,
-            CopyState::Retrying
-        );
-    }
-}
+#[path = "progress_test.rs"]
+mod tests;

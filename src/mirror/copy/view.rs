@@ -49,7 +49,7 @@ impl View {
         let failed = |error| Error::of(error, format!("list the {}'s topics", side.name));
         let metadata = side
             .client
-            .metadata(TopicFilter::All)
+            .metadata_in_turn(TopicFilter::All)
             .await
             .map_err(failed)?;
         let mut mirrors = BTreeMap::new();

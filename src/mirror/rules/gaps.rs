@@ -4,16 +4,20 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, TimestampMs};
+use corelog_base::{LeaderEpoch, Offset, ProducerEpoch};
 use corelog_client::{PartitionProducer, RawFetched};
 use corelog_record::{EndMarker, batches, filler, stamp};
 
-use super::history::lacks_records;
+use super::history::{first_header, lacks_records};
 use super::stop::Stop;
 
 const FILLER_OFFSETS_MAX: u32 = 1 << 31;
 /// The fillers for so many offsets take 4 MB.
 const PLAN_OFFSETS_MAX: i64 = 1 << 47;
+/// A filler is a batch header without records.
+const FILLER_BYTES: usize = 61;
+/// A request needs at most so many bytes for itself and one partition, beside the batches.
+pub(crate) const PART_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// Where the mirror of one partition stands.
 #[derive(Clone, Default, Debug)]
@@ -23,13 +27,11 @@ pub struct Position {
     pub end: Offset,
     /// The mirror's producers at `end`. They are needed only if the source's log starts beyond it.
     pub producers: Vec<PartitionProducer>,
-    /// For how long the source may have had the offset `end`.
+    /// The time since the mirror last had all records of the source. `Duration::MAX` if it never had.
     pub lag: Duration,
     /// The source's `delete.retention.ms`. None unless it compacts the topic.
     pub delete_retention: Option<Duration>,
     pub follow_deletes: bool,
-    /// The timestamp of abort markers.
-    pub now: TimestampMs,
 }
 
 /// One append.
@@ -106,6 +108,45 @@ pub fn plan_last_gap(at: &Position, fetched: &RawFetched) -> Result<Plan, Stop> 
     Ok(plan)
 }
 
+/// Whether the source has deleted the batch that follows the mirror's `end`. A log that starts
+/// within that batch still delivers all of it.
+pub(crate) fn is_overtaken(end: Offset, fetched: &RawFetched) -> bool {
+    fetched.log_start > end
+        && first_header(&fetched.batches)
+            .is_none_or(|first| first.base_offset > end || first.is_filler())
+}
+
+/// Drops the last batches of an answer, so that those from `end` on fit into one request.
+///
+/// # Errors
+/// `BatchTooLarge` if the first of them doesn't fit.
+pub(crate) fn cut_to_fit(
+    fetched: &mut RawFetched,
+    end: Offset,
+    request_bytes_max: usize,
+) -> Result<(), Stop> {
+    let mut kept_bytes = 0;
+    let mut request_bytes = PART_OVERHEAD_BYTES;
+    for (header, batch) in batches(&fetched.batches).flatten() {
+        if header.next_offset() > end {
+            let is_first = request_bytes == PART_OVERHEAD_BYTES;
+            request_bytes += FILLER_BYTES + batch.len();
+            if request_bytes > request_bytes_max && is_first {
+                return Err(Stop::BatchTooLarge {
+                    offset: header.base_offset,
+                    request_bytes,
+                });
+            }
+            if request_bytes > request_bytes_max {
+                break;
+            }
+        }
+        kept_bytes += batch.len();
+    }
+    fetched.batches.truncate(kept_bytes);
+    Ok(())
+}
+
 impl Position {
     fn is_new(&self) -> bool {
         self.end == Offset(0)
@@ -148,7 +189,7 @@ impl Plan {
             self.skipped = Some(at.end..upto.min(fetched.log_start));
             self.abort_open_transactions(at);
             if self.end > upto {
-                return Err(Stop::OpenTransactions(at.end));
+                return Err(Stop::OpenTransactions(at.end..self.end));
             }
         }
         let mut fillers = BytesMut::new();
@@ -170,7 +211,11 @@ impl Plan {
                 committed: false,
                 coordinator_epoch: open.coordinator_epoch.max(0),
             };
-            let mut batch = marker.batch(open.producer, ProducerEpoch(open.epoch), at.now);
+            let mut batch = marker.batch(
+                open.producer,
+                ProducerEpoch(open.epoch),
+                open.last_timestamp,
+            );
             stamp(&mut batch, self.end, LeaderEpoch::UNKNOWN);
             self.push(batch.freeze());
             self.end = self.end.plus(1);

@@ -1,6 +1,6 @@
 //! Whether the source still has the history that was mirrored.
 
-use corelog_base::{MirrorStanding, Offset};
+use corelog_base::{MirrorCause, MirrorStanding, Offset};
 use corelog_record::BatchHeader;
 
 use super::stop::Stop;
@@ -11,11 +11,17 @@ pub fn compared_offset(standing: &MirrorStanding) -> Option<Offset> {
     (standing.end > standing.role_offset.max(standing.log_start)).then(|| standing.end.plus(-1))
 }
 
-/// The leader's last report says that the last batch differs. The source may have deleted its own since.
-pub fn reported_divergence(standing: &MirrorStanding) -> Option<Stop> {
-    let stop = Stop::Diverged(compared_offset(standing)?);
+/// The stop in the leader's last report, if a new process might not find it again. The source may
+/// have deleted the batch that differed, or have a longer `delete.retention.ms` by now.
+pub fn reported_stop(standing: &MirrorStanding) -> Option<Stop> {
     let (report, _) = standing.report.as_ref()?;
-    (report.message == stop.to_string()).then_some(stop)
+    if report.cause == MirrorCause::Tombstones {
+        return Some(Stop::Tombstones(standing.end));
+    }
+    let stop = Stop::Diverged(compared_offset(standing)?);
+    // Processes and brokers of version 0.3.0 pass on no cause.
+    let has_same_text = report.message.split('.').next() == Some(&stop.to_string());
+    (report.cause == MirrorCause::Diverged || has_same_text).then_some(stop)
 }
 
 pub fn first_header(batches: &[u8]) -> Option<BatchHeader> {

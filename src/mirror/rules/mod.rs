@@ -9,7 +9,8 @@ mod stop;
 mod tests;
 
 pub use corelog_client::{PartitionProducer, RawFetched};
+pub(crate) use gaps::{PART_OVERHEAD_BYTES, cut_to_fit, is_overtaken};
 pub use gaps::{Plan, Position, plan, plan_last_gap};
-pub use history::{compare, compared_offset, first_header, reported_divergence};
+pub use history::{compare, compared_offset, first_header, reported_stop};
 pub(crate) use settings::{Changes, SETTINGS, Settings, changes, delete_retention, effective};
 pub use stop::Stop;

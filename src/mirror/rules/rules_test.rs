@@ -131,7 +131,30 @@ fn overtaken_transactions_are_aborted_within_the_gap() {
     check(&open, &answer(4..5, &[batch(3, 2)]), "r2");
     assert_eq!(
         plan(&open, &answer(4..4, &[])),
-        Err(Stop::OpenTransactions(Offset(3)))
+        Err(Stop::OpenTransactions(Offset(3)..Offset(5)))
+    );
+}
+
+#[test]
+fn a_purge_within_the_next_batch_has_not_overtaken_the_mirror() {
+    assert!(!is_overtaken(Offset(3), &answer(4..5, &[batch(3, 2)])));
+    assert!(is_overtaken(Offset(3), &answer(4..5, &[batch(4, 1)])));
+    assert!(is_overtaken(Offset(3), &answer(4..4, &[])));
+}
+
+#[test]
+fn a_request_takes_the_new_batches_that_fit() {
+    let whole = answer(
+        0..2002,
+        &[batch(0, 1000), batch(1000, 2), batch(1002, 1000)],
+    );
+    let mut fetched = whole.clone();
+    cut_to_fit(&mut fetched, Offset(1000), 2000).unwrap();
+    check(&at(1000), &fetched, "r2");
+    let stop = cut_to_fit(&mut whole.clone(), Offset(1002), 2000).unwrap_err();
+    assert!(
+        stop.to_string().contains("the batch at offset 1002"),
+        "{stop}"
     );
 }
 
