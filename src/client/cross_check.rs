@@ -209,3 +209,7 @@ fn newer_partitions<'a>(
 fn recency(partition: &PartitionMetadata) -> (LeaderEpoch, bool) {
     (partition.leader_epoch, partition.leader.is_some())
 }
+
+#[cfg(test)]
+#[path = "cross_check_test.rs"]
+mod tests;

@@ -130,7 +130,7 @@ async fn serve(mut socket: TcpStream, known: MetadataResponse<'static>, fresh: A
     }
 }
 
-fn metadata(port: u16, leader: i32) -> MetadataResponse<'static> {
+pub(crate) fn metadata(port: u16, leader: i32) -> MetadataResponse<'static> {
     let broker = MetadataResponseBroker {
         node_id: 1,
         host: "127.0.0.1",
@@ -191,7 +191,7 @@ fn nothing_new() -> FetchResponse<'static> {
     }
 }
 
-fn listed(offset: i64) -> ListOffsetsResponse<'static> {
+pub(crate) fn listed(offset: i64) -> ListOffsetsResponse<'static> {
     let partition = ListOffsetsPartitionResponse {
         offset,
         ..Default::default()

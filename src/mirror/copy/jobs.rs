@@ -106,10 +106,13 @@ impl Jobs {
             .mirrors
             .get(&topic.name)
             .filter(|_| self.direction.is_back);
-        let step = Note::of(&promoted.unwrap_or(topic).target).ok()?.step;
+        let note = Note::of(&promoted.unwrap_or(topic).target).ok()?;
+        let step = note.step;
         let duty = match (target.role, step) {
             (Role::Mirror, Step::Promoting | Step::FailingBack) => Duty::Finish,
             (Role::Mirror, _) => Duty::Mirror,
+            // The records that went back lie beyond the promotion offset, and are not stranded.
+            (Role::Writable, _) if note.has_ended_reverse => return None,
             (Role::Writable, _) if !target.reverse && step != Step::FailingBack => Duty::Watch,
             _ => return None,
         };

@@ -90,6 +90,10 @@ impl Partition {
             Halt::Forbidden(why) => self.trouble(job, retrying(MirrorCause::Forbidden, why)),
             Halt::Stop(stop) if !stop.is_final() => self.trouble(job, stopped(&stop)),
             Halt::Stop(stop) if suspected.as_ref() == Some(&stop) => {
+                if stops.confirmed.is_none() {
+                    // A stop that was taken over from the last process is logged too.
+                    self.tracker.lock().trouble = None;
+                }
                 self.trouble(job, stopped(&stop));
                 stops.confirmed = Some(stop);
             }
