@@ -17,6 +17,8 @@ use crate::{Client, Error, Kind, Reply};
 
 /// Kafka's number of a topic's configuration.
 const TOPIC: i8 = 2;
+/// Kafka's number of a group's configuration.
+pub(crate) const GROUP: i8 = 32;
 /// So many topics are asked for at a time.
 const TOPICS_MAX: usize = 1_000;
 
@@ -27,6 +29,7 @@ type Values = BTreeMap<String, String>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConfigResource {
     Topic(String),
+    Group(String),
     Broker(NodeId),
     /// The log levels of a running broker.
     BrokerLogger(NodeId),
@@ -37,6 +40,7 @@ impl ConfigResource {
     fn parts(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (TOPIC, name.clone()),
+            Self::Group(name) => (GROUP, name.clone()),
             Self::Broker(node) => (4, node.to_string()),
             Self::BrokerLogger(node) => (8, node.to_string()),
         }
@@ -54,7 +58,7 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
-    fn of(config: &DescribeConfigsResourceResult<'_>) -> Self {
+    pub(crate) fn of(config: &DescribeConfigsResourceResult<'_>) -> Self {
         Self {
             name: config.name.to_string(),
             value: config.value.map(str::to_string),
@@ -224,7 +228,7 @@ impl Client {
         request: &DescribeConfigsRequest<'_>,
     ) -> Result<Reply, Error> {
         match resource {
-            ConfigResource::Topic(_) => self.call_any(request).await,
+            ConfigResource::Topic(_) | ConfigResource::Group(_) => self.call_any(request).await,
             ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
                 self.call_node(*node, ANY_VERSION, request, Duration::ZERO)
                     .await
@@ -255,7 +259,7 @@ impl Client {
         let mut backoff = Backoff::new(self);
         loop {
             let asked = match resource {
-                ConfigResource::Topic(_) => self.call_controller(&request, Duration::ZERO).await,
+                ConfigResource::Topic(_) | ConfigResource::Group(_) => self.call_controller(&request, Duration::ZERO).await,
                 ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
                     self.call_node(*node, ANY_VERSION, &request, Duration::ZERO)
                         .await

@@ -1,29 +1,54 @@
 //! What groups have committed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::Offset;
+use corelog_base::{NodeId, Offset};
 use corelog_wire::kafka::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsResponse,
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
     DescribeShareGroupOffsetsResponse, ErrorCode, OffsetCommitRequest,
     OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
-    OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse,
+    OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic,
+    OffsetFetchRequestTopics, OffsetFetchResponse,
 };
 
 use crate::backoff::Backoff;
 use crate::error::check;
 use crate::groups::place;
-use crate::{Client, Error, GroupMember, Reply, TopicPartition};
+use crate::{Client, Error, GroupMember, Isolation, Reply, TopicPartition};
 
 /// Outcomes by partition.
 pub type PartitionOutcomes = Vec<(TopicPartition, Result<(), Error>)>;
 
 /// A committed offset, and the string that its consumer has stored with it.
 pub type Commit = (Offset, String);
+
+/// A coordinator's answer about the offsets of one group.
+#[derive(Clone, Default, Debug)]
+pub struct GroupOffsets {
+    /// The broker that has answered.
+    pub coordinator: Option<NodeId>,
+    /// For a share group, its start offsets without metadata.
+    pub commits: BTreeMap<TopicPartition, Commit>,
+    /// The partitions whose offset an open transaction may change. `commits` lacks them.
+    pub unstable: BTreeSet<TopicPartition>,
+    /// The number of offsets that a share group has yet to acknowledge, where the broker reports it.
+    pub share_lags: BTreeMap<TopicPartition, i64>,
+}
+
+/// The indexes of partitions, by topic.
+fn indexes_by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (&str, Vec<i32>)> {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for at in partitions {
+        topics.entry(&at.topic).or_default().push(at.partition.0);
+    }
+    topics.into_iter()
+}
 
 /// Topics with their partitions, in order.
 fn by_topic<T>(
@@ -52,16 +77,48 @@ impl Client {
     /// # Errors
     /// The same.
     pub async fn commits(&self, group: &str) -> Result<BTreeMap<TopicPartition, Commit>, Error> {
+        Ok(self
+            .group_offsets(group, None, Isolation::Uncommitted)
+            .await?
+            .commits)
+    }
+
+    /// A group's offsets in the named partitions, or else in all that the client may describe.
+    /// Only `Isolation::Committed` finds unstable offsets.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses one of the offsets.
+    pub async fn group_offsets(
+        &self,
+        group: &str,
+        named: Option<&[TopicPartition]>,
+        isolation: Isolation,
+    ) -> Result<GroupOffsets, Error> {
         let asked = OffsetFetchRequestGroup {
             group_id: group,
-            topics: None,
+            topics: named.map(|named| {
+                indexes_by_topic(named)
+                    .map(|(name, indexes)| OffsetFetchRequestTopics {
+                        name,
+                        partition_indexes: indexes.into(),
+                        ..Default::default()
+                    })
+                    .collect()
+            }),
             ..Default::default()
         };
         let request = OffsetFetchRequest {
             group_id: group,
-            topics: None,
+            topics: named.map(|named| {
+                indexes_by_topic(named)
+                    .map(|(name, indexes)| OffsetFetchRequestTopic {
+                        name,
+                        partition_indexes: indexes.into(),
+                    })
+                    .collect()
+            }),
             groups: vec![asked].into(),
-            require_stable: false,
+            require_stable: isolation == Isolation::Committed,
         };
         // Version 10 names topics by id only.
         let mut backoff = Backoff::new(self);
@@ -71,7 +128,7 @@ impl Client {
                 let reply = self
                     .call_node(node, 2..=9, &request, Duration::ZERO)
                     .await?;
-                offsets(group, &reply)
+                offsets(group, node, &reply)
             };
             let error = match asked.await {
                 Ok(offsets) => return Ok(offsets),
@@ -89,9 +146,32 @@ impl Client {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+        let starts = self.share_offsets(group, None).await?.commits.into_iter();
+        Ok(starts.map(|(at, (start, _))| (at, start)).collect())
+    }
+
+    /// A share group's start offsets and lags in the named partitions, or else in all that the
+    /// client may describe.
+    ///
+    /// # Errors
+    /// As [`Client::share_starts`].
+    pub async fn share_offsets(
+        &self,
+        group: &str,
+        named: Option<&[TopicPartition]>,
+    ) -> Result<GroupOffsets, Error> {
         let asked = DescribeShareGroupOffsetsRequestGroup {
             group_id: group,
-            topics: None,
+            topics: named.map(|named| {
+                indexes_by_topic(named)
+                    .map(
+                        |(topic_name, indexes)| DescribeShareGroupOffsetsRequestTopic {
+                            topic_name,
+                            partitions: indexes.into(),
+                        },
+                    )
+                    .collect()
+            }),
         };
         let request = DescribeShareGroupOffsetsRequest {
             groups: vec![asked].into(),
@@ -101,16 +181,24 @@ impl Client {
             let first = found.groups.first();
             Ok(first.map_or(ErrorCode::NONE, |group| group.error_code))
         };
-        let (_, reply) = self.ask_group(group, &request, code).await?;
+        let (node, reply) = self.ask_group(group, &request, code).await?;
         let found: DescribeShareGroupOffsetsResponse<'_> = reply.read()?;
-        let mut starts = BTreeMap::new();
+        let mut starts = GroupOffsets {
+            coordinator: Some(node),
+            ..Default::default()
+        };
         let group = found.groups.first().unwrap_or_default();
         for topic in group.topics.iter() {
             for partition in topic.partitions.iter() {
                 let at = place(topic.topic_name, partition.partition_index);
                 check(partition.error_code, None, || format!("start in {at}"))?;
                 if partition.start_offset >= 0 {
-                    starts.insert(at, Offset(partition.start_offset));
+                    if partition.lag >= 0 {
+                        starts.share_lags.insert(at.clone(), partition.lag);
+                    }
+                    starts
+                        .commits
+                        .insert(at, (Offset(partition.start_offset), String::new()));
                 }
             }
         }
@@ -162,6 +250,28 @@ impl Client {
             }
         }
         Ok(outcomes)
+    }
+
+    /// Deletes a share group's state in all partitions of a topic.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked or refuses, or the group has members.
+    pub async fn delete_share_starts(&self, group: &str, topic: &str) -> Result<(), Error> {
+        let request = DeleteShareGroupOffsetsRequest {
+            group_id: group,
+            topics: vec![DeleteShareGroupOffsetsRequestTopic { topic_name: topic }].into(),
+        };
+        let code = |reply: &Reply| {
+            Ok(reply
+                .read::<DeleteShareGroupOffsetsResponse<'_>>()?
+                .error_code)
+        };
+        let (_, reply) = self.ask_group(group, &request, code).await?;
+        let deleted: DeleteShareGroupOffsetsResponse<'_> = reply.read()?;
+        let result = deleted.responses.first().unwrap_or_default();
+        check(result.error_code, result.error_message, || {
+            format!("delete the offsets of group '{group}' in '{topic}'")
+        })
     }
 
     /// Commits offsets, for a member or from outside of the group.
@@ -271,15 +381,22 @@ impl Client {
     }
 }
 
-fn offsets(group: &str, reply: &Reply) -> Result<BTreeMap<TopicPartition, Commit>, Error> {
+fn offsets(group: &str, coordinator: NodeId, reply: &Reply) -> Result<GroupOffsets, Error> {
     let found: OffsetFetchResponse<'_> = reply.read()?;
-    let mut all = BTreeMap::new();
+    let mut all = GroupOffsets {
+        coordinator: Some(coordinator),
+        ..Default::default()
+    };
     let mut take =
         |topic: &str, index: i32, code: ErrorCode, offset: i64, metadata: Option<&str>| {
             let at = place(topic, index);
+            if code == ErrorCode::UNSTABLE_OFFSET_COMMIT {
+                all.unstable.insert(at);
+                return Ok(());
+            }
             check(code, None, || format!("offset of group '{group}' in {at}"))?;
             if offset >= 0 {
-                all.insert(
+                all.commits.insert(
                     at,
                     (Offset(offset), metadata.unwrap_or_default().to_owned()),
                 );

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Monotonic, PartitionIndex, TimestampMs, TopicId};
 
+use crate::api::mirror::TopicRole;
 use crate::api::{groups, shares, transactions};
 use crate::{Bookmark, Producer, ProgressPage, Result, Settings};
 
@@ -81,6 +82,11 @@ pub trait Topics {
     fn each(&self, take: &mut dyn FnMut(&str, TopicId, u32));
     /// The epoch of a partition's leader, if this node knows of one.
     fn leader_epoch(&self, _topic: TopicId, _partition: PartitionIndex) -> Option<LeaderEpoch> {
+        None
+    }
+    /// A topic's role. None for an unknown topic, and below the feature level that stores the
+    /// authors of offsets.
+    fn role(&self, _topic: TopicId) -> Option<TopicRole> {
         None
     }
     /// Whether the ACLs let a member describe a topic.

@@ -102,6 +102,8 @@ static ADMIN_APIS: &[Api] = api_rows! {
         Needs::on_group(Delete).and_topic(Read);
     AlterMirror 0..=0, Estimate::Handler, handler!(handlers::alter_mirror::handle),
         Needs::on_cluster(Describe).and_topic(Describe) => refusals::alter_mirror;
+    MirrorOffsets 0..=0, Estimate::Frames(8), caught_up!(handlers::mirror_offsets::handle),
+        Needs::on_cluster(ClusterAction).and_group(Read).and_topic(Read) => refusals::mirror_offsets;
     MirrorPair 0..=0, Estimate::Handler, handler!(handlers::mirror_pair::handle),
         Needs::on_cluster(Describe).and_topic(DescribeConfigs) => refusals::mirror_pair;
 };

@@ -30,6 +30,7 @@ macro_rules! at_the_top {
 
 at_the_top! {
     alter_mirror: AlterMirrorRequest => AlterMirrorResponse error_message;
+    mirror_offsets: MirrorOffsetsRequest => MirrorOffsetsResponse;
     mirror_pair: MirrorPairRequest => MirrorPairResponse error_message;
     describe_acls: DescribeAclsRequest => DescribeAclsResponse error_message;
     describe_log_dirs: DescribeLogDirsRequest => DescribeLogDirsResponse;

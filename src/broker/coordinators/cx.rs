@@ -1,8 +1,10 @@
 //! What a step of one coordinator works with, and what it leaves.
 
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, PartitionIndex, TopicId};
-use corelog_cluster::{AclOperation, GroupSettings as OfGroup, Image, Requester, ResourceType};
-use corelog_coordinator::groups::Viewer;
+use corelog_cluster::{
+    AclOperation, GroupSettings as OfGroup, Image, LEVEL_OF_MIRROR_FACTS, Requester, ResourceType,
+};
+use corelog_coordinator::groups::{TopicRole, Viewer};
 use corelog_coordinator::{
     At, GroupSettings, Settings, ShareSettings, StreamsSettings, Topics, TransactionSettings,
 };
@@ -46,6 +48,15 @@ impl Topics for ImageTopics<'_> {
     fn leader_epoch(&self, topic: TopicId, partition: PartitionIndex) -> Option<LeaderEpoch> {
         let known = self.1.of(self.0.topic(topic)?.partition(partition)?.group);
         known.leader.map(|_| known.epoch)
+    }
+
+    fn role(&self, topic: TopicId) -> Option<TopicRole> {
+        let role = self.0.topic(topic)?.mirror().map(|target| TopicRole {
+            role: target.role,
+            generation: target.generation,
+            revision: target.revision,
+        });
+        (self.0.level() >= LEVEL_OF_MIRROR_FACTS).then(|| role.unwrap_or_default())
     }
 
     fn is_visible(&self, viewer: &Viewer, name: &str) -> bool {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, Principal, TopicId};
 
+use super::mirror::{MirrorView, MirrorWrite};
 use super::streams::{DescribedStreams, StreamsBeat, StreamsHeartbeat};
 use crate::{Producer, Result};
 
@@ -44,6 +45,11 @@ pub enum Request {
     StreamsHeartbeat(Box<StreamsHeartbeat>),
     /// A group of Kafka Streams.
     DescribeStreams(String),
+    /// A group's offsets with their authors, and the mirror's notes.
+    MirrorRead(String),
+    MirrorWrite(MirrorWrite),
+    /// An ordinary commit by the mirror of version 0.3.0.
+    MirrorCommit(Commit),
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -65,6 +71,10 @@ pub enum Reply {
     DescribedShare(DescribedShare),
     StreamsBeat(Box<StreamsBeat>),
     DescribedStreams(DescribedStreams),
+    MirrorView(MirrorView),
+    MirrorWritten {
+        skipped_count: usize,
+    },
 }
 
 impl Request {
@@ -78,6 +88,7 @@ impl Request {
                 | Request::DescribeConsumer(_)
                 | Request::DescribeShare(_)
                 | Request::DescribeStreams(_)
+                | Request::MirrorRead(_)
         )
     }
 }

@@ -4,6 +4,7 @@
 //! names the seam.
 
 pub(crate) mod groups;
+pub(crate) mod mirror;
 pub(crate) mod producer;
 pub(crate) mod shares;
 pub(crate) mod streams;

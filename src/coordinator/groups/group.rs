@@ -340,6 +340,8 @@ impl Group {
 
     /// Removes the offsets that have outlived their use (KIP-211).
     pub(super) fn expire(&mut self, cx: &mut Cx<'_>) {
+        self.offsets
+            .renew_mirrored(&self.id, cx.at, &mut cx.records);
         let (retention, permitted) = (cx.settings().offsets_retention, cx.at.permitted);
         let members = &self.members;
         let gone = |topic: &str, offset: &Offset| {

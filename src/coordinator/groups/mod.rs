@@ -9,6 +9,8 @@ mod classic;
 mod consumer;
 mod cx;
 mod group;
+mod mirror_notes;
+mod mirror_requests;
 mod offset_requests;
 mod offsets;
 mod progress;
@@ -50,6 +52,7 @@ mod streams_test;
 mod testing;
 
 pub use crate::api::groups::*;
+pub use crate::api::mirror::*;
 pub use state::Groups;
 pub use streams::{
     Copartitioned, DescribedStreams, DescribedStreamsMember, Endpoint, EndpointPartitions,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use corelog_base::{CollectTree, TopicId};
 
 use super::group::Members;
-use super::offsets::{Offset, Offsets};
+use super::offsets::{Committer, Offset, Offsets};
 use super::state::answer;
 use super::{
     Commit, DeleteOffsets, Fetch, FetchedTopic, Groups, Reply, TransactionalCommit, records,
@@ -41,6 +41,7 @@ impl Groups {
         &mut self,
         at: &At<'_>,
         commit: &Commit,
+        committer: Committer,
         token: Token,
         out: &mut Vec<Effect>,
     ) -> Result<()> {
@@ -51,7 +52,9 @@ impl Groups {
         let done = self.with(id, at, out, |group, cx| {
             group.check_commit(commit, false, cx)?;
             let judged = Offsets::judge(commit, at);
-            for (topic, partition, offset) in Offsets::of_commit(commit, &judged, at.wall, place) {
+            for (topic, partition, offset) in
+                Offsets::of_commit(commit, &judged, committer, at, place)
+            {
                 cx.store(records::offset(id, topic, partition, &offset));
                 group.offsets.set(topic, partition, offset);
             }
@@ -79,7 +82,9 @@ impl Groups {
         let done = self.with(id, at, out, |group, cx| {
             group.check_commit(commit, true, cx)?;
             let judged = Offsets::judge(commit, at);
-            for (topic, partition, offset) in Offsets::of_commit(commit, &judged, at.wall, place) {
+            for (topic, partition, offset) in
+                Offsets::of_commit(commit, &judged, Committer::Client, at, place)
+            {
                 stored.push(records::offset(id, topic, partition, &offset));
                 let offsets = &mut group.offsets;
                 offsets.set_pending(*producer, topic, partition, offset);

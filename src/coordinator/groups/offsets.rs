@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use corelog_base::{CollectTree, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use corelog_base::{CollectTree, ProducerEpoch, ProducerId, Role, TimestampMs, TopicId};
+use corelog_wire::kafka::OffsetAuthor;
 
 use super::records;
 use super::{Commit, Committed, Fetch, FetchedTopic};
@@ -22,6 +23,40 @@ pub(super) struct Offset {
     pub(super) topic: TopicId,
     /// Its place in the partition's order: a transaction decides over older offsets only.
     pub(super) place: u64,
+    /// None if it was committed below feature level 7.
+    pub(super) stamp: Option<Stamp>,
+}
+
+/// The stored origin of an offset.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Stamp {
+    pub(super) committer: Committer,
+    /// The generation of the topic's role at the commit.
+    pub(super) generation: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Committer {
+    Client,
+    Mirror,
+}
+
+impl Offset {
+    pub(super) fn author(&self, at: &At<'_>) -> OffsetAuthor {
+        let Some((stamp, role)) = self.stamp.zip(at.topics.role(self.topic)) else {
+            return OffsetAuthor::Unknown;
+        };
+        match stamp.committer {
+            _ if stamp.generation < role.generation => OffsetAuthor::EarlierRole,
+            Committer::Client => OffsetAuthor::Client,
+            Committer::Mirror => OffsetAuthor::Mirror,
+        }
+    }
+
+    /// False if the offset belongs to a deleted topic of the same name.
+    pub(super) fn is_of(&self, topic: TopicId) -> bool {
+        self.topic == TopicId::ZERO || self.topic == topic
+    }
 }
 
 type ByTopic = BTreeMap<String, BTreeMap<i32, Offset>>;
@@ -61,8 +96,9 @@ impl Offsets {
                 expires,
                 topic: id,
                 place: _,
+                stamp,
             } = offset;
-            let said = format!("{partition} {committed:?} {time:?} {expires:?} {id:?}");
+            let said = format!("{partition} {committed:?} {time:?} {expires:?} {id:?} {stamp:?}");
             (topic, said)
         })
     }
@@ -182,9 +218,11 @@ impl Offsets {
     pub(super) fn of_commit<'c>(
         commit: &'c Commit,
         judged: &'c [Result<()>],
-        wall: TimestampMs,
+        committer: Committer,
+        at: &'c At<'c>,
         place: u64,
     ) -> impl Iterator<Item = (&'c str, i32, Offset)> {
+        let wall = at.wall;
         let expires = commit.retention_ms.map(|ms| wall.0.saturating_add(ms));
         let expires = TimestampMs(expires.unwrap_or(-1));
         let topics = commit.topics.iter();
@@ -202,6 +240,10 @@ impl Offsets {
                 expires,
                 topic: topic.id,
                 place,
+                stamp: at.topics.role(topic.id).map(|role| Stamp {
+                    committer,
+                    generation: role.generation,
+                }),
             };
             (topic.name.as_str(), partition.partition, offset)
         })
@@ -255,20 +297,47 @@ impl Offsets {
         fetch: &Fetch,
         at: &At<'_>,
     ) -> Result<Option<Committed>> {
-        let longest = at.settings.transactions.timeout_max * UNDECIDED_MAX;
-        let longest = i64::try_from(longest.as_millis()).unwrap_or(i64::MAX);
-        let is_open = |offset: &Offset| at.steady.0.saturating_sub(offset.time.0) <= longest;
-        if fetch.require_stable && self.staged(topic, partition).any(is_open) {
+        if fetch.require_stable && self.has_open_transaction(topic, partition, at) {
             return Err(Error::UnstableOffset);
         }
         let found = get(&self.committed, topic, partition).cloned();
-        // Of a topic that was deleted and made again meanwhile.
-        let another = |offset: &Offset| {
-            let current = at.topics.named(topic).map(|(id, _)| id);
-            offset.topic != TopicId::ZERO && current.is_some_and(|id| id != offset.topic)
-        };
-        let found = found.filter(|offset| !another(offset));
+        let found = found.filter(|offset| {
+            at.topics
+                .named(topic)
+                .is_none_or(|(id, _)| offset.is_of(id))
+        });
         Ok(found.map(|offset| offset.committed))
+    }
+
+    /// Whether a transaction has yet to decide about the offset.
+    pub(super) fn has_open_transaction(&self, topic: &str, partition: i32, at: &At<'_>) -> bool {
+        let longest = at.settings.transactions.timeout_max * UNDECIDED_MAX;
+        let longest = i64::try_from(longest.as_millis()).unwrap_or(i64::MAX);
+        let is_open = |offset: &Offset| at.steady.0.saturating_sub(offset.time.0) <= longest;
+        self.staged(topic, partition).any(is_open)
+    }
+
+    /// Gives the mirror's older offsets the present time. They expire at the source, and the mirror
+    /// then deletes them. After a promotion, most of their retention is left.
+    pub(super) fn renew_mirrored(&mut self, group: &str, at: &At<'_>, into: &mut Vec<Stored>) {
+        let age_max = at.settings.groups.offsets_retention / 8;
+        for (topic, partitions) in &mut self.committed {
+            for (partition, offset) in partitions {
+                // After a replay, the new record would take precedence over a staged offset.
+                let is_staged = |staged: &Staged| get(&staged.topics, topic, *partition).is_some();
+                if has_expired(offset, offset.time, age_max, at.wall)
+                    && offset.author(at) == OffsetAuthor::Mirror
+                    && at
+                        .topics
+                        .role(offset.topic)
+                        .is_some_and(|role| role.role == Role::Mirror)
+                    && !self.pending.values().any(is_staged)
+                {
+                    offset.time = at.wall;
+                    into.push(records::offset(group, topic, *partition, offset));
+                }
+            }
+        }
     }
 
     /// Removes the partitions of which all offsets are gone, staged ones too, and leaves the records

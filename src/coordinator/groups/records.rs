@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use corelog_wire::kafka::internal::{GroupMetadataKey, OffsetCommitKey, OffsetCommitValue};
 
-use super::offsets::Offset;
+use super::offsets::{Committer, Offset};
 use crate::Stored;
 
 /// A key or a value that is made here: strings and arrays come from requests, whose lengths fit.
@@ -28,6 +28,12 @@ pub(super) fn offset(group: &str, topic: &str, partition: i32, offset: &Offset) 
         commit_timestamp: offset.time.0,
         topic_id: offset.topic,
         expires: offset.expires.0,
+        role_generation: offset
+            .stamp
+            .map_or(-1, |stamp| stamp.generation.cast_signed()),
+        is_mirrored: offset
+            .stamp
+            .is_some_and(|stamp| stamp.committer == Committer::Mirror),
         ..Default::default()
     };
     Stored {

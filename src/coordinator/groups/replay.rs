@@ -8,7 +8,7 @@ use corelog_wire::kafka::internal::{
 use super::classic::Classic;
 use super::consumer;
 use super::group::{Group, Members};
-use super::offsets::Offset;
+use super::offsets::{Committer, Offset, Stamp};
 use super::{Committed, Groups, share_records, streams};
 use crate::{At, Replayed};
 
@@ -27,6 +27,12 @@ impl Groups {
         };
         let value = OffsetCommitValue::decode(value)?;
         self.commits += 1;
+        let committer = if value.is_mirrored {
+            Committer::Mirror
+        } else {
+            Committer::Client
+        };
+        let generation = u32::try_from(value.role_generation).ok();
         let offset = Offset {
             committed: Committed {
                 offset: corelog_base::Offset(value.offset),
@@ -38,6 +44,10 @@ impl Groups {
             expires: TimestampMs(value.expire_timestamp.max(value.expires)),
             topic: value.topic_id,
             place: self.commits,
+            stamp: generation.map(|generation| Stamp {
+                committer,
+                generation,
+            }),
         };
         let group = self.groups.entry(key.group.to_owned());
         let group = group.or_insert_with(|| Group::new(key.group, at.wall));

@@ -18,6 +18,7 @@ impl Groups {
             });
             offsets.extend(told.expect("it was just found"));
         }
+        offsets.extend(self.mirror_notes.retell().map(|record| (0, None, record)));
         // A transaction decides over older offsets only.
         offsets.cold_sort_by_key(|(place, ..)| *place);
         for (_, producer, record) in offsets {

@@ -8,7 +8,9 @@ use corelog_wire::kafka::internal::OffsetsKey;
 
 use super::cx::Cx;
 use super::group::{Group, Members};
+use super::mirror_notes::MirrorNotes;
 use super::offset_requests::Gone;
+use super::offsets::Committer;
 use super::{ConsumerHeartbeat, Join, List, Reply, Request, StreamsHeartbeat};
 use crate::{
     At, Bookmark, Coordinator, Effect, Error, Event, Marker, ProgressPage, Replayed,
@@ -34,6 +36,7 @@ pub struct Groups {
     pub(super) commits: u64,
     /// At most one that is begun, and one that is not.
     pub(super) gone: VecDeque<Gone>,
+    pub(super) mirror_notes: MirrorNotes,
     expiry: Expiry,
 }
 
@@ -54,6 +57,7 @@ impl Groups {
             producers: BTreeMap::new(),
             commits: 0,
             gone: VecDeque::new(),
+            mirror_notes: MirrorNotes::default(),
             expiry: Expiry::default(),
         }
     }
@@ -137,7 +141,12 @@ impl Groups {
             Request::ForgetShared { group, topic } => {
                 self.forget_shared(at, &group, topic, token, out)
             }
-            Request::Commit(commit) => self.commit(at, &commit, token, out),
+            Request::Commit(commit) => self.commit(at, &commit, Committer::Client, token, out),
+            Request::MirrorCommit(commit) => {
+                self.commit(at, &commit, Committer::Mirror, token, out)
+            }
+            Request::MirrorRead(group) => answer(token, Ok(self.read_for_mirror(at, &group)), out),
+            Request::MirrorWrite(write) => self.write_for_mirror(at, &write, token, out),
             Request::TransactionalCommit(commit) => self.commit_pending(at, &commit, token, out),
             Request::Fetch(fetch) => answer(token, self.fetch(at, &fetch), out),
             Request::List(list) => answer(token, Ok(self.list(&list)), out),
@@ -334,6 +343,15 @@ impl Groups {
                 self.remove(id);
             }
         }
+        let records = self
+            .mirror_notes
+            .expire_some(at, |id| self.groups.contains_key(id));
+        if !records.is_empty() {
+            out.push(Effect::Append {
+                records,
+                producer: None,
+            });
+        }
         if ids.len() < EXPIRY_GROUPS {
             self.expiry.at = Some(at.now + EXPIRY);
         } else {
@@ -358,6 +376,7 @@ impl Coordinator for Groups {
         match OffsetsKey::decode(record.key)? {
             OffsetsKey::OffsetCommit(key) => self.replay_offset(at, &key, record),
             OffsetsKey::GroupMetadata(key) => self.replay_classic(at, key.group, record.value),
+            OffsetsKey::MirrorNote(key) => self.mirror_notes.replay(&key, record.value),
             key => self.replay_other(at, &key, record),
         }
     }

@@ -62,7 +62,7 @@ impl Needs {
         self
     }
 
-    pub(crate) const fn and_group(mut self, operation: AclOperation) -> Self {
+    pub const fn and_group(mut self, operation: AclOperation) -> Self {
         self.group = Some(operation);
         self
     }

@@ -76,6 +76,7 @@ macro_rules! with_apis {
             StreamsGroupTopologyDescriptionUpdate = 93, 0..=0, flexible 0, StreamsGroupTopologyDescriptionUpdateRequest<'a>, StreamsGroupTopologyDescriptionUpdateResponse<'a>;
             MirrorAppend = 20_000, 0..=0, flexible 0, MirrorAppendRequest<'a>, MirrorAppendResponse<'a>;
             AlterMirror = 20_001, 0..=0, flexible 0, AlterMirrorRequest<'a>, AlterMirrorResponse<'a>;
+            MirrorOffsets = 20_002, 0..=0, flexible 0, MirrorOffsetsRequest<'a>, MirrorOffsetsResponse<'a>;
             MirrorPair = 20_003, 0..=0, flexible 0, MirrorPairRequest<'a>, MirrorPairResponse<'a>;
         }
     };

@@ -102,6 +102,7 @@ macro_rules! known {
     (StreamsGroupTopologyDescriptionUpdate, $($then:tt)*) => {};
     (MirrorAppend, $($then:tt)*) => {};
     (AlterMirror, $($then:tt)*) => {};
+    (MirrorOffsets, $($then:tt)*) => {};
     (MirrorPair, $($then:tt)*) => {};
     ($name:ident, $($then:tt)*) => { $($then)* };
 }

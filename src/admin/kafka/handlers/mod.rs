@@ -23,6 +23,7 @@ pub(super) mod list_config_resources;
 pub(super) mod list_groups;
 pub(super) mod list_transactions;
 mod logger;
+pub(super) mod mirror_offsets;
 pub(super) mod mirror_pair;
 mod mutations;
 pub(super) mod offset_delete;

@@ -15,6 +15,9 @@ use crate::operation::offsets::{Refusals, confirm_names};
 
 /// From this version on, topics are named by their ids.
 const IDS_VERSION_MIN: i16 = 10;
+/// The mirror of version 0.3.0 commits with this client id. A newer mirror must be able to replace
+/// those offsets.
+const MIRROR_CLIENT_ID: &str = "corelog-mirror";
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetCommitRequest::decode(call.version, call.body())?;
@@ -42,8 +45,13 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         retention_ms: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
         topics: topics.collect(),
     };
+    let asked = if commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID {
+        Request::MirrorCommit(commit)
+    } else {
+        Request::Commit(commit)
+    };
     let answer = match confirmed {
-        Ok(()) => ask(call, request.group_id, Request::Commit(commit)).await,
+        Ok(()) => ask(call, request.group_id, asked).await,
         Err(code) => Err(code),
     };
     let mut codes = refusals.merge(answer).into_iter();

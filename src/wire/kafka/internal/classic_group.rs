@@ -31,6 +31,10 @@ value! {
             0: topic_id: TopicId [4..],
             /// As `expire_timestamp`.
             10_000: expires: i64 [4..] = -1,
+            /// The generation of the topic's role at the commit; -1 below feature level 7.
+            10_001: role_generation: i32 [4..] = -1,
+            /// The mirror has committed it, and not a client.
+            10_002: is_mirrored: bool [4..],
         }
     }
 }

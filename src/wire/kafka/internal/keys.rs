@@ -57,6 +57,7 @@ keys! {
         StreamsGroupTargetAssignmentMember(StreamsGroupTargetAssignmentMemberKey),
         StreamsGroupCurrentMemberAssignment(StreamsGroupCurrentMemberAssignmentKey),
         StreamsGroupTopology(StreamsGroupTopologyKey),
+        MirrorNote(MirrorNoteKey),
     }
 }
 

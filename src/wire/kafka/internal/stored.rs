@@ -173,6 +173,8 @@ macro_rules! with_stored {
             StreamsGroupCurrentMemberAssignmentValue<'a>;
             StreamsGroupTopologyKey<'a>;
             StreamsGroupTopologyValue<'a>;
+            MirrorNoteKey<'a>;
+            MirrorNoteValue<'a>;
             ShareSnapshotKey<'a>;
             ShareSnapshotValue<'a>;
             ShareUpdateKey<'a>;

@@ -1,0 +1,145 @@
+//! The authors of a group's offsets, and the mirror's conditional writes. Only corelog has these.
+
+use std::collections::BTreeMap;
+
+use corelog_base::{Offset, PartitionIndex, TopicId};
+use corelog_wire::kafka::{
+    ErrorCode, MirrorOffsetsCommit, MirrorOffsetsNoteChange, MirrorOffsetsRequest,
+    MirrorOffsetsResponse, OffsetAuthor,
+};
+
+use crate::groups::place;
+use crate::{Client, Commit, Error, Kind, Reply, TopicPartition};
+
+/// A group's offsets with their authors, and the mirror's notes on its partitions.
+#[derive(Clone, Default, Debug)]
+pub struct AuthoredOffsets {
+    pub offsets: BTreeMap<TopicPartition, (Commit, OffsetAuthor)>,
+    pub notes: BTreeMap<TopicPartition, Vec<u8>>,
+}
+
+/// A change of one offset of a mirrored topic. The coordinator skips it if a client has committed
+/// the offset, or if a member subscribes to the topic.
+#[derive(Clone, Debug)]
+pub struct MirroredOffsetChange {
+    pub topic: TopicId,
+    pub partition: PartitionIndex,
+    /// The revision that the topic's target must have.
+    pub revision: u32,
+    /// The offset that the group must have.
+    pub expected: Option<Offset>,
+    /// None deletes the offset.
+    pub commit: Option<Commit>,
+}
+
+/// A compare-and-set of the note on one partition. No bytes stand for no note.
+#[derive(Clone, Debug)]
+pub struct OffsetNoteChange {
+    pub topic: TopicId,
+    pub partition: PartitionIndex,
+    pub expected: Vec<u8>,
+    pub note: Vec<u8>,
+}
+
+impl Client {
+    /// Reads a group at its coordinator. None from Kafka, and from corelog below feature level 7.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses.
+    pub async fn authored_offsets(&self, group: &str) -> Result<Option<AuthoredOffsets>, Error> {
+        let request = MirrorOffsetsRequest {
+            group_id: group,
+            ..Default::default()
+        };
+        let reply = match self.ask_group(group, &request, error_code).await {
+            Ok((_, reply)) => reply,
+            Err(Error {
+                kind: Kind::Unsupported | Kind::Broker(ErrorCode::UNSUPPORTED_VERSION),
+                ..
+            }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let response: MirrorOffsetsResponse<'_> = reply.read()?;
+        let mut found = AuthoredOffsets::default();
+        for row in response.offsets.iter() {
+            let commit = (Offset(row.offset), row.metadata.to_owned());
+            let author = OffsetAuthor::of_number(row.author).unwrap_or(OffsetAuthor::Unknown);
+            found
+                .offsets
+                .insert(place(row.topic, row.partition), (commit, author));
+        }
+        for row in response.notes.iter() {
+            found
+                .notes
+                .insert(place(row.topic, row.partition), row.note.to_vec());
+        }
+        Ok(Some(found))
+    }
+
+    /// Applies the changes whose conditions hold. A later read shows which these were.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses. Some changes may have been applied.
+    pub async fn change_mirrored_offsets(
+        &self,
+        group: &str,
+        changes: &[MirroredOffsetChange],
+    ) -> Result<(), Error> {
+        for some in changes.chunks(MirrorOffsetsRequest::PARTS_MAX) {
+            let request = MirrorOffsetsRequest {
+                group_id: group,
+                commits: some.iter().map(commit_part).collect(),
+                ..Default::default()
+            };
+            self.ask_group(group, &request, error_code).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies the changes whose conditions hold, and returns whether all did.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses. Some changes may have been applied.
+    pub async fn change_offset_notes(
+        &self,
+        group: &str,
+        changes: &[OffsetNoteChange],
+    ) -> Result<bool, Error> {
+        let mut are_all_applied = true;
+        for some in changes.chunks(MirrorOffsetsRequest::PARTS_MAX) {
+            let request = MirrorOffsetsRequest {
+                group_id: group,
+                notes: some.iter().map(note_part).collect(),
+                ..Default::default()
+            };
+            let (_, reply) = self.ask_group(group, &request, error_code).await?;
+            are_all_applied &= reply.read::<MirrorOffsetsResponse<'_>>()?.skipped_count == 0;
+        }
+        Ok(are_all_applied)
+    }
+}
+
+fn error_code(reply: &Reply) -> Result<ErrorCode, Error> {
+    Ok(reply.read::<MirrorOffsetsResponse<'_>>()?.error_code)
+}
+
+fn commit_part(change: &MirroredOffsetChange) -> MirrorOffsetsCommit<'_> {
+    let commit = change.commit.as_ref();
+    MirrorOffsetsCommit {
+        topic_id: change.topic,
+        partition: change.partition.0,
+        revision: change.revision,
+        expected: change.expected.map_or(-1, |offset| offset.0),
+        offset: commit.map_or(-1, |(offset, _)| offset.0),
+        metadata: commit.map_or("", |(_, metadata)| metadata),
+    }
+}
+
+fn note_part(change: &OffsetNoteChange) -> MirrorOffsetsNoteChange<'_> {
+    MirrorOffsetsNoteChange {
+        topic_id: change.topic,
+        partition: change.partition.0,
+        expected: &change.expected,
+        note: &change.note,
+    }
+}
