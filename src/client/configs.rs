@@ -259,7 +259,9 @@ impl Client {
         let mut backoff = Backoff::new(self);
         loop {
             let asked = match resource {
-                ConfigResource::Topic(_) | ConfigResource::Group(_) => self.call_controller(&request, Duration::ZERO).await,
+                ConfigResource::Topic(_) | ConfigResource::Group(_) => {
+                    self.call_controller(&request, Duration::ZERO).await
+                }
                 ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
                     self.call_node(*node, ANY_VERSION, &request, Duration::ZERO)
                         .await

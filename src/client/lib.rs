@@ -82,8 +82,8 @@ pub use health::{ClusterHealth, Finding, LackingCopy, LackingPartition, NodeHeal
 pub use log_dirs::{LogDir, ReplicaSize};
 pub use metadata::{Broker, Metadata, PartitionMetadata, TopicFilter, TopicMetadata};
 pub use mirror::{MirrorAppend, MirrorEnds, MirroredTopic};
-pub use mirror_pair::{PairPatterns, PairTopic};
 pub use mirror_offsets::{AuthoredOffsets, MirroredOffsetChange, OffsetNoteChange};
+pub use mirror_pair::{PairPatterns, PairTopic};
 pub use moves::{NodeWish, PartitionMove};
 pub use network::{Connecting, Network, Socket};
 pub use offsets::{DeletedRecords, FoundOffset, Isolation, OffsetAt};

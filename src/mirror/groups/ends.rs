@@ -7,7 +7,7 @@ use corelog_base::{CopyState, MirrorReport, Offset, Role};
 use corelog_client::{MirroredTopic, TopicPartition};
 use tokio::time::{Instant, sleep};
 
-use super::rule::Ends;
+use super::history::Ends;
 use super::side::{Side, Targets, partitions_of};
 use crate::Error;
 
@@ -37,8 +37,16 @@ struct Progress {
 }
 
 impl Roles {
+    pub(super) fn receiver_has_roles(&self) -> bool {
+        self.to.is_some()
+    }
+
+    pub(super) fn are_both_corelog(&self) -> bool {
+        self.from.is_some() && self.to.is_some()
+    }
+
     /// The record that sends the topic in this direction. On the way back to Kafka, the sender has it.
-    fn flowing(&self, name: &str) -> Option<&MirroredTopic> {
+    pub(super) fn flowing(&self, name: &str) -> Option<&MirroredTopic> {
         match &self.to {
             Some(to) => to
                 .get(name)

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::detail::EQUAL;
 use super::ends::Direction;
-use super::group::{Arrival, Group};
+use super::old_group::{Arrival, Group};
 use super::side::Side;
 use crate::{Error, Kind};
 

@@ -4,129 +4,252 @@ use std::cmp::Ordering;
 
 use corelog_base::Offset;
 use corelog_client::Commit;
+use corelog_wire::kafka::OffsetAuthor;
 
-/// The log ends of a partition. Both were read after the group's offset.
+use super::history::{Ends, OffsetHistory};
+use super::note::OffsetNote;
+
+/// One group's offsets in one partition of both clusters.
+pub(super) struct OffsetPair<'a> {
+    pub sent: Option<&'a Commit>,
+    pub held: Option<&'a Commit>,
+    /// The author of `held` by the receiver's coordinator. None if that stores no authors.
+    pub stored_author: Option<OffsetAuthor>,
+    pub note: Option<OffsetNote>,
+    pub share: Option<ShareLag>,
+}
+
+/// The sender's report on a share group, beside its start offset.
+#[derive(Clone, Copy)]
+pub(super) struct ShareLag {
+    /// The number of offsets up to the log's end that are not acknowledged.
+    pub lag: i64,
+    /// The last stable offset, read before the lag.
+    pub end_before: Offset,
+}
+
+/// The strongest sign that the group's clients use the receiver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Ends {
-    pub source: Offset,
-    pub copied: Offset,
+pub(super) enum ReceiverUse {
+    Unused,
+    OtherTopics,
+    /// A client has committed for this topic, or may have.
+    Commits,
+    /// Members read this topic now.
+    Members,
 }
 
-/// What a process remembers of one group's offset in one partition of the source.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct OffsetHistory {
-    /// The highest offset that the destination can have from the mirror. A higher one is the group's own.
-    highest: Option<Offset>,
+/// The result of comparing one partition's offsets.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum OffsetState {
+    Equal,
+    /// The receiver's clients go on from their own offset.
+    Moved,
+    /// The receiver's offset stays because its author is unknown.
+    Unattributed,
+    /// The mirror has yet to write or delete the offset.
+    Pending,
+    /// A transaction at the sender has yet to decide about the offset.
+    Unstable,
+    /// The partition is not being mirrored, so its offsets can't be compared.
+    Closed,
+    /// The sender's offset is gone: it was deleted, or it has expired because the group has moved.
+    Orphaned,
+    /// Clients have committed in both clusters, and last at the sender.
+    Conflict,
 }
 
-impl OffsetHistory {
-    /// The commit that the destination needs, given the one that it holds. The commit may fail or stay unanswered.
-    pub fn next(&mut self, source: &Commit, held: Option<&Commit>, ends: Ends) -> Option<Commit> {
-        let wanted = match source.0 <= ends.copied {
-            true => source.clone(),
-            // The metadata describes another offset.
-            false => (ends.copied, String::new()),
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum OffsetWrite {
+    Commit(Commit),
+    Delete,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Decision {
+    pub state: OffsetState,
+    /// The rule was not applied, so the stored note stays.
+    pub is_deferred: bool,
+    /// With the state `Equal`, a write only makes the mirror the author.
+    pub write: Option<OffsetWrite>,
+    /// The note to store before the write.
+    pub note: Option<OffsetNote>,
+    /// The first offset that the group would read at the sender.
+    pub position: Option<Offset>,
+    /// A share group has acknowledged at least so many offsets above `position`.
+    pub acknowledged_count: i64,
+}
+
+impl Decision {
+    /// Leaves the offset and its note as they are.
+    pub(super) fn deferred(state: OffsetState) -> Self {
+        Self {
+            state,
+            is_deferred: true,
+            write: None,
+            note: None,
+            position: None,
+            acknowledged_count: 0,
+        }
+    }
+}
+
+impl OffsetPair<'_> {
+    /// The author of the receiver's offset. The mirror may fill a place without an offset.
+    pub(super) fn author(&self) -> OffsetAuthor {
+        let held = number(self.held);
+        match (self.stored_author, &self.note) {
+            _ if held.is_none() => OffsetAuthor::Mirror,
+            (Some(author), _) if author != OffsetAuthor::Unknown => author,
+            (_, None) => OffsetAuthor::Unknown,
+            (_, Some(note)) if held == note.held && note.is_earlier => OffsetAuthor::EarlierRole,
+            (_, Some(note)) if held == note.held || held == note.pending => OffsetAuthor::Mirror,
+            (_, Some(note)) if note.is_unknown => OffsetAuthor::Unknown,
+            (_, Some(_)) => OffsetAuthor::Client,
+        }
+    }
+
+    pub(super) fn decide(
+        &self,
+        ends: Ends,
+        usage: ReceiverUse,
+        history: &mut OffsetHistory,
+    ) -> Decision {
+        let acknowledged_end = self.acknowledged_end(ends);
+        let advanced = acknowledged_end.map(|end| (Offset(end), String::new()));
+        let sent = advanced.as_ref().or(self.sent);
+        let held = number(self.held);
+        let is_equal = number(sent) == held;
+        let author = match self.author() {
+            // Only a coordinator can tell a client's commit from an equal one of the mirror.
+            author if self.stored_author == Some(OffsetAuthor::Client) => author,
+            OffsetAuthor::Unknown | OffsetAuthor::Client if is_equal => OffsetAuthor::Mirror,
+            author => author,
         };
-        let held_offset = held.map(|held| held.0);
-        if held_offset > Some(source.0) {
-            return (held_offset <= self.highest).then_some(wanted);
+        let mut note = self.next_note(author, usage);
+        note.acknowledged_end = acknowledged_end;
+        let historic = sent.and_then(|sent| history.next(sent, self.held, ends));
+        let (state, write) = match (author, sent) {
+            _ if usage == ReceiverUse::Members => {
+                *history = OffsetHistory::default();
+                (OffsetState::Moved, None)
+            }
+            (OffsetAuthor::Client, _) | (_, None) if is_equal => (OffsetState::Equal, None),
+            (OffsetAuthor::Client, Some(_)) if note.conflict.is_some() => {
+                (OffsetState::Conflict, None)
+            }
+            (OffsetAuthor::Client, _) => (OffsetState::Moved, None),
+            (OffsetAuthor::Unknown, None) => (OffsetState::Unattributed, None),
+            (OffsetAuthor::Unknown, Some(sent)) => match historic {
+                Some(commit) => (OffsetState::Pending, Some(OffsetWrite::Commit(commit))),
+                None => (self.state_against(sent, ends), None),
+            },
+            (_, Some(sent)) => self.follow(sent, author, ends),
+            // The offsets of a group that has moved expire at the sender.
+            (_, None) if note.had_members || usage == ReceiverUse::Commits => {
+                (OffsetState::Moved, None)
+            }
+            // A consumer without membership leaves no trace while it waits at the log's end.
+            (_, None) if usage == ReceiverUse::OtherTopics && held >= Some(ends.source.0) => {
+                (OffsetState::Orphaned, None)
+            }
+            (_, None) => (OffsetState::Pending, Some(OffsetWrite::Delete)),
+        };
+        if let Some(OffsetWrite::Commit((offset, _))) = &write {
+            note.pending = Some(offset.0);
         }
-        self.highest = Some(source.0);
-        let has_other_metadata = wanted == *source && held != Some(source);
-        (held_offset < Some(wanted.0) || has_other_metadata).then_some(wanted)
+        let position = sent.map(|(offset, _)| *offset);
+        let acknowledged = self.share.zip(position).map(|(share, position)| {
+            share
+                .end_before
+                .0
+                .saturating_sub(share.lag)
+                .saturating_sub(position.0)
+        });
+        Decision {
+            state,
+            is_deferred: false,
+            write,
+            note: (sent.is_some() || held.is_some()).then_some(note),
+            position,
+            acknowledged_count: acknowledged.unwrap_or(0).max(0),
+        }
+    }
+
+    /// Decides about an offset that the mirror may replace.
+    fn follow(
+        &self,
+        sent: &Commit,
+        author: OffsetAuthor,
+        ends: Ends,
+    ) -> (OffsetState, Option<OffsetWrite>) {
+        let wanted = ends.capped(sent);
+        if self.held != Some(&wanted) {
+            return (OffsetState::Pending, Some(OffsetWrite::Commit(wanted)));
+        }
+        // The write also drops what a share group had acknowledged before the last switch.
+        let adopts = self.stored_author.unwrap_or(author) != OffsetAuthor::Mirror;
+        (
+            self.state_against(sent, ends),
+            adopts.then_some(OffsetWrite::Commit(wanted)),
+        )
+    }
+
+    fn state_against(&self, sent: &Commit, ends: Ends) -> OffsetState {
+        match ends.compare(sent.0, self.held.map(|(offset, _)| *offset)) {
+            Ordering::Less => OffsetState::Pending,
+            Ordering::Equal => OffsetState::Equal,
+            Ordering::Greater => OffsetState::Unattributed,
+        }
+    }
+
+    fn next_note(&self, author: OffsetAuthor, usage: ReceiverUse) -> OffsetNote {
+        let mut note = self.note.clone().unwrap_or_default();
+        let sent = number(self.sent);
+        let held = number(self.held);
+        let has_members = usage == ReceiverUse::Members;
+        let has_sender_committed = sent.is_some() && sent != note.sent;
+        // The next commit at the receiver ends a conflict, because the group goes on there.
+        let is_conflict = author == OffsetAuthor::Client
+            && !has_members
+            && sent != held
+            && (has_sender_committed || note.conflict == held);
+        note.conflict = held.filter(|_| is_conflict);
+        note.had_members = has_members || note.had_members && !has_sender_committed;
+        note.is_earlier = author == OffsetAuthor::EarlierRole;
+        note.is_unknown = author == OffsetAuthor::Unknown;
+        note.sent = sent;
+        match author {
+            OffsetAuthor::Mirror | OffsetAuthor::EarlierRole => {
+                note.held = held;
+                note.pending = note.pending.filter(|pending| Some(*pending) != held);
+            }
+            // A client that seeks back to the mirror's last offset stays the author.
+            OffsetAuthor::Client => (note.held, note.pending) = (None, None),
+            OffsetAuthor::Unknown => {}
+        }
+        note
+    }
+
+    /// The end of the offsets that a share group has acknowledged without a gap, if that is known
+    /// to lie above its start. Kafka stores a new start only with the next acknowledgement.
+    fn acknowledged_end(&self, ends: Ends) -> Option<i64> {
+        let ShareLag { lag, end_before } = self.share?;
+        let start = number(self.sent)?;
+        if lag == 0 && end_before.0 > start {
+            return Some(end_before.0);
+        }
+        let note = self.note.as_ref().filter(|note| note.sent == Some(start))?;
+        // A reset to the same start shows as a larger lag.
+        note.acknowledged_end
+            .filter(|end| *end <= ends.source.0.saturating_sub(lag))
     }
 }
 
-impl Ends {
-    /// Where the destination's offset stands against the source's. One beyond the source's end counts as that end.
-    pub fn compare(self, source: Offset, held: Option<Offset>) -> Ordering {
-        match held {
-            Some(held) if held > source => Ordering::Greater,
-            Some(held) if held >= source.min(self.source) && held <= self.copied => Ordering::Equal,
-            _ => Ordering::Less,
-        }
-    }
+fn number(commit: Option<&Commit>) -> Option<i64> {
+    commit.map(|(offset, _)| offset.0)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ENDS: Ends = Ends {
-        source: Offset(200),
-        copied: Offset(100),
-    };
-
-    fn commit(offset: i64, metadata: &str) -> Commit {
-        (Offset(offset), metadata.to_owned())
-    }
-
-    /// Each round has the source's offset, the destination's, and the expected commit.
-    #[track_caller]
-    fn check(rounds: &[(i64, Option<i64>, Option<i64>)]) {
-        let mut history = OffsetHistory::default();
-        for (source, held, expected) in rounds {
-            let held = held.map(|held| commit(held, ""));
-            let next = history.next(&commit(*source, ""), held.as_ref(), ENDS);
-            assert_eq!(next.map(|next| next.0.0), *expected, "{source} {held:?}");
-        }
-    }
-
-    #[test]
-    fn offsets_rise_up_to_the_copied_end() {
-        check(&[
-            (0, None, Some(0)),
-            (7, Some(0), Some(7)),
-            (7, Some(7), None),
-        ]);
-        check(&[
-            (150, Some(7), Some(100)),
-            (150, Some(100), None),
-            (150, Some(120), None),
-        ]);
-    }
-
-    #[test]
-    fn a_reset_is_followed_until_it_has_arrived_and_no_longer() {
-        let reset = (10, Some(50), Some(10));
-        check(&[
-            (50, Some(50), None),
-            reset,
-            reset,
-            (10, Some(10), None),
-            (10, Some(30), None),
-        ]);
-    }
-
-    #[test]
-    fn a_group_that_has_moved_is_not_set_back() {
-        check(&[(10, Some(50), None), (10, Some(50), None)]);
-        check(&[
-            (50, None, Some(50)),
-            (50, Some(60), None),
-            (10, Some(60), None),
-        ]);
-    }
-
-    #[test]
-    fn metadata_goes_only_with_its_own_offset() {
-        let held = commit(5, "old");
-        let next =
-            |offset| OffsetHistory::default().next(&commit(offset, "new"), Some(&held), ENDS);
-        assert_eq!(next(5), Some(commit(5, "new")));
-        assert_eq!(next(150), Some(commit(100, "")));
-    }
-
-    #[test]
-    fn a_capped_offset_is_equal_only_at_the_end_of_the_source() {
-        let held = Some(Offset(100));
-        assert_eq!(ENDS.compare(Offset(150), held), Ordering::Less);
-        assert_eq!(ENDS.compare(Offset(0), None), Ordering::Less);
-        assert_eq!(ENDS.compare(Offset(99), held), Ordering::Greater);
-        let level = Ends {
-            source: Offset(100),
-            ..ENDS
-        };
-        assert_eq!(level.compare(Offset(150), held), Ordering::Equal);
-    }
-}
+#[path = "rule_test.rs"]
+mod tests;

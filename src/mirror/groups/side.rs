@@ -1,6 +1,6 @@
 //! Questions to one cluster. Errors name the cluster, and a partition without a leader holds up no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{MirrorStanding, Offset, PartitionIndex};
 use corelog_client::{
@@ -14,7 +14,7 @@ pub(super) type Targets = BTreeMap<String, MirroredTopic>;
 
 #[derive(Clone)]
 pub(crate) struct Side {
-    pub(super) client: Client,
+    pub(crate) client: Client,
     pub(super) name: &'static str,
 }
 
@@ -26,7 +26,7 @@ impl Side {
         }
     }
 
-    pub(super) fn error(&self, error: ClientError, what: &str) -> Error {
+    pub(crate) fn error(&self, error: ClientError, what: &str) -> Error {
         Error::of(error, format!("{what} at the {}", self.name))
     }
 
@@ -70,15 +70,44 @@ impl Side {
         &self,
         partitions: &[TopicPartition],
     ) -> BTreeMap<TopicPartition, Offset> {
+        self.offsets(partitions, OffsetAt::Latest, Isolation::Uncommitted)
+            .await
+    }
+
+    /// The log starts of all these partitions.
+    pub(super) async fn starts(
+        &self,
+        partitions: BTreeSet<TopicPartition>,
+    ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+        let asked = partitions
+            .into_iter()
+            .map(|at| (at, OffsetAt::Earliest))
+            .collect();
+        let mut starts = BTreeMap::new();
+        for (at, found) in self
+            .client
+            .list_offsets(asked, Isolation::Uncommitted)
+            .await
+        {
+            let found = found.map_err(|error| self.error(error, "read the log starts"))?;
+            starts.insert(at, found.offset.unwrap_or_default());
+        }
+        Ok(starts)
+    }
+
+    /// Leaves out the partitions that give no offset.
+    pub(super) async fn offsets(
+        &self,
+        partitions: &[TopicPartition],
+        which: OffsetAt,
+        isolation: Isolation,
+    ) -> BTreeMap<TopicPartition, Offset> {
         let asked = self
             .led(partitions)
             .into_iter()
-            .map(|at| (at, OffsetAt::Latest))
+            .map(|at| (at, which))
             .collect();
-        let found = self
-            .client
-            .list_offsets(asked, Isolation::Uncommitted)
-            .await;
+        let found = self.client.list_offsets(asked, isolation).await;
         found
             .into_iter()
             .filter_map(|(at, found)| Some((at, found.ok()?.offset?)))
@@ -92,7 +121,7 @@ impl Side {
     }
 }
 
-pub(super) fn leader_address(metadata: &Metadata, at: &TopicPartition) -> Option<String> {
+pub(crate) fn leader_address(metadata: &Metadata, at: &TopicPartition) -> Option<String> {
     let partition = metadata
         .topics
         .get(&at.topic)?

@@ -1,0 +1,189 @@
+//! Reads one group in one cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corelog_base::NodeId;
+use corelog_client::{
+    Client, DescribedGroup, Error as ClientError, GroupOffsets, Isolation, Kind as ClientKind,
+    ListedGroup, TopicPartition,
+};
+use corelog_wire::kafka::{ErrorCode, OffsetAuthor};
+
+/// A group as one cluster has reported it in this round.
+#[derive(Default)]
+pub(super) struct GroupView {
+    /// The brokers that list the group.
+    pub listed_by: Vec<NodeId>,
+    /// The listing shows no members, which saves a request.
+    pub is_listed_empty: bool,
+    pub members: Members,
+    /// Of all topics.
+    pub offsets: GroupOffsets,
+    /// None if the cluster stores no authors for the group, or was not asked.
+    pub authors: Option<BTreeMap<TopicPartition, OffsetAuthor>>,
+}
+
+#[derive(Default)]
+pub(super) struct Members {
+    /// The assigned topics of each member.
+    assigned: Vec<BTreeSet<String>>,
+    /// Each member may read any topic, as during a rebalance.
+    is_unclear: bool,
+    /// The members read a topic that the client may not describe. They count as one.
+    pub are_hidden: bool,
+}
+
+/// The requests that read and write a group's offsets.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum GroupKind {
+    #[default]
+    Classic,
+    /// A consumer or streams group of Kafka 4, which has settings.
+    Modern,
+    Share,
+}
+
+impl GroupView {
+    pub(super) fn add_listing(&mut self, listed: &ListedGroup) {
+        self.listed_by.push(listed.coordinator);
+        self.is_listed_empty = listed.state == "Empty";
+    }
+
+    pub(super) fn is_listed(&self) -> bool {
+        !self.listed_by.is_empty()
+    }
+
+    /// A broker that is cut off from its controller goes on answering with old offsets.
+    pub(super) fn has_rival_coordinator(&self) -> bool {
+        let answering = self.offsets.coordinator;
+        answering.is_some_and(|node| self.listed_by.iter().any(|other| *other != node))
+    }
+
+    /// The topics that the group has offsets or assignments for, with repeats.
+    pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
+        let partitions = self.offsets.commits.keys().chain(&self.offsets.unstable);
+        partitions.map(|at| &at.topic).chain(self.members.topics())
+    }
+}
+
+impl Members {
+    pub(super) async fn read(client: &Client, group: &str) -> Result<Self, ClientError> {
+        match client.describe_group(group).await {
+            Ok(described) => Ok(Self::of(&described)),
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Ok(Self {
+                assigned: vec![BTreeSet::new()],
+                is_unclear: true,
+                are_hidden: true,
+            }),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn of(described: &DescribedGroup) -> Self {
+        let members = described.members.iter();
+        let assigned: Vec<BTreeSet<_>> = members
+            .map(|member| member.assigned.iter().map(|at| at.topic.clone()).collect())
+            .collect();
+        Self {
+            is_unclear: described.state != "Stable" || assigned.iter().all(BTreeSet::is_empty),
+            assigned,
+            are_hidden: false,
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.assigned.len()
+    }
+
+    pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
+        self.assigned.iter().flatten()
+    }
+
+    /// The number of members that may read one of these topics.
+    pub(super) fn reader_count(&self, topics: &BTreeSet<String>) -> usize {
+        self.assigned
+            .iter()
+            .filter(|assigned| self.is_unclear || !assigned.is_disjoint(topics))
+            .count()
+    }
+}
+
+impl GroupKind {
+    pub(super) fn of(listed: &ListedGroup) -> Self {
+        match listed.kind.to_ascii_lowercase().as_str() {
+            "share" => Self::Share,
+            "consumer" | "streams" => Self::Modern,
+            _ => Self::Classic,
+        }
+    }
+
+    /// The offsets in the named partitions, or else in all. A group that doesn't exist has none.
+    pub(super) async fn read_offsets(
+        self,
+        client: &Client,
+        group: &str,
+        named: Option<&[TopicPartition]>,
+        isolation: Isolation,
+    ) -> Result<GroupOffsets, ClientError> {
+        let found = match self {
+            Self::Share => client.share_offsets(group, named).await,
+            Self::Classic | Self::Modern => client.group_offsets(group, named, isolation).await,
+        };
+        found.or_else(|error| match error.kind {
+            ClientKind::Broker(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(GroupOffsets::default()),
+            ClientKind::Unsupported | ClientKind::Broker(ErrorCode::UNSUPPORTED_VERSION)
+                if self == Self::Share =>
+            {
+                Ok(GroupOffsets::default())
+            }
+            _ => Err(error),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::PartitionIndex;
+    use corelog_client::DescribedMember;
+
+    use super::*;
+
+    #[test]
+    fn a_member_counts_unless_it_is_known_to_read_other_topics() {
+        for (state, topic, readers) in [
+            ("Stable", "t", 1),
+            ("Stable", "other", 0),
+            ("Reconciling", "other", 1),
+        ] {
+            let member = DescribedMember {
+                id: String::new(),
+                instance: None,
+                client: String::new(),
+                host: String::new(),
+                assigned: vec![TopicPartition::new(topic, PartitionIndex(0))],
+            };
+            let members = Members::of(&DescribedGroup {
+                state: state.into(),
+                kind: "consumer",
+                protocol: String::new(),
+                coordinator: NodeId(1),
+                members: vec![member],
+            });
+            let counts = (
+                members.count(),
+                members.reader_count(&["t".to_owned()].into()),
+            );
+            assert_eq!(counts, (1, readers), "{state} {topic}");
+        }
+    }
+
+    #[test]
+    fn the_answer_of_a_coordinator_does_not_count_if_another_broker_lists_the_group() {
+        let mut view = GroupView::default();
+        view.offsets.coordinator = Some(NodeId(1));
+        view.listed_by.push(NodeId(1));
+        assert!(!view.has_rival_coordinator());
+        view.listed_by.push(NodeId(2));
+        assert!(view.has_rival_coordinator());
+    }
+}
