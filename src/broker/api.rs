@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{
-    LeaderEpoch, LogIndex, Member, MirrorReport, NodeId, Offset, PartitionIndex, ProducerEpoch,
-    ProducerId, Term, TimestampMs, TopicId,
+    LeaderEpoch, LogIndex, Member, MirrorProgress, MirrorReport, NodeId, Offset, PartitionIndex,
+    ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
 };
 use corelog_consensus::Configuration;
 use corelog_record::BatchHeader;
@@ -80,6 +80,8 @@ pub struct MirrorPart {
     /// Trims the log up to here, at most to its end.
     pub log_start: Option<Offset>,
     pub report: Option<MirrorReport>,
+    /// Counts only with a report.
+    pub progress: Option<MirrorProgress>,
     /// None leaves it unchanged.
     pub detail: Option<Bytes>,
 }
@@ -114,6 +116,8 @@ pub enum Source {
     Leader,
     /// Any, also one that hears a little later what is committed (KIP-392).
     AnyCopy,
+    /// The leader's, with the deleted records that it holds for a mirror's way back.
+    WayBack,
 }
 
 #[derive(Clone, Debug)]

@@ -188,11 +188,11 @@ pub(crate) enum Sought {
     AtTime {
         group: GroupId,
         time: TimestampMs,
-        end: Offset,
+        offsets: Range<Offset>,
     },
     MaxTimestamp {
         group: GroupId,
-        end: Offset,
+        offsets: Range<Offset>,
     },
 }
 

@@ -112,6 +112,14 @@ impl Outside for Site {
         self.log.fill()
     }
 
+    fn bytes_below(&self, group: GroupId, offset: Offset) -> u64 {
+        self.log.bytes_below(group, offset)
+    }
+
+    fn free_disk_percent(&self) -> u64 {
+        self.log.free_disk_percent()
+    }
+
     fn is_short(&self) -> bool {
         self.log.is_short()
     }

@@ -121,6 +121,8 @@ pub struct BrokerSettings {
     pub producer_id_expiration: Duration,
     /// How often a compacted partition is looked at.
     pub compaction_backoff: Duration,
+    /// How long records are kept for a mirror's other cluster while it makes no progress.
+    pub mirror_hold: Duration,
     /// What was written within this time is not deleted by its age.
     pub retention_interval: Duration,
     /// Compressed batches are read before they are stored.
@@ -250,6 +252,7 @@ impl BrokerSettings {
             },
             producer_id_expiration: millis(long("producer.id.expiration.ms")),
             compaction_backoff: millis(long("log.cleaner.backoff.ms")),
+            mirror_hold: millis(long("mirror.hold.ms")),
             retention_interval: millis(long("log.retention.check.interval.ms")),
             checks_compressed: text("corelog.compressed.check.enable") == "true",
             each_group: GroupSettings::resolve(&Configs::new(), layers),

@@ -1,7 +1,7 @@
 //! The committed state of producers as bytes, kept beside the segments. *The checkpoint* in the formats
 //! has the table.
 //!
-//! Version 3 is written, or version 4 if tagged sections follow it. A control entry is one such section.
+//! Version 3 is written, or version 4 if tagged sections follow it. They are those of control entries.
 //!
 //! Version 2 does not say which producers were forgotten, what a crash has taken,
 //! how many records were written before the batches that it names, and when a producer wrote last: whatever it leaves
@@ -11,18 +11,16 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use corelog_base::{Offset, ProducerEpoch, ProducerId, Role, TimestampMs};
+use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::forgotten::{Forgotten, RANGES_MAX};
 use crate::producer::{AHEAD_MAX, Appended, BATCHES_MAX, Producer};
 use crate::producers::Known;
-use crate::{Aborted, AbortedIndex, Aside, Producers, RoleState};
+use crate::{Aborted, AbortedIndex, Aside, ControlSections, MirrorFacts, Producers};
 
 const VERSION: u8 = 3;
 /// Only for partitions that have had a control entry, so older brokers can read all others.
 const VERSION_WITH_SECTIONS: u8 = 4;
-const TAG_ROLE: u8 = 1;
-const ROLE_BYTES: u32 = 29;
 /// From this version on, transactions are told.
 const TRANSACTIONS_VERSION_MIN: u8 = 2;
 
@@ -33,10 +31,16 @@ pub struct RestoreError;
 impl Producers {
     pub fn checkpoint(&self) -> Bytes {
         let mut out = BytesMut::new();
-        let has_role = self.role.generation > 0;
-        out.put_u8(match has_role {
-            true => VERSION_WITH_SECTIONS,
-            false => VERSION,
+        let sections = ControlSections {
+            role: Some(self.role).filter(|role| role.generation > 0),
+            facts: Some(self.facts).filter(|facts| *facts != MirrorFacts::default()),
+            hidden_below: self.hidden_below,
+        };
+        let sections = sections.encode();
+        out.put_u8(if sections.is_empty() {
+            VERSION
+        } else {
+            VERSION_WITH_SECTIONS
         });
         out.put_u8(self.forgotten.ranges().len() as u8);
         for ids in self.forgotten.ranges() {
@@ -60,9 +64,7 @@ impl Producers {
             out.put_i64_le(file.first.0);
             out.put_i64_le(file.last.0);
         }
-        if has_role {
-            out.put_slice(&self.role.entry());
-        }
+        out.put_slice(&sections);
         out.freeze()
     }
 
@@ -113,52 +115,17 @@ impl Producers {
                 });
             }
         }
-        let role = match written {
-            VERSION_WITH_SECTIONS => RoleState::parse(input.0)?,
-            _ if input.0.is_empty() => RoleState::default(),
+        let sections = match written {
+            VERSION_WITH_SECTIONS => ControlSections::parse(input.0)?,
+            _ if input.0.is_empty() => ControlSections::default(),
             _ => return Err(RestoreError),
         };
         let mut producers = Self::of(committed, aborted, forgotten);
-        (producers.torn, producers.role) = (torn, role);
+        producers.torn = torn;
+        producers.role = sections.role.unwrap_or_default();
+        producers.facts = sections.facts.unwrap_or_default();
+        producers.hidden_below = sections.hidden_below;
         Ok(producers)
-    }
-}
-
-impl RoleState {
-    /// The data of its control entry.
-    pub fn entry(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        out.put_u8(TAG_ROLE);
-        out.put_u32_le(ROLE_BYTES);
-        out.put_u8(self.role as u8);
-        out.put_u32_le(self.generation);
-        for offset in [
-            Some(self.offset),
-            self.promotion_offset,
-            self.producers_from,
-        ] {
-            out.put_i64_le(offset.map_or(-1, |offset| offset.0));
-        }
-        out.freeze()
-    }
-
-    /// The reverse of [`RoleState::entry`].
-    ///
-    /// # Errors
-    /// If the bytes are something else.
-    pub fn parse(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let mut input = Input(bytes);
-        if (input.u8()?, input.u32()?) != (TAG_ROLE, ROLE_BYTES) {
-            return Err(RestoreError);
-        }
-        let state = Self {
-            role: Role::of_number(input.u8()?).ok_or(RestoreError)?,
-            generation: input.u32()?,
-            offset: Offset(input.i64()?),
-            promotion_offset: input.offset()?,
-            producers_from: input.offset()?,
-        };
-        input.0.is_empty().then_some(state).ok_or(RestoreError)
     }
 }
 
@@ -230,7 +197,7 @@ fn producer(input: &mut Input<'_>, version: u8, now: TimestampMs) -> Result<Know
 }
 
 /// Reads a checkpoint; every read is bounded by the bytes that remain.
-struct Input<'a>(&'a [u8]);
+pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
 
 impl Input<'_> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N], RestoreError> {
@@ -239,7 +206,7 @@ impl Input<'_> {
         Ok(*head)
     }
 
-    fn u8(&mut self) -> Result<u8, RestoreError> {
+    pub(crate) fn u8(&mut self) -> Result<u8, RestoreError> {
         Ok(self.take::<1>()?[0])
     }
 
@@ -247,7 +214,7 @@ impl Input<'_> {
         Ok(i16::from_le_bytes(self.take()?))
     }
 
-    fn u32(&mut self) -> Result<u32, RestoreError> {
+    pub(crate) fn u32(&mut self) -> Result<u32, RestoreError> {
         Ok(u32::from_le_bytes(self.take()?))
     }
 
@@ -255,12 +222,12 @@ impl Input<'_> {
         Ok(i32::from_le_bytes(self.take()?))
     }
 
-    fn i64(&mut self) -> Result<i64, RestoreError> {
+    pub(crate) fn i64(&mut self) -> Result<i64, RestoreError> {
         Ok(i64::from_le_bytes(self.take()?))
     }
 
     /// -1 is none.
-    fn offset(&mut self) -> Result<Option<Offset>, RestoreError> {
+    pub(crate) fn offset(&mut self) -> Result<Option<Offset>, RestoreError> {
         let offset = self.i64()?;
         Ok((offset >= 0).then_some(Offset(offset)))
     }

@@ -8,8 +8,10 @@ mod aborted;
 mod checkpoint;
 #[cfg(test)]
 mod client_test;
+mod control;
 mod epochs;
 mod forgotten;
+mod mirror_facts;
 mod partition;
 mod producer;
 mod producers;
@@ -22,7 +24,9 @@ mod waiters;
 
 pub use aborted::{Aborted, AbortedIndex, Aside};
 pub use checkpoint::RestoreError;
+pub use control::ControlSections;
 pub use epochs::{EpochEnd, Epochs};
+pub use mirror_facts::{LevelTime, MirrorFacts};
 pub use partition::{Accepted, Admission, Origin, Partition, Refusal};
 pub use producer::{End, MarkerEpoch, Sequenced, Standing, Verdict, Verified};
 pub use producers::{ProducerInfo, Producers};

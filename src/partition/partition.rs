@@ -6,7 +6,8 @@ use corelog_base::{
 use corelog_record::{BatchHeader, EndMarker};
 
 use crate::{
-    Aborted, End, Epochs, MarkerEpoch, Producers, RoleState, Sequenced, Standing, Verdict, Verified,
+    Aborted, ControlSections, End, Epochs, MarkerEpoch, MirrorFacts, Producers, RoleState,
+    Sequenced, Standing, Verdict, Verified,
 };
 
 /// Who gives a batch to the leader.
@@ -113,8 +114,18 @@ impl Partition {
         }
     }
 
+    /// The first offset that is stored.
     pub fn log_start(&self) -> Offset {
         self.log_start
+    }
+
+    /// The log start for clients. Records below it stay only for a mirror's way back.
+    pub fn visible_start(&self) -> Offset {
+        self.producers
+            .hidden_below
+            .map_or(self.log_start, |offset| {
+                offset.min(self.high_watermark).max(self.log_start)
+            })
     }
 
     pub fn high_watermark(&self) -> Offset {
@@ -221,12 +232,28 @@ impl Partition {
         Some(next)
     }
 
-    /// A role entry is committed. Called in log order with the batches, at every replica.
-    pub fn commit_role(&mut self, role: RoleState) {
-        self.producers.commit_role(role);
-        if let Some(leading) = &mut self.leading {
-            leading.changes_role = false;
+    /// Whether this leader has proposed a role entry that is not committed yet.
+    pub fn is_changing_role(&self) -> bool {
+        self.leading.is_some_and(|leading| leading.changes_role)
+    }
+
+    /// The committed facts.
+    pub fn mirror_facts(&self) -> &MirrorFacts {
+        &self.producers.facts
+    }
+
+    /// Applies a committed control entry. Called in log order with the batches, at every replica.
+    pub fn commit_control(&mut self, sections: &ControlSections) {
+        if let Some(role) = sections.role {
+            self.producers.commit_role(role);
+            if let Some(leading) = &mut self.leading {
+                leading.changes_role = false;
+            }
         }
+        if let Some(facts) = sections.facts {
+            self.producers.facts = facts;
+        }
+        self.producers.hidden_below = self.producers.hidden_below.max(sections.hidden_below);
     }
 
     /// Whether a batch may be appended, and where.

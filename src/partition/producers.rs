@@ -12,7 +12,9 @@ use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::forgotten::Forgotten;
 use crate::producer::{Lost, Producer, Sequenced};
-use crate::{Aborted, AbortedIndex, End, MarkerEpoch, RoleState, Standing, Verdict, Verified};
+use crate::{
+    Aborted, AbortedIndex, End, MarkerEpoch, MirrorFacts, RoleState, Standing, Verdict, Verified,
+};
 
 /// How many producers a partition remembers. Above it the one that wrote longest ago is
 /// forgotten, as if it had expired.
@@ -23,6 +25,8 @@ const EXPIRED_MAX: usize = 10_000;
 pub(crate) const OPEN_MAX: usize = 100_000;
 /// Two batches of a producer within so many milliseconds count as one for its age.
 const AGE_STEP_MS: i64 = 1000;
+/// The generation at which a topic that was created as a mirror gets its first local producers.
+const FIRST_PROMOTION: u32 = 2;
 
 /// What DescribeProducers tells of one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +68,9 @@ pub struct Producers {
     pub(crate) torn: Offset,
     /// Says which cluster's producers these are. It goes wherever their checkpoint goes.
     pub(crate) role: RoleState,
+    pub(crate) facts: MirrorFacts,
+    /// See [`crate::ControlSections::hidden_below`].
+    pub(crate) hidden_below: Option<Offset>,
 }
 
 impl Known {
@@ -196,13 +203,25 @@ impl Producers {
 
     /// A role entry is committed. The end of a promotion forgets all producers, because both clusters count ids from 0: a
     /// local producer's first batch would pass for a duplicate.
+    ///
+    /// Only this cluster's producers count as forgotten, so that one which was idle meanwhile goes on
+    /// with its sequence. Any other must begin at 0, or its retries could overtake each other.
     pub(crate) fn commit_role(&mut self, role: RoleState) {
+        if role.is_foreign() && !self.role.is_foreign() {
+            for id in self.committed.keys() {
+                self.forgotten.add(id.0..id.0.saturating_add(1));
+            }
+        }
         if role.producers_from == Some(role.offset) {
             let before = std::mem::take(self);
             self.aborted = before.aborted;
+            self.facts = before.facts;
+            self.hidden_below = before.hidden_below;
             // A restart may know already of a loss behind this entry.
             if before.torn >= role.offset {
                 (self.forgotten, self.torn) = (before.forgotten, before.torn);
+            } else if role.generation > FIRST_PROMOTION {
+                self.forgotten = before.forgotten;
             }
         }
         self.role = role;
@@ -281,7 +300,9 @@ impl Producers {
         if let Some(known) = self.committed.remove(&id) {
             self.idle.remove(&(known.appended, id));
         }
-        self.forgotten.add(id.0..id.0.saturating_add(1));
+        if !self.role.is_foreign() {
+            self.forgotten.add(id.0..id.0.saturating_add(1));
+        }
     }
 
     /// Proposals were dropped or cut off: what is committed is all that is known.
@@ -340,9 +361,13 @@ impl Producers {
             known.state.transaction = Some(lost.first);
         }
         let (forgotten, torn) = (std::mem::take(&mut self.forgotten), self.torn);
-        let role = self.role.cut(end);
-        *self = Self::of(committed, aborted, forgotten);
-        (self.torn, self.role) = (torn, role);
+        *self = Self {
+            torn,
+            role: self.role.cut(end),
+            facts: self.facts.cut(end),
+            hidden_below: self.hidden_below.map(|offset| offset.min(end)),
+            ..Self::of(committed, aborted, forgotten)
+        };
         lost_aborts
     }
 

@@ -453,7 +453,7 @@ fn propose(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
 fn produced(replica: &Replica, base: Offset, append_time: TimestampMs) -> Produced {
     Produced {
         base,
-        log_start: replica.partition.log_start(),
+        log_start: replica.partition.visible_start(),
         append_time,
     }
 }

@@ -5,12 +5,13 @@ use std::time::Duration;
 use corelog_base::{Entry, EntryKind, LeaderEpoch, LogIndex, Offset, Role, TimestampMs};
 use corelog_consensus::In;
 use corelog_coordinator::{Marker, Producer};
-use corelog_partition::RoleState;
+use corelog_partition::ControlSections;
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::append::{CommitWait, has_in_sync, settle_doubt};
 use super::cx::{Cx, News};
 use super::deletion::compaction_bound;
+use super::mirror_hold::must_hide;
 use super::replica::{Replica, TrimWait, check_leads};
 use super::restore::{END_LOST, says_end_lost};
 use super::{role, uncommitted};
@@ -37,7 +38,9 @@ impl Replica {
         let (mut bytes, mut has_role) = (0, false);
         for entry in entries {
             bytes += entry.data.len() as u64;
-            has_role |= entry.kind == EntryKind::Control;
+            has_role |= entry.kind == EntryKind::Control
+                && ControlSections::parse(&entry.data)
+                    .is_ok_and(|sections| sections.role.is_some());
             if let Err(why) = commit(self, entry, now, cx) {
                 return self.fail(why, cx);
             }
@@ -64,12 +67,20 @@ impl Replica {
     /// watermark.
     pub(crate) fn trim(&mut self, trim: ItemId, before: Option<Offset>, cx: &mut Cx<'_>) {
         match trim_target(self, before, cx) {
-            Ok(start) if start > self.partition.log_start() => {
+            Ok(start) if start > self.partition.visible_start() => {
                 if self.trims.len() >= TRIMS_MAX {
                     return cx.tell(News::Trimmed(trim, Err(Error::NotEnoughReplicas)));
                 }
                 self.trims.push(TrimWait { start, trim });
-                propose_start(self, start, cx);
+                if must_hide(self, start, cx) {
+                    let sections = ControlSections {
+                        hidden_below: Some(start),
+                        ..ControlSections::default()
+                    };
+                    propose_control(self, &sections, cx);
+                } else {
+                    propose_start(self, start, cx);
+                }
             }
             known => cx.tell(News::Trimmed(trim, known)),
         }
@@ -155,7 +166,7 @@ fn commit(
             }
         }
         EntryKind::Members => {}
-        EntryKind::Control => commit_control(replica, entry)?,
+        EntryKind::Control => commit_control(replica, entry, cx)?,
         EntryKind::LogStart => {
             let bytes: [u8; 8] = entry
                 .data
@@ -179,12 +190,20 @@ fn commit(
     Ok(())
 }
 
-fn commit_control(replica: &mut Replica, entry: &Entry) -> std::result::Result<(), String> {
+fn commit_control(
+    replica: &mut Replica,
+    entry: &Entry,
+    cx: &mut Cx<'_>,
+) -> std::result::Result<(), String> {
     let malformed = |_| format!("the control entry at index {} is malformed", entry.index);
-    let role = RoleState::parse(&entry.data).map_err(malformed)?;
+    let sections = ControlSections::parse(&entry.data).map_err(malformed)?;
     if entry.index > replica.checkpointed {
-        replica.partition.commit_role(role);
+        replica.partition.commit_control(&sections);
     }
+    if let Some(feed) = &mut replica.feed {
+        feed.note_commit(&sections);
+    }
+    answer_trims(replica, cx);
     Ok(())
 }
 
@@ -240,7 +259,12 @@ fn start_moved(replica: &mut Replica, start: Offset, cx: &mut Cx<'_>) {
     if replica.partition.trim(start) {
         shorten_log(replica, cx);
     }
-    let start = replica.partition.log_start();
+    answer_trims(replica, cx);
+}
+
+/// Answers the DeleteRecords requests whose records clients can no longer read.
+fn answer_trims(replica: &mut Replica, cx: &mut Cx<'_>) {
+    let start = replica.partition.visible_start();
     for wait in replica.trims.extract_if(.., |wait| wait.start <= start) {
         cx.tell(News::Trimmed(wait.trim, Ok(start)));
     }
@@ -271,7 +295,7 @@ fn trim_target(replica: &Replica, before: Option<Offset>, cx: &Cx<'_>) -> Result
     }
     replica.check_health()?;
     let partition = &replica.partition;
-    let (start, end) = (partition.log_start(), partition.high_watermark());
+    let (start, end) = (partition.visible_start(), partition.high_watermark());
     let target = before.unwrap_or(end);
     if target > end || target < Offset(0) {
         return Err(Error::OffsetOutOfRange { start, end });
@@ -289,4 +313,14 @@ pub(super) fn propose_start(replica: &Replica, start: Offset, cx: &mut Cx<'_>) {
     let at = replica.partition.next_offset();
     let data = bytes::Bytes::copy_from_slice(&start.0.to_le_bytes());
     cx.propose(replica.assigned.group, EntryKind::LogStart, at, data);
+}
+
+pub(super) fn propose_control(replica: &Replica, sections: &ControlSections, cx: &mut Cx<'_>) {
+    let at = replica.partition.next_offset();
+    cx.propose(
+        replica.assigned.group,
+        EntryKind::Control,
+        at,
+        sections.encode(),
+    );
 }

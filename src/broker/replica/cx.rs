@@ -32,6 +32,8 @@ pub(crate) trait Outside {
     fn shorten_loan(&self, group: GroupId);
     fn compacted_upto(&self, group: GroupId) -> Offset;
     fn settled_upto(&self, group: GroupId) -> Offset;
+    fn bytes_below(&self, group: GroupId, offset: Offset) -> u64;
+    fn free_disk_percent(&self) -> u64;
     fn is_short(&self) -> bool;
     fn fill(&self) -> Fill;
 }

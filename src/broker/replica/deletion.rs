@@ -22,6 +22,9 @@ use corelog_log::Ages;
 
 use super::commit::propose_start;
 use super::cx::Cx;
+use super::mirror_hold::{
+    limit_retention, limit_to_way_back, note_removal, purge_start, review_hold,
+};
 use super::replica::Replica;
 use super::write_times::Look;
 
@@ -37,18 +40,26 @@ pub(crate) struct Permit {
 pub(crate) struct Deletion {
     /// The start that retention asks for, and the ages that it went by.
     retention: Option<(Offset, Ages)>,
+    /// Records below were hidden by DeleteRecords, and the way back no longer needs them.
+    purge: Option<Offset>,
     /// Records below may be compacted.
     compaction: Option<Offset>,
 }
 
 /// Step 3. The permit must have been asked for after the deletion was noted.
 pub(crate) fn delete(replica: &mut Replica, noted: Deletion, permit: Permit, cx: &mut Cx<'_>) {
-    if let Some((bound, ages)) = noted.retention.filter(|_| may_propose(replica)) {
+    if may_propose(replica) {
         let now = permit.time;
-        if let Some(start) = retention_start(replica, &Ages { now, ..ages }, cx)
-            && bound > replica.partition.log_start()
+        let retention = noted.retention.and_then(|(bound, ages)| {
+            let wanted = retention_start(replica, &Ages { now, ..ages }, cx)?;
+            Some(limit_retention(replica, wanted, now, cx).min(bound))
+        });
+        let purge = noted.purge.min(purge_start(replica, now, cx));
+        if let Some(start) = retention.max(purge)
+            && start > replica.partition.log_start()
         {
-            propose_start(replica, start.min(bound), cx);
+            note_removal(replica, start, cx);
+            propose_start(replica, start, cx);
         }
     }
     if let Some(bound) = noted.compaction.filter(|_| may_compact(replica)) {
@@ -57,18 +68,25 @@ pub(crate) fn delete(replica: &mut Replica, noted: Deletion, permit: Permit, cx:
 }
 
 /// Step 1. None if there is nothing to delete.
-pub(super) fn note(replica: &mut Replica, look: Look, cx: &Cx<'_>) -> Option<Deletion> {
+pub(super) fn note(replica: &mut Replica, look: Look, cx: &mut Cx<'_>) -> Option<Deletion> {
     let mut retention = None;
+    let mut purge = None;
     if replica.takes_appends() {
         let end = replica.partition.high_watermark();
         let ages = replica.upkeep.written.look(end, look, cx.outside.wall());
-        retention = retention_start(replica, &ages, cx).map(|start| (start, ages));
+        let wanted = retention_start(replica, &ages, cx);
+        review_hold(replica, wanted, look.wall, cx);
+        retention = wanted
+            .map(|wanted| (limit_retention(replica, wanted, look.wall, cx), ages))
+            .filter(|(start, _)| *start > replica.partition.log_start());
+        purge = purge_start(replica, look.wall, cx);
     }
     let backoff = cx.image.broker_settings().compaction_backoff;
     let is_due = may_compact(replica) && look.now.since(replica.upkeep.compaction_asked) >= backoff;
     let compaction = is_due.then(|| replica.partition.last_stable());
-    (retention.is_some() || is_due).then_some(Deletion {
+    (retention.is_some() || purge.is_some() || is_due).then_some(Deletion {
         retention,
+        purge,
         compaction,
     })
 }
@@ -102,7 +120,12 @@ fn compact(replica: &mut Replica, noted: Offset, permit: Permit, cx: &mut Cx<'_>
     let compacted = cx.outside.compacted_upto(group);
     replica.partition.producers_mut().trim(compacted);
     // The log may be another one by now.
-    let upto = agree_on_bound(replica, noted.min(replica.partition.last_stable()), cx);
+    let mut permitted = noted.min(replica.partition.last_stable());
+    // A follower stays below its leader's bound, which includes the hold.
+    if replica.partition.leading().is_some() || replica.assigned.is_lone() {
+        permitted = limit_to_way_back(replica, permitted, permit.time, cx);
+    }
+    let upto = agree_on_bound(replica, permitted, cx);
     if !cx.consensus.rebuilds_follower(group) {
         cx.outside.shorten_loan(group);
     }

@@ -1,9 +1,11 @@
 //! What a leader knows of the mirror process, in memory only, and whether it takes a part of MirrorAppend.
 
 use bytes::Bytes;
-use corelog_base::{MirrorReport, MirrorStanding, Monotonic, Role};
+use corelog_base::{MirrorHold, MirrorReport, MirrorStanding, Monotonic, Role};
+use corelog_partition::ControlSections;
 
-use super::cx::Cx;
+use super::cx::{Cx, Outside};
+use super::mirror_facts::{FactsTracker, age, last_level, latest_facts, note_report};
 use super::replica::{Replica, check_leads};
 use super::role::target;
 use crate::api::{MirrorEnds, MirrorHolder, MirrorPart};
@@ -15,12 +17,27 @@ pub(super) struct Feed {
     holder: Option<(MirrorHolder, Monotonic)>,
     report: Option<(MirrorReport, Monotonic)>,
     detail: Option<(Bytes, Monotonic)>,
+    pub(super) facts: Option<FactsTracker>,
+    /// As of the last round of upkeep.
+    pub(super) hold: Option<MirrorHold>,
 }
 
 impl Feed {
     /// A report is about one role.
     pub(super) fn forget_report(&mut self) {
         self.report = None;
+    }
+
+    /// Takes note of a committed control entry. A new role begins with the facts of its entry.
+    pub(super) fn note_commit(&mut self, sections: &ControlSections) {
+        if sections.role.is_some() {
+            self.facts = None;
+            self.hold = None;
+        } else if let Some(tracker) = &mut self.facts
+            && sections.facts.is_some()
+        {
+            tracker.note_commit();
+        }
     }
 
     fn claim(&mut self, holder: &MirrorHolder, now: Monotonic) -> Result<()> {
@@ -42,7 +59,7 @@ impl Replica {
         &mut self,
         holder: &MirrorHolder,
         part: &mut MirrorPart,
-        cx: &Cx<'_>,
+        cx: &mut Cx<'_>,
     ) -> Result<MirrorEnds> {
         check_leads(self, cx.node)?;
         self.check_health()?;
@@ -54,6 +71,7 @@ impl Replica {
         let is_current = target.generation == part.generation;
         let writes = !part.batches.is_empty() || part.log_start.is_some();
         let state = self.partition.role();
+        let has_followed = state.generation == part.generation;
         let is_mirror = (state.role, state.generation) == (Role::Mirror, part.generation);
         if writes && !(is_current && is_mirror) {
             return Err(Error::Mirror(MirrorRefusal::Role));
@@ -65,11 +83,14 @@ impl Replica {
         if holder.id != 0 {
             feed.claim(holder, now)?;
         }
-        if let Some(report) = part.report.take().filter(|_| is_current) {
-            feed.report = Some((report, now));
-        }
         if let Some(detail) = part.detail.take() {
             feed.detail = Some((detail, now));
+        }
+        if let Some(report) = part.report.take().filter(|_| is_current) {
+            if has_followed {
+                note_report(self, &report, part.progress, cx);
+            }
+            self.feed.get_or_insert_default().report = Some((report, now));
         }
         // Each batch is checked too. But the later batches of a misplaced part must not fit by chance.
         let end = self.batches.mirrored_end();
@@ -86,7 +107,9 @@ impl Replica {
     }
 
     /// It is current only on a leader that knows what is committed.
-    pub(crate) fn mirror_standing(&self, now: Monotonic) -> MirrorStanding {
+    pub(crate) fn mirror_standing(&self, outside: &dyn Outside) -> MirrorStanding {
+        let now = outside.now();
+        let wall = outside.wall();
         let (state, feed) = (self.partition.role(), self.feed.as_deref());
         let report = feed.and_then(|feed| feed.report.clone());
         let detail = feed.and_then(|feed| feed.detail.clone());
@@ -95,12 +118,14 @@ impl Replica {
             generation: state.generation,
             role_offset: state.offset,
             promotion_offset: state.promotion_offset,
-            log_start: self.partition.log_start(),
+            log_start: self.partition.visible_start(),
             last_stable: self.partition.last_stable(),
             end: self.partition.high_watermark(),
             report: report.map(|(report, at)| (report, now.since(at))),
             detail: detail.map(|(detail, at)| (detail, now.since(at))),
-            ..MirrorStanding::default()
+            last_level: last_level(self, wall),
+            promotion_age: latest_facts(self).promoted_at.map(|time| age(time, wall)),
+            hold: feed.and_then(|feed| feed.hold),
         }
     }
 }

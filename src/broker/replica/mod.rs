@@ -12,6 +12,8 @@ mod cx;
 mod deletion;
 mod leadership;
 mod mirror;
+mod mirror_facts;
+mod mirror_hold;
 mod offsets;
 mod patience;
 mod read;

@@ -47,10 +47,14 @@ impl Reader<'_> {
         let follows = share.source == Source::AnyCopy && follows(self.replica);
         self.may_read(item.leader_epoch, follows)?;
         let partition = &self.replica.partition;
-        let (start, end) = (partition.log_start(), partition.high_watermark());
+        let start = match share.source {
+            Source::WayBack => partition.log_start(),
+            Source::Leader | Source::AnyCopy => partition.visible_start(),
+        };
+        let end = partition.high_watermark();
         let fetched = Fetched {
             high_watermark: end,
-            last_stable: partition.last_stable(),
+            last_stable: partition.last_stable().max(start),
             log_start: start,
             ..Fetched::default()
         };
@@ -156,8 +160,8 @@ impl Reader<'_> {
     /// offset.
     pub(crate) fn failed(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
         let partition = &self.replica.partition;
-        let (start, end) = (partition.log_start(), partition.high_watermark());
-        match from.is_some_and(|from| from < start) {
+        let (start, end) = (partition.visible_start(), partition.high_watermark());
+        match from.is_some_and(|from| from < partition.log_start()) {
             true => Error::OffsetOutOfRange { start, end },
             false => Error::Storage(error.to_string()),
         }
@@ -208,9 +212,10 @@ impl Reader<'_> {
         self.check_knows(item.leader_epoch)?;
         let group = item.group;
         let partition = &self.replica.partition;
+        let start = partition.visible_start();
         let end = match item.isolation {
             Isolation::Uncommitted => partition.high_watermark(),
-            Isolation::Committed => partition.last_stable(),
+            Isolation::Committed => partition.last_stable().max(start),
         };
         let found = |offset: Offset, epoch: Option<LeaderEpoch>| {
             Sought::Known(Ok(OffsetFound {
@@ -222,13 +227,19 @@ impl Reader<'_> {
         Ok(match item.query {
             OffsetQuery::Latest => found(end, partition.leading()),
             OffsetQuery::Earliest | OffsetQuery::EarliestLocal => {
-                let start = partition.log_start();
                 let epoch = partition.epochs().at(start).or(partition.leading());
                 found(start, epoch)
             }
             OffsetQuery::LatestTiered => Sought::Known(Ok(OffsetFound::NONE)),
-            OffsetQuery::AtTime(time) => Sought::AtTime { group, time, end },
-            OffsetQuery::MaxTimestamp => Sought::MaxTimestamp { group, end },
+            OffsetQuery::AtTime(time) => Sought::AtTime {
+                group,
+                time,
+                offsets: start..end,
+            },
+            OffsetQuery::MaxTimestamp => Sought::MaxTimestamp {
+                group,
+                offsets: start..end,
+            },
         })
     }
 
@@ -264,7 +275,7 @@ impl Reader<'_> {
 
     pub(crate) fn mirror_standing(&self) -> Result<MirrorStanding> {
         self.check_knows(None)?;
-        Ok(self.replica.mirror_standing(self.outside.now()))
+        Ok(self.replica.mirror_standing(self.outside))
     }
 
     /// The idempotent producers that the partition remembers. As in Kafka, a follower tells what it has applied.

@@ -6,7 +6,7 @@ use corelog_base::{
     TimestampMs,
 };
 use corelog_log::{Checkpoint, Position, RestoredGroup};
-use corelog_partition::{Aborted, Epochs, Partition, Producers, RoleState};
+use corelog_partition::{Aborted, ControlSections, Epochs, Partition, Producers};
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::replica::Replica;
@@ -283,9 +283,9 @@ fn remember(
         {
             partition.remember(&header, marker, now);
         } else if entry.kind == EntryKind::Control
-            && let Ok(role) = RoleState::parse(&entry.data)
+            && let Ok(sections) = ControlSections::parse(&entry.data)
         {
-            partition.commit_role(role);
+            partition.commit_control(&sections);
         }
     }
 }

@@ -5,7 +5,9 @@ use corelog_base::{
     ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
 };
 use corelog_log::{Checkpoint, CorruptRange, JournalId, Position, RestoredGroup};
-use corelog_partition::{Admission, Origin, Partition, Refusal, RoleState, Verified};
+use corelog_partition::{
+    Admission, ControlSections, Origin, Partition, Refusal, RoleState, Verified,
+};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, EndMarker, ProducerState};
 
 use super::restore::{Kept, Restored, checkpoint_without, read_only};
@@ -472,7 +474,11 @@ fn a_start_does_not_revive_the_producers_before_a_promotion() {
         index: LogIndex(2),
         kind: EntryKind::Control,
         base_offset: end,
-        data: role.entry(),
+        data: ControlSections {
+            role: Some(role),
+            ..ControlSections::default()
+        }
+        .encode(),
         ..all[0].clone()
     });
     for checkpointed in [0, 1] {

@@ -3,11 +3,14 @@
 //! Batches wait while such an entry is uncommitted, and are judged by the log alone. So a leader with old metadata can't
 //! splice two histories.
 
-use corelog_base::{EntryKind, MirrorTarget, Role};
+use corelog_base::{MirrorTarget, Role};
 use corelog_cluster::Image;
+use corelog_partition::ControlSections;
 
+use super::commit::propose_control;
 use super::cx::Cx;
 use super::leadership::tell_all_readers;
+use super::mirror_facts::{latest_facts, stores_facts};
 use super::replica::Replica;
 use super::upkeep::abort;
 use crate::Error;
@@ -21,8 +24,13 @@ pub(crate) fn follow_target(replica: &mut Replica, cx: &mut Cx<'_>) {
         return;
     };
     if let Some(next) = replica.partition.propose_role(target) {
-        let group = replica.assigned.group;
-        cx.propose(group, EntryKind::Control, next.offset, next.entry());
+        let facts = latest_facts(replica).for_role(&next, cx.outside.wall());
+        let sections = ControlSections {
+            role: Some(next),
+            facts: stores_facts(replica, cx).then_some(facts),
+            hidden_below: None,
+        };
+        propose_control(replica, &sections, cx);
     } else if replica.partition.role().role == Role::Promoting {
         let open = replica.partition.producers().in_transaction().collect();
         abort(replica, open, cx);

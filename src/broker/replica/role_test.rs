@@ -173,6 +173,22 @@ fn a_snapshot_from_within_or_after_a_promotion_ends_promoted() {
 }
 
 #[test]
+fn only_a_local_producer_goes_on_with_its_sequence_after_a_drill() {
+    let mut bench = Bench::new(1);
+    create(&mut bench);
+    bench.lead();
+    assert_eq!(write(&mut bench, batch(0, 5, 0)), Ok(0));
+    aim(&mut bench, Role::Mirror, 2);
+    let mut foreign = mirrored(batch(0, 6, 0), 1);
+    foreign.origin = Origin::Mirror { generation: 2 };
+    assert_eq!(write(&mut bench, foreign), Ok(1));
+    aim(&mut bench, Role::Writable, 3);
+    assert_eq!(write(&mut bench, batch(0, 5, 1)), Ok(2));
+    bench.append(batch(0, 6, 1));
+    assert_eq!(bench.replica.partition().next_offset(), Offset(3));
+}
+
+#[test]
 fn a_fence_lets_transactions_end_and_answers_retries() {
     let mut bench = Bench::new(1);
     create(&mut bench);
@@ -229,6 +245,7 @@ fn a_holder_ends_with_its_connection_or_after_silence() {
             batches: Vec::new(),
             log_start: None,
             report: None,
+            progress: None,
             detail: None,
         };
         let mut holds = false;

@@ -28,6 +28,7 @@ pub(super) struct Core {
     pub(super) refuses: Cell<Option<Kind>>,
     /// Of the budget for unsettled entries; None for more than any test takes.
     pub(super) free_bytes: Cell<Option<u64>>,
+    pub(super) used_disk_percent: Cell<u64>,
     pub(super) elapsed: Cell<Duration>,
     pub(super) committed: Cell<LogIndex>,
     pub(super) flushed_start: Cell<Offset>,
@@ -44,7 +45,7 @@ impl Outside for Core {
     }
 
     fn wall(&self) -> TimestampMs {
-        NOW
+        TimestampMs(NOW.0 + i64::try_from(self.elapsed.get().as_millis()).unwrap())
     }
 
     fn admit(&self, _log: Key, _bytes: u64) -> Result<(), LogError> {
@@ -101,6 +102,15 @@ impl Outside for Core {
             Some(Kind::DiskFull) => Fill::Reserve,
             _ => Fill::Free,
         }
+    }
+
+    /// Each record counts as one byte.
+    fn bytes_below(&self, _group: GroupId, offset: Offset) -> u64 {
+        offset.0.unsigned_abs()
+    }
+
+    fn free_disk_percent(&self) -> u64 {
+        100 - self.used_disk_percent.get()
     }
 
     fn is_short(&self) -> bool {
@@ -223,7 +233,9 @@ impl Bench {
                 continue;
             };
             self.last = self.last.next();
-            let header = BatchHeader::parse(&data).ok();
+            let header = BatchHeader::parse(&data)
+                .ok()
+                .filter(|_| kind == EntryKind::Batch);
             entries.push(Entry {
                 index: self.last,
                 term: self.term,

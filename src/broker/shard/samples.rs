@@ -39,7 +39,7 @@ impl Shard {
             key: replica.assigned.key,
             leads,
             is_in_sync: leads || behind.iter().all(|one| one.node != self.site.node),
-            log_start: replica.partition().log_start(),
+            log_start: replica.partition().visible_start(),
             high_watermark: replica.partition().high_watermark(),
             records_end: replica.records_end,
             size_bytes: log.bytes,

@@ -803,6 +803,14 @@ static DEFINITIONS: &[Definition] = &[
         Dynamic,
         DEFAULT_OF_TOPICS,
     ),
+    row(
+        "mirror.hold.ms",
+        Long,
+        Some("86400000"),
+        Check::Range(0, MAX),
+        Dynamic,
+        "How long records are kept for a mirror's other cluster while it makes no progress; 0 keeps none.",
+    ),
     told(
         "node.id",
         Int,

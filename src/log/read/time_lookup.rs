@@ -1,5 +1,7 @@
 //! Finding records by time, over segments and memory.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use corelog_base::{Entry, GroupId, Offset, TimestampMs};
 use corelog_record::records;
@@ -101,14 +103,24 @@ impl Log {
         time: TimestampMs,
         upto: Offset,
     ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
+        self.offset_at_time_within(group, time, Offset(0)..upto)
+    }
+
+    /// Searches as [`Log::offset_at_time`] does, among these offsets only.
+    pub fn offset_at_time_within(
+        &self,
+        group: GroupId,
+        time: TimestampMs,
+        offsets: Range<Offset>,
+    ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
         Box::pin(async move {
             loop {
                 let from = self.with(|c| c.group(group).map(|g| g.start.offset))?;
                 let sought = Sought {
                     group,
                     time,
-                    from,
-                    upto,
+                    from: from.max(offsets.start),
+                    upto: offsets.end,
                 };
                 let found = self.settled_read(group, async || self.seek(&sought).await);
                 let found = found.await;
@@ -216,26 +228,37 @@ impl Log {
         group: GroupId,
         upto: Offset,
     ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
+        self.max_timestamp_within(group, Offset(0)..upto)
+    }
+
+    /// Searches as [`Log::max_timestamp`] does, among these offsets only.
+    pub fn max_timestamp_within(
+        &self,
+        group: GroupId,
+        offsets: Range<Offset>,
+    ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
         Box::pin(async move {
             // Compaction may take the record between the two steps.
             let found = self.settled_read(group, async || {
-                let largest = self.largest(group, upto).await?;
+                let largest = self.largest(group, &offsets).await?;
                 if largest == TimestampMs::NONE {
                     return Ok(None);
                 }
-                self.offset_at_time(group, largest, upto).await
+                self.offset_at_time_within(group, largest, offsets.clone())
+                    .await
             });
             found.await
         })
     }
 
-    /// The largest timestamp of the records from the start up to `upto`.
-    async fn largest(&self, group: GroupId, upto: Offset) -> Result<TimestampMs, Error> {
+    /// The largest timestamp of the records that the log has at these offsets.
+    async fn largest(&self, group: GroupId, offsets: &Range<Offset>) -> Result<TimestampMs, Error> {
+        let upto = offsets.end;
         self.load_ends(group).await?;
         let (mut largest, parts, start, cut) = self.with(|c| {
             let state = c.group(group)?;
             let framing = Framing::of(group);
-            let start = state.start.offset;
+            let start = state.start.offset.max(offsets.start);
             let mut largest = TimestampMs::NONE;
             let mut parts = Vec::new();
             for segment in state.segments.list() {

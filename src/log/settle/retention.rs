@@ -210,6 +210,23 @@ impl Log {
         })
     }
 
+    /// The size of the segments that end at or below `offset`.
+    pub fn bytes_below(&self, group: GroupId, offset: Offset) -> u64 {
+        let is_below = |segment: &&SegmentMeta| {
+            segment
+                .end
+                .is_some_and(|end| end.last.next_offset <= offset)
+        };
+        self.with(|c| {
+            let segments = c
+                .groups
+                .get(&group)
+                .into_iter()
+                .flat_map(|state| state.segments.list());
+            segments.filter(is_below).map(|segment| segment.bytes).sum()
+        })
+    }
+
     /// The start that retention asks for, if it differs from the present one: the leader proposes
     /// it. A newest segment that is due is closed on the way, for the next time.
     pub fn retention(&self, group: GroupId, ages: &Ages) -> Option<LogStart> {

@@ -288,6 +288,19 @@ impl Log {
         self.with(|c| c.disk.fill)
     }
 
+    /// The free share of the disk as `df` counts it, without reserved blocks. It is 0 while the disk
+    /// takes no records, and 100 before the first measurement.
+    pub fn free_disk_percent(&self) -> u64 {
+        if self.fill() > Fill::Free {
+            return 0;
+        }
+        let percent = self.with(|c| c.disk.space).and_then(|space| {
+            let usable_bytes = space.total_bytes.saturating_sub(space.reserved_bytes);
+            space.free_bytes.checked_div(usable_bytes / 100)
+        });
+        percent.unwrap_or(100)
+    }
+
     /// How much more may be appended before the disk is [`Fill::Low`].
     pub fn bytes_until_low(&self) -> u64 {
         self.with(|c| match c.disk.estimate {

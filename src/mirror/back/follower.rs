@@ -43,6 +43,7 @@ pub async fn follow(
     }
     let (publish, partitions) = watch::channel(Partitions::new());
     let never = tokio::select! {
+        biased;
         never = keep_writers(&sides, topics, publish) => never,
         never = find_leaders(&sides.source, &partitions) => never,
         never = find_leaders(&sides.destination, &partitions) => never,

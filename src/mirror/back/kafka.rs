@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{NodeId, PartitionIndex, TimestampMs};
+use corelog_base::{MirrorCause, NodeId, PartitionIndex, TimestampMs};
 use corelog_client::{
     Client, Connection, Error as ClientError, MirroredTopic, TopicFilter, TopicPartition,
 };
@@ -85,7 +85,7 @@ pub(super) fn check_not_replaced(kafka: &Client, topic: &MirroredTopic) -> Resul
     let known = kafka.known();
     let found = known.topics.get(&topic.name);
     if found.is_some_and(|found| found.error.is_none() && found.id != topic.target.source) {
-        let why = "the source's topic was deleted and created again, so there is no way back to it. The records stay here";
+        let why = "the source's topic was deleted and created again, so there is no way back to it. The records stay here. End it with `corelog mirror end-reverse`";
         return Err(Error::new(Kind::Refused, why));
     }
     Ok(())
@@ -123,6 +123,20 @@ pub(super) fn wants_smaller(error: &Error, piece: &Piece) -> bool {
     piece.count > 1 && matches!(&error.kind, Kind::Client(error) if codes.contains(&error.code()))
 }
 
+/// Classifies a failure after which the way back tries again.
+pub(super) fn cause_of(error: &Error) -> MirrorCause {
+    let Kind::Client(error) = &error.kind else {
+        return MirrorCause::Other;
+    };
+    match error.code() {
+        Some(ErrorCode::INVALID_TIMESTAMP) => MirrorCause::TimestampRefused,
+        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+            MirrorCause::Forbidden
+        }
+        _ => MirrorCause::Other,
+    }
+}
+
 pub(super) fn at_kafka(error: ClientError) -> Error {
     let context = match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
@@ -137,7 +151,36 @@ pub(super) fn at_kafka(error: ClientError) -> Error {
         Some(ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT) => {
             "the way back needs message.format.version 0.11 or later on the source's topic"
         }
+        Some(ErrorCode::INVALID_TIMESTAMP) => {
+            "the way back needs wider limits in the source's settings message.timestamp.*.max.ms"
+        }
         _ => "write back to the source",
     };
     Error::of(error, context)
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::{MirrorReport, Role};
+
+    use super::*;
+
+    #[test]
+    fn a_refusal_by_kafka_is_reported_with_its_remedy() {
+        for (code, remedy) in [
+            (
+                ErrorCode::INVALID_TIMESTAMP,
+                "Raise message.timestamp.before.max.ms",
+            ),
+            (ErrorCode::TOPIC_AUTHORIZATION_FAILED, "needs Write"),
+        ] {
+            let error = at_kafka(ClientError::broker(code, None, "write"));
+            let report = MirrorReport {
+                cause: cause_of(&error),
+                message: error.to_string(),
+                ..MirrorReport::default()
+            };
+            assert!(report.explain(Role::Writable, "A").contains(remedy));
+        }
+    }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use corelog_base::{CopyState, MirrorReport, Offset};
+use corelog_base::{CopyState, MirrorCause, MirrorReport, Offset};
 use corelog_client::{MirrorAppend, MirrorEnds, MirroredTopic, TopicPartition};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -12,6 +13,8 @@ use super::hold::Hold;
 
 /// Beyond so many, the newest takes in later ends, which overstates the lag.
 const SEEN_ENDS_MAX: usize = 32;
+/// A partition that is behind and has written nothing for so long is not reported as running.
+const STALL_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Partition {
     pub at: TopicPartition,
@@ -36,6 +39,8 @@ struct State {
     /// The ends of corelog that have not gone back, and when each was first seen.
     seen: VecDeque<(Offset, Instant)>,
     report: MirrorReport,
+    /// When Kafka's end last moved.
+    advanced_at: Instant,
 }
 
 impl Partition {
@@ -46,6 +51,7 @@ impl Partition {
             promotion_offset: None,
             seen: VecDeque::new(),
             report: MirrorReport::default(),
+            advanced_at: Instant::now(),
         };
         state.doubt();
         Self {
@@ -97,6 +103,14 @@ impl Partition {
             report.lag = since.elapsed();
             report.lag_records = end.0.abs_diff(written.0);
         }
+        if report.state == CopyState::Running
+            && report.lag.min(state.advanced_at.elapsed()) >= STALL_MAX
+        {
+            report.state = CopyState::Retrying;
+            report.cause = MirrorCause::NoProgress;
+            report.message =
+                "no record goes back: a transaction is open, or Kafka is slow".to_owned();
+        }
         MirrorAppend {
             topic: state.topic.id,
             partition: self.at.partition,
@@ -115,6 +129,8 @@ impl Partition {
         let mut state = self.state();
         let before = state.held.take().map(|(hold, _)| hold);
         let Some(ends) = ends else {
+            // Another process may go on from here, and the leader holds records by this end.
+            state.report.source_end = None;
             state.doubt();
             return;
         };
@@ -128,7 +144,11 @@ impl Partition {
     }
 
     pub(super) fn set_equal(&self, end: Offset) {
-        self.state().report = MirrorReport {
+        let mut state = self.state();
+        if state.report.source_end != Some(end) {
+            state.advanced_at = Instant::now();
+        }
+        state.report = MirrorReport {
             source_end: Some(end),
             ..MirrorReport::default()
         };
@@ -138,7 +158,7 @@ impl Partition {
         self.state().doubt();
     }
 
-    pub(super) fn set_trouble(&self, trouble: CopyState, message: String) {
+    pub(super) fn set_trouble(&self, trouble: CopyState, cause: MirrorCause, message: String) {
         let mut state = self.state();
         if state.report.message != message {
             tracing::warn!(
@@ -147,7 +167,9 @@ impl Partition {
                 trouble.name()
             );
         }
-        (state.report.state, state.report.message) = (trouble, message);
+        state.report.state = trouble;
+        state.report.cause = cause;
+        state.report.message = message;
     }
 }
 

@@ -17,6 +17,8 @@ pub(super) struct Reader<'a> {
     at: &'a TopicPartition,
     isolation: Isolation,
     side: &'static str,
+    /// Also reads the deleted records that corelog holds for the way back.
+    reads_held: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -26,6 +28,7 @@ impl<'a> Reader<'a> {
             at,
             isolation: Isolation::Committed,
             side: "destination",
+            reads_held: false,
         }
     }
 
@@ -36,6 +39,7 @@ impl<'a> Reader<'a> {
             at,
             isolation: Isolation::Uncommitted,
             side: "source",
+            reads_held: false,
         }
     }
 
@@ -43,6 +47,14 @@ impl<'a> Reader<'a> {
     pub(super) fn committed(self) -> Self {
         Self {
             isolation: Isolation::Committed,
+            ..self
+        }
+    }
+
+    /// Includes the records that DeleteRecords has hidden from corelog's clients.
+    pub(super) fn with_held_records(self) -> Self {
+        Self {
+            reads_held: true,
             ..self
         }
     }
@@ -100,11 +112,16 @@ impl<'a> Reader<'a> {
     /// Passes over what retention has deleted.
     async fn fetch(&self, mut wanted: Range<Offset>) -> Result<Fetched, Error> {
         loop {
-            match self
-                .client
-                .fetch_raw(self.at, wanted.start, self.isolation, FETCH_BYTES_MAX)
-                .await
-            {
+            let fetched = if self.reads_held {
+                self.client
+                    .fetch_raw_for_way_back(self.at, wanted.start, self.isolation, FETCH_BYTES_MAX)
+                    .await
+            } else {
+                self.client
+                    .fetch_raw(self.at, wanted.start, self.isolation, FETCH_BYTES_MAX)
+                    .await
+            };
+            match fetched {
                 Ok(raw) => {
                     return Ok(Fetched {
                         batches: raw.batches,

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CopyState, Offset};
+use corelog_base::{CopyState, MirrorCause, Offset};
 use corelog_client::Connection;
 use corelog_record::ProducerState;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
-use super::kafka::{Leaders, add_partitions, at_kafka, check_not_replaced, wants_smaller};
+use super::kafka::{
+    Leaders, add_partitions, at_kafka, cause_of, check_not_replaced, wants_smaller,
+};
 use super::partition::{Grant, Partition};
 use super::piece::{BATCH_BYTES_MAX, MARKERS_MAX, Piece};
 use super::position::{Position, next_producer};
@@ -91,14 +93,22 @@ impl Writer {
                 Ok(()) if self.position.equal().is_none() => self.partition.doubt(),
                 Ok(()) => {}
                 Err(error) if matches!(error.kind, Kind::Refused) => {
+                    let cause = match check_not_replaced(&turns.sides.source, &grant.topic) {
+                        Ok(()) => MirrorCause::UnequalOffsets,
+                        // Even new offsets don't lead back to another topic.
+                        Err(_) => MirrorCause::Other,
+                    };
                     self.partition
-                        .set_trouble(CopyState::Stopped, error.to_string());
+                        .set_trouble(CopyState::Stopped, cause, error.to_string());
                     return;
                 }
                 Err(error) => {
                     self.position = Position::Unknown;
-                    self.partition
-                        .set_trouble(CopyState::Retrying, error.to_string());
+                    self.partition.set_trouble(
+                        CopyState::Retrying,
+                        cause_of(&error),
+                        error.to_string(),
+                    );
                 }
             }
         }
@@ -122,7 +132,7 @@ impl Writer {
         let (pieces, next) = match self.position.equal() {
             Some(end) if end < grant.ends.log_start => return Err(missing(end)),
             Some(end) if end < grant.ends.end => {
-                let reader = Reader::destination(sides, &at);
+                let reader = Reader::destination(sides, &at).with_held_records();
                 reader
                     .pieces(end..grant.ends.end, self.batch_bytes_max)
                     .await?
@@ -177,7 +187,8 @@ impl Writer {
     /// Goes on at Kafka's end, if the records before that end are corelog's.
     async fn resume(&mut self, sides: &Sides, grant: &Grant, end: Offset) -> Result<(), Error> {
         let (at, promoted) = (&self.partition.at, grant.promotion_offset);
-        let (ours, theirs) = (Reader::destination(sides, at), Reader::source(sides, at));
+        let ours = Reader::destination(sides, at).with_held_records();
+        let theirs = Reader::source(sides, at);
         if end < promoted {
             return Err(unequal(&format!(
                 "the source ends at offset {end}, before the promotion offset {promoted}"
@@ -248,8 +259,6 @@ fn missing(offset: Offset) -> Error {
 }
 
 fn unequal(why: &str) -> Error {
-    let message = format!(
-        "{why}, so the offsets cannot stay equal. To go back, use `corelog mirror failback --new-offsets`"
-    );
+    let message = format!("{why}, so the offsets cannot stay equal");
     Error::new(Kind::Refused, message)
 }

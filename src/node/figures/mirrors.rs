@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{CopyState, GroupId, MirrorReport, Monotonic, Role};
+use corelog_base::{CopyState, GroupId, MirrorHold, MirrorReport, Monotonic, Role};
 use corelog_broker::sample::ReplicaSample;
 use corelog_broker::{Broker, Finding, FindingKind, PartitionKey, Subject};
 use corelog_cluster::Image;
@@ -12,6 +12,11 @@ use corelog_metrics::{Hint, Mirror, MirrorState};
 
 /// An older report no longer tells the lag. From then on, the partition waits.
 const FRESH_MAX: Duration = Duration::from_secs(15);
+const HOLD_ENDING: FindingKind = FindingKind::warning("mirror_hold_ending");
+const HOLD_ENDED: FindingKind = FindingKind::warning("mirror_hold_ended");
+const UNMIRRORED: FindingKind = FindingKind::warning("mirror_incomplete");
+/// So many topics without a mirror are named. The rest is counted.
+const UNMIRRORED_NAMED_MAX: usize = 3;
 
 #[derive(Default)]
 pub(super) struct Mirrors {
@@ -23,6 +28,7 @@ pub(super) struct Mirrors {
 struct Led {
     key: PartitionKey,
     group: GroupId,
+    role: Role,
     needs_process: bool,
     figures: Mirror,
 }
@@ -47,9 +53,28 @@ impl Mirrors {
         for (kind, subject) in before.warned {
             broker.put_finding(kind, subject, None);
         }
+        if broker.core().0 == 0
+            && let Some(message) = broker.image(unmirrored_warning)
+        {
+            self.warn(broker, UNMIRRORED, Subject::Cluster, &message);
+        }
+        let cluster_id = broker
+            .image(Image::cluster_id)
+            .map(|id| id.to_string())
+            .unwrap_or_default();
         let judged = led.into_iter().zip(standings).map(|(one, standing)| {
             let since = before.waiting.get(&one.group).copied().unwrap_or(now);
-            let report = standing.ok().and_then(|standing| standing.report);
+            let subject = Subject::Group(one.group);
+            let standing = standing.unwrap_or_default();
+            if let Some((kind, message)) =
+                standing.hold.and_then(|hold| hold_warning(hold, one.role))
+            {
+                self.warn(broker, kind, subject, &message);
+            }
+            let mut report = standing.report;
+            if let Some((report, _)) = &mut report {
+                report.message = report.explain(one.role, &cluster_id);
+            }
             let figures = judge(
                 one.figures,
                 report,
@@ -59,15 +84,45 @@ impl Mirrors {
                 self.waiting.insert(one.group, since);
             }
             if let Some(kind) = Hint::kind_of_mirror(figures.state) {
-                let (kind, subject) = (FindingKind::warning(kind), Subject::Group(one.group));
-                let finding = Finding::new(&figures.message).with_command("corelog mirror status");
-                broker.put_finding(kind, subject, Some(finding));
-                self.warned.push((kind, subject));
+                self.warn(
+                    broker,
+                    FindingKind::warning(kind),
+                    subject,
+                    &figures.message,
+                );
             }
             figures
         });
         judged.collect()
     }
+
+    /// Shows a warning in health until the next sample.
+    fn warn(&mut self, broker: &Broker, kind: FindingKind, subject: Subject, message: &str) {
+        let finding = Finding::new(message).with_command("corelog mirror status");
+        broker.put_finding(kind, subject, Some(finding));
+        self.warned.push((kind, subject));
+    }
+}
+
+fn hold_warning(hold: MirrorHold, role: Role) -> Option<(FindingKind, String)> {
+    let kind = if hold.state.has_ended() {
+        HOLD_ENDED
+    } else {
+        HOLD_ENDING
+    };
+    Some((kind, hold.warning(role)?))
+}
+
+/// Names the topics that match a mirror's patterns and are not mirrored.
+fn unmirrored_warning(image: &Image) -> Option<String> {
+    let mut topics = image.unmirrored_topics();
+    let named = topics.by_ref().take(UNMIRRORED_NAMED_MAX);
+    let mut parts: Vec<_> = named.map(|topic| printable(&topic.message)).collect();
+    let other_count = topics.count();
+    if other_count > 0 {
+        parts.push(format!("and {other_count} more"));
+    }
+    (!parts.is_empty()).then(|| parts.join("; "))
 }
 
 fn led(image: &Image, replicas: &[ReplicaSample]) -> Vec<Led> {
@@ -81,6 +136,7 @@ fn led(image: &Image, replicas: &[ReplicaSample]) -> Vec<Led> {
         Some(Led {
             key,
             group: topic.partition(key.partition)?.group,
+            role: target.role,
             needs_process: target.role == Role::Mirror || target.reverse,
             figures: Mirror {
                 topic: topic.name.clone(),

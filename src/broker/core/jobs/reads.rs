@@ -104,15 +104,19 @@ pub(super) async fn offsets(here: &Rc<Core>, job: OffsetsJob) {
 }
 
 async fn seek(here: &Core, to: ReplyTo, sought: Sought) -> Result<OffsetFound> {
-    let (group, time, end) = match sought {
+    let (group, time, offsets) = match sought {
         Sought::Known(outcome) => return outcome,
-        Sought::AtTime { group, time, end } => (group, Some(time), end),
-        Sought::MaxTimestamp { group, end } => (group, None, end),
+        Sought::AtTime {
+            group,
+            time,
+            offsets,
+        } => (group, Some(time), offsets),
+        Sought::MaxTimestamp { group, offsets } => (group, None, offsets),
     };
     let _turn = turn(here, to, group).await?;
     let found = match time {
-        Some(time) => here.log.offset_at_time(group, time, end).await,
-        None => here.log.max_timestamp(group, end).await,
+        Some(time) => here.log.offset_at_time_within(group, time, offsets).await,
+        None => here.log.max_timestamp_within(group, offsets).await,
     };
     here.shard.with(|shard| match found {
         Ok(None) => Ok(OffsetFound::NONE),

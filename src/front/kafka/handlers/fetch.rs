@@ -125,6 +125,9 @@ async fn poll(
 /// sent them. It also serves tools that compare replicas.
 fn source(request: &kafka::FetchRequest<'_>, version: i16) -> Source {
     let ids = [request.replica_id, request.replica_state.replica_id];
+    if ids.contains(&kafka::FetchRequest::WAY_BACK_REPLICA_ID) {
+        return Source::WayBack;
+    }
     let is_debugging = version >= FOLLOWERS_VERSION_MIN && ids.contains(&DEBUGGING_REPLICA);
     match is_debugging || !request.rack_id.is_empty() {
         true => Source::AnyCopy,
@@ -222,14 +225,15 @@ fn want(partition: &kafka::FetchPartition) -> Wanted {
 }
 
 /// A session's partitions are judged in each request, so it outlives no ACL. A client that claims to be a replica is
-/// served as any other, and needs more.
+/// served as any other, and needs more. So does a mirror's way back.
 fn parts(
     call: &Call,
     request: &kafka::FetchRequest<'_>,
     plan: &mut Plan,
 ) -> Vec<Result<FetchPart, Error>> {
     let rights = call.rights();
-    let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0;
+    let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0
+        || source(request, call.version) == Source::WayBack;
     let parts = plan.parts.iter().map(|(key, wanted)| {
         let allowed = match &key.topic {
             TopicRef::Id(id) => rights.topic_id(*id),

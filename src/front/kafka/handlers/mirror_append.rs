@@ -112,6 +112,7 @@ fn check(call: &Call, holder: u64, part: &MirrorAppendPart<'_>) -> Result<Mirror
         batches: headers.into_iter().map(|h| (h, BytesMut::new())).collect(),
         log_start,
         report: report.transpose()?,
+        progress: part.progress.to_progress(),
         detail: part.detail.map(Bytes::copy_from_slice),
     })
 }

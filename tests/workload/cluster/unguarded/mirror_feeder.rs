@@ -145,6 +145,7 @@ impl Round<'_> {
                 .collect(),
             log_start,
             report: Some(MirrorReport::default()),
+            progress: None,
             detail: None,
         };
         let ids = Marks::from_iter(marks::in_bytes(bytes));

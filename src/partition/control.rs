@@ -1,0 +1,151 @@
+//! Control entries as bytes: sections of a tag, a length and fields. A checkpoint ends with the same.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use corelog_base::{Offset, Role, TimestampMs};
+
+use crate::checkpoint::Input;
+use crate::{LevelTime, MirrorFacts, RestoreError, RoleState};
+
+// The tag of each section, and the bytes of its fields.
+const ROLE: (u8, u32) = (1, 29);
+const FACTS: (u8, u32) = (2, 56);
+const HIDDEN_BELOW: (u8, u32) = (3, 8);
+
+const UNKNOWN: i64 = -1;
+const NEVER_LEVEL: i64 = -2;
+
+/// The content of a control entry. All sections but the role need feature level 7.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct ControlSections {
+    pub role: Option<RoleState>,
+    pub facts: Option<MirrorFacts>,
+    /// DeleteRecords has moved the clients' log start here. The records stay for the way back.
+    pub hidden_below: Option<Offset>,
+}
+
+impl ControlSections {
+    pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        if let Some(role) = &self.role {
+            put_head(&mut out, ROLE);
+            put_role(&mut out, role);
+        }
+        if let Some(facts) = &self.facts {
+            put_head(&mut out, FACTS);
+            put_facts(&mut out, facts);
+        }
+        if let Some(offset) = self.hidden_below {
+            put_head(&mut out, HIDDEN_BELOW);
+            out.put_i64_le(offset.0);
+        }
+        out.freeze()
+    }
+
+    /// Decodes one section or more.
+    ///
+    /// # Errors
+    /// If the bytes are something else.
+    pub fn parse(bytes: &[u8]) -> Result<Self, RestoreError> {
+        let mut input = Input(bytes);
+        let mut sections = Self::default();
+        loop {
+            match (input.u8()?, input.u32()?) {
+                ROLE => sections.role = Some(read_role(&mut input)?),
+                FACTS => sections.facts = Some(read_facts(&mut input)?),
+                HIDDEN_BELOW => sections.hidden_below = input.offset()?,
+                _ => return Err(RestoreError),
+            }
+            if input.0.is_empty() {
+                return Ok(sections);
+            }
+        }
+    }
+}
+
+fn put_head(out: &mut BytesMut, (tag, bytes): (u8, u32)) {
+    out.put_u8(tag);
+    out.put_u32_le(bytes);
+}
+
+fn put_role(out: &mut BytesMut, role: &RoleState) {
+    out.put_u8(role.role as u8);
+    out.put_u32_le(role.generation);
+    for offset in [
+        Some(role.offset),
+        role.promotion_offset,
+        role.producers_from,
+    ] {
+        out.put_i64_le(offset.map_or(UNKNOWN, |offset| offset.0));
+    }
+}
+
+fn read_role(input: &mut Input<'_>) -> Result<RoleState, RestoreError> {
+    Ok(RoleState {
+        role: Role::of_number(input.u8()?).ok_or(RestoreError)?,
+        generation: input.u32()?,
+        offset: Offset(input.i64()?),
+        promotion_offset: input.offset()?,
+        producers_from: input.offset()?,
+    })
+}
+
+fn put_facts(out: &mut BytesMut, facts: &MirrorFacts) {
+    out.put_i64_le(facts.end.0);
+    out.put_i64_le(match facts.level {
+        LevelTime::Unknown => UNKNOWN,
+        LevelTime::Never => NEVER_LEVEL,
+        LevelTime::At(time) => time.0,
+    });
+    for time in [facts.promoted_at, facts.stalled_since] {
+        out.put_i64_le(time.map_or(UNKNOWN, |time| time.0));
+    }
+    for offset in [facts.source_start, facts.way_back_end, facts.released_upto] {
+        out.put_i64_le(offset.map_or(UNKNOWN, |offset| offset.0));
+    }
+}
+
+fn read_facts(input: &mut Input<'_>) -> Result<MirrorFacts, RestoreError> {
+    let time = |millis: i64| (millis >= 0).then_some(TimestampMs(millis));
+    Ok(MirrorFacts {
+        end: Offset(input.i64()?),
+        level: match input.i64()? {
+            NEVER_LEVEL => LevelTime::Never,
+            millis => time(millis).map_or(LevelTime::Unknown, LevelTime::At),
+        },
+        promoted_at: time(input.i64()?),
+        stalled_since: time(input.i64()?),
+        source_start: input.offset()?,
+        way_back_end: input.offset()?,
+        released_upto: input.offset()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sections_have_the_documented_bytes() {
+        let sections = ControlSections {
+            role: None,
+            facts: Some(MirrorFacts {
+                end: Offset(1),
+                level: LevelTime::Never,
+                promoted_at: Some(TimestampMs(3)),
+                stalled_since: None,
+                source_start: Some(Offset(5)),
+                way_back_end: Some(Offset(6)),
+                released_upto: Some(Offset(7)),
+            }),
+            hidden_below: Some(Offset(8)),
+        };
+        let mut bytes = vec![2, 56, 0, 0, 0];
+        bytes.extend([1, -2, 3, -1, 5, 6, 7].map(i64::to_le_bytes).concat());
+        bytes.extend([3, 8, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(sections.encode(), bytes);
+        assert_eq!(ControlSections::parse(&bytes), Ok(sections));
+        for bad in [&bytes[..0], &bytes[..62], &bytes[1..]] {
+            assert_eq!(ControlSections::parse(bad), Err(RestoreError));
+        }
+    }
+}
