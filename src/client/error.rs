@@ -70,7 +70,7 @@ impl Error {
     }
 
     /// A refusal by the broker, with the message that it may have sent along.
-    pub(crate) fn broker(code: ErrorCode, message: Option<&str>, context: &str) -> Self {
+    pub fn broker(code: ErrorCode, message: Option<&str>, context: &str) -> Self {
         let context = match message {
             Some(message) if !message.is_empty() => format!("{context}: {message}"),
             _ => context.to_string(),

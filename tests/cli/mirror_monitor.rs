@@ -1,9 +1,12 @@
-//! What a node shows of the reports of a mirror process.
+//! What a node shows of the reports of a mirror process, and what it keeps for one.
 
 use corelog_base::{
-    CopyState, MirrorCause, MirrorReport, MirrorTarget, PartitionIndex, Role, TopicId,
+    CopyState, MirrorCause, MirrorReport, MirrorTarget, Offset, PartitionIndex, Role, TopicId,
 };
-use corelog_client::{Client, Connection, MirrorAppend, MirroredTopic, NewTopic, Options};
+use corelog_client::{
+    Client, Connection, Isolation, MirrorAppend, MirroredTopic, NewTopic, OffsetAt, Options,
+    TopicPartition,
+};
 use corelog_metrics::{Detail, MirrorState};
 
 use super::metrics::{scrape_until, value};
@@ -11,7 +14,7 @@ use super::until::until_json;
 use super::*;
 
 /// Each topic has two partitions.
-async fn create(client: &Client, names: [&str; 4]) -> Vec<MirroredTopic> {
+async fn create<const N: usize>(client: &Client, names: [&str; N]) -> Vec<MirroredTopic> {
     let wanted = names.map(|name| {
         let topic = NewTopic {
             name: name.into(),
@@ -114,5 +117,58 @@ fn reports_become_metrics_hints_and_warnings() {
     until_json(&broker.address, &["cluster", "health"], |health| {
         let warnings = health["warnings"].as_array();
         warnings.is_some_and(|all| all.iter().all(|one| one["kind"] != "mirror_stopped"))
+    });
+}
+
+#[test]
+fn deleted_records_wait_for_the_way_back_across_a_restart_until_the_hold_ends() {
+    let mut broker = Broker::start();
+    let address = broker.address.clone();
+    let rt = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let client = rt
+        .block_on(Client::connect(&[&address], Options::default()))
+        .unwrap();
+    let topic = rt.block_on(create(&client, ["t"])).remove(0);
+    let promoted = MirrorTarget {
+        role: Role::Writable,
+        reverse: true,
+        ..topic.target
+    };
+    rt.block_on(client.alter_mirror(topic.id, &promoted))
+        .unwrap();
+    assert_eq!(
+        broker
+            .run(&["produce", "t", "--partition", "0"], "a\nb\nc\n")
+            .0,
+        0
+    );
+    let at = TopicPartition::new("t", PartitionIndex(0));
+    let deleted = rt.block_on(client.delete_records(vec![(at.clone(), Some(Offset(2)))]));
+    assert!(deleted[0].1.is_ok(), "{deleted:?}");
+
+    assert!(broker.stop());
+    broker.process = serve(broker.dir.path(), &address, &[]);
+    for which in [OffsetAt::Earliest, OffsetAt::MaxTimestamp] {
+        let mut found =
+            rt.block_on(client.list_offsets(vec![(at.clone(), which)], Isolation::Committed));
+        assert_eq!(found.remove(0).1.unwrap().offset, Some(Offset(2)));
+    }
+    let as_consumer = client.fetch_raw(&at, Offset(0), Isolation::Committed, 1);
+    assert!(rt.block_on(as_consumer).is_err());
+    let read_held =
+        || rt.block_on(client.fetch_raw_for_way_back(&at, Offset(0), Isolation::Committed, 1));
+    assert!(!read_held().unwrap().batches.is_empty());
+
+    assert!(broker.stop());
+    broker.process = serve(
+        broker.dir.path(),
+        &address,
+        &["-s", "broker.mirror.hold.ms=1"],
+    );
+    until_json(&address, &["cluster", "health"], |health| {
+        health["warnings"].to_string().contains("mirror_hold_ended") && read_held().is_err()
     });
 }

@@ -129,12 +129,14 @@ impl Partition {
         let mut state = self.state();
         let before = state.held.take().map(|(hold, _)| hold);
         let Some(ends) = ends else {
-            // Another process may go on from here, and the leader holds records by this end.
-            state.report.source_end = None;
-            state.doubt();
+            state.forget_end();
             return;
         };
-        state.held = Some((Hold::renewed(before, sent, sent.elapsed()), ends));
+        let hold = Hold::renewed(before, sent, sent.elapsed());
+        if hold.exclusive_since(Instant::now()).is_none() {
+            state.forget_end();
+        }
+        state.held = Some((hold, ends));
         let is_full = state.seen.len() == SEEN_ENDS_MAX;
         match state.seen.back_mut() {
             Some((last, _)) if is_full || *last >= ends.end => *last = ends.end,
@@ -174,6 +176,12 @@ impl Partition {
 }
 
 impl State {
+    /// Stops reporting Kafka's end, which another process may have moved.
+    fn forget_end(&mut self) {
+        self.report.source_end = None;
+        self.doubt();
+    }
+
     /// Only logs that were found equal are reported as running. An earlier error says more, so it stays.
     fn doubt(&mut self) {
         if self.report.state == CopyState::Running {
