@@ -10,7 +10,9 @@ use crate::config::{
     Access, BALANCE, CORDONED, ConfigType, Contradiction, DEAD_LETTER_TOPIC, Definition, Layers,
     broker_definition, find_group_definition, find_topic_definition, group_definitions, nearest,
 };
-use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, Record};
+use crate::record::{
+    ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SAFETY_RULES, Record,
+};
 use crate::{Durability, Error, Image, Kind, broker_definitions, topic_definitions};
 
 /// What configurations belong to.
@@ -186,6 +188,11 @@ fn check_use(image: &Image, scope: &ConfigScope, name: &str, value: &str) -> Res
         DEAD_LETTER_TOPIC | CORDONED if image.level() < LEVEL_OF_SAFETY_RULES => {
             let why =
                 format!("needs feature level {LEVEL_OF_SAFETY_RULES}: finalize the upgrade first");
+            (Kind::InvalidConfig, why)
+        }
+        "mirror.hold.ms" if image.level() < LEVEL_OF_MIRROR_FACTS => {
+            let why =
+                format!("needs feature level {LEVEL_OF_MIRROR_FACTS}: finalize the upgrade first");
             (Kind::InvalidConfig, why)
         }
         DEAD_LETTER_TOPIC if value.starts_with("__") => {

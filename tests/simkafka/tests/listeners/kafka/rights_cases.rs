@@ -119,6 +119,8 @@ cases! {
     0.. => [topic(Read, t.name)], { FetchRequest topics: fetched(t) }
     0.. => [cluster(ClusterAction), topic(Read, t.name)],
         { FetchRequest replica_id: 1, replica_state: of! { ReplicaState replica_id: 1 }, topics: fetched(t) }
+    0.. => [cluster(ClusterAction), topic(Read, t.name)],
+        { FetchRequest replica_id: -20_000, replica_state: of! { ReplicaState replica_id: -20_000 }, topics: fetched(t) }
     0.. => [topic(Describe, t.name)],
         { ListOffsetsRequest topics: one! { ListOffsetsTopic name: t.name, partitions: one! { ListOffsetsPartition timestamp: -1 } } }
     0.. => [topic(Describe, t.name)], { MetadataRequest topics: Some(one! { MetadataRequestTopic name: Some(t.name) }) }
