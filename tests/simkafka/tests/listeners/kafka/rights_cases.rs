@@ -259,5 +259,7 @@ cases! {
     0.. => [group(Read, "streaming")], { StreamsGroupTopologyDescriptionUpdateRequest group_id: "streaming" }
     0.. => [cluster(ClusterAction), topic(Write, t.name)], { MirrorAppendRequest holder: 1, parts: one! { MirrorAppendPart topic_id: t.id } }
     0.. => [cluster(Describe), topic(Describe, t.name)], { AlterMirrorRequest partitions: one! { MirrorPartition topic: t.name } }
+    0.. => [cluster(ClusterAction), group(Read, "offsets"), topic(Read, t.name)], { MirrorOffsetsRequest group_id: "offsets",
+        commits: one! { MirrorOffsetsCommit topic_id: t.id } }
     0.. => [cluster(Describe), topic(DescribeConfigs, t.name)], { MirrorPairRequest topics: vec![t.name].into() }
 }
