@@ -13,11 +13,14 @@ use corelog_mirror::{Error, Kind, RunOptions, Selection, Sides};
 
 use super::common::{Common, EXIT_UNREACHABLE, Failure, run};
 use super::credentials::Route;
+use super::mirror_membership::{ExcludeArgs, IncludeArgs, exclude, include};
 use super::mirror_status::{StatusArgs, status};
 use super::mirror_switch::{FailbackArgs, FailoverArgs, PromoteArgs, failback, failover, promote};
 use super::quantity::parse_size;
 use super::stop::Stop;
 use super::terminal::visible;
+
+const VARIABLE_PREFIX: &str = "CORELOG_MIRROR_";
 
 /// Mirror topics of Kafka or another corelog at the same offsets, and take them over.
 ///
@@ -40,6 +43,10 @@ enum Command {
     Failover(FailoverArgs),
     /// Give promoted topics back to the source, and mirror them again.
     Failback(FailbackArgs),
+    /// Mirror topics again that were deleted here or excluded, or add topics that were created here.
+    Include(IncludeArgs),
+    /// Leave topics without a mirror although a pattern matches them, and stop the warnings about them.
+    Exclude(ExcludeArgs),
 }
 
 #[derive(Args, Debug)]
@@ -53,7 +60,7 @@ pub(crate) struct SourceArgs {
 struct RunArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// Names or patterns, such as 'orders-*'. New topics that match are mirrored too.
+    /// Names or patterns, such as 'orders-*'. They are not regular expressions. New topics that match are mirrored too.
     #[arg(long, alias = "topic", required = true, num_args = 1.., value_delimiter = ',')]
     #[arg(env = "CORELOG_MIRROR_TOPICS", value_name = "PATTERN")]
     topics: Vec<String>,
@@ -81,6 +88,8 @@ impl Mirror {
             Command::Promote(arguments) => run(promote(arguments)),
             Command::Failover(arguments) => run(failover(arguments)),
             Command::Failback(arguments) => run(failback(arguments)),
+            Command::Include(arguments) => run(include(arguments)),
+            Command::Exclude(arguments) => run(exclude(arguments)),
         }
     }
 }
@@ -135,9 +144,37 @@ fn options() -> Options {
 }
 
 fn rate(text: &str) -> Result<u64, String> {
-    match parse_size(text)? {
+    let text = text.trim();
+    match parse_size(text.strip_suffix("/s").unwrap_or(text))? {
         0 => Err("give more than 0, or leave it out for no limit".to_owned()),
         bytes => Ok(bytes as u64),
+    }
+}
+
+/// A misspelt line of `mirror.env` is only a warning: a service that ran with it must still start.
+fn warn_of_unknown_variables() {
+    let command = RunArgs::augment_args(clap::Command::new("run"));
+    let known = Vec::from_iter(
+        command
+            .get_arguments()
+            .filter_map(|flag| flag.get_env()?.to_str()),
+    );
+    for (name, _) in std::env::vars_os() {
+        let name = visible(&name.to_string_lossy());
+        // Kubernetes sets these for a service that is called corelog-mirror.
+        let is_of_service = name.contains("_SERVICE_") || name.contains("_PORT");
+        if is_of_service || known.contains(&name.as_str()) {
+            continue;
+        }
+        let similar = corelog_base::nearest(&name, known.iter().copied());
+        let hint = match similar.filter(|similar| similar.starts_with(VARIABLE_PREFIX)) {
+            Some(similar) => format!("did you mean {similar}?"),
+            None if name.starts_with(VARIABLE_PREFIX) => {
+                "see 'corelog mirror run --help'".to_owned()
+            }
+            None => continue,
+        };
+        tracing::warn!("the variable {name} is not known, and has no effect: {hint}");
     }
 }
 
@@ -147,6 +184,7 @@ async fn until_stopped(arguments: RunArgs) -> Result<(), Failure> {
     if arguments.common.is_json() {
         corelog_logging::configure(corelog_logging::level(), LogFormat::Json);
     }
+    warn_of_unknown_variables();
     let mut running = pin!(mirror(arguments));
     let ended = loop {
         tokio::select! {

@@ -11,6 +11,7 @@ mod difference;
 mod error;
 pub mod groups;
 mod note;
+pub mod pair;
 mod permissions;
 mod record;
 pub mod rules;

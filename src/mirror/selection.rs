@@ -14,15 +14,22 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// Ignores blanks around a pattern, and empty patterns beside others, as in `a, b,`.
+    ///
     /// # Errors
     /// `Invalid` for a pattern that no topic's name can match.
     pub fn parse(patterns: &[String]) -> Result<Self, Error> {
         let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-*?".contains(c);
         let mut expressions = Vec::new();
-        for pattern in patterns {
+        let mut patterns = Vec::from_iter(patterns.iter().map(|one| one.trim().to_owned()));
+        if patterns.iter().any(|one| !one.is_empty()) {
+            patterns.retain(|one| !one.is_empty());
+        }
+        for pattern in &patterns {
             if pattern.is_empty() || !pattern.chars().all(is_legal) {
                 let why = format!(
-                    "{pattern:?} is no pattern of topics: give a name, with * for any characters and ? for one, such as 'orders-*'"
+                    "{pattern:?} is no pattern of topics: give a name, with * for any characters \
+                     and ? for one, such as 'orders-*'. Patterns are not regular expressions"
                 );
                 return Err(Error::new(Kind::Invalid, why));
             }
@@ -34,14 +41,48 @@ impl Selection {
         }
         let set = RegexSet::new(expressions)
             .map_err(|error| Error::new(Kind::Invalid, format!("read the patterns: {error}")))?;
-        Ok(Self {
-            patterns: patterns.to_vec(),
-            set,
-        })
+        Ok(Self { patterns, set })
     }
 
     pub fn matches(&self, topic: &str) -> bool {
         self.set.is_match(topic)
+    }
+
+    pub(crate) fn patterns(&self) -> impl Iterator<Item = &str> {
+        self.patterns.iter().map(String::as_str)
+    }
+
+    /// The first pattern that matches the topic.
+    pub(crate) fn first_match(&self, topic: &str) -> Option<&str> {
+        let index = self.set.matches(topic).into_iter().next()?;
+        Some(&self.patterns[index])
+    }
+
+    /// A sentence for each pattern that matches none of the source's topics, and for each that
+    /// would match more of them as a regular expression, which is what MirrorMaker takes.
+    pub(crate) fn warnings(&self, topics: &[&str]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for pattern in self.unmatched(topics) {
+            warnings.push(format!(
+                "'{pattern}' matches no topic that the mirror's user may describe at the source; \
+                 waiting for one"
+            ));
+        }
+        for pattern in self.patterns().filter(|pattern| pattern.contains(".*")) {
+            let Ok(meant) = Self::parse(&[pattern.replace(".*", "*")]) else {
+                continue;
+            };
+            let missed = topics
+                .iter()
+                .find(|name| meant.matches(name) && !self.matches(name));
+            if let Some(missed) = missed {
+                warnings.push(format!(
+                    "'{pattern}' is not a regular expression: its dot matches only a dot, so it \
+                     leaves out topics such as '{missed}'. Did you mean {meant}?"
+                ));
+            }
+        }
+        warnings
     }
 
     /// The patterns that match none of these topics.
@@ -63,6 +104,17 @@ impl fmt::Display for Selection {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_regular_expression_that_leaves_topics_out_is_named() {
+        let selection = Selection::parse(&["orders.*".into()]).unwrap();
+        assert!(selection.warnings(&["orders.us", "other"]).is_empty());
+        let warning = selection.warnings(&["orders.us", "orders-eu"]).concat();
+        assert!(
+            warning.ends_with("'orders-eu'. Did you mean 'orders*'?"),
+            "{warning}"
+        );
+    }
 
     #[test]
     fn a_pattern_covers_the_name_and_a_dot_is_a_dot() {

@@ -16,9 +16,18 @@ pub(super) struct Pairs {
     exclusions: BTreeMap<String, Exclusion>,
 }
 
+impl Pairs {
+    /// The mirror process that has reported the topic may no longer run.
+    fn withdraw_findings(&mut self, topic: &str) {
+        for unmirrored in self.patterns.values_mut() {
+            unmirrored.retain(|finding| finding.topic != topic);
+        }
+    }
+}
+
 impl Topic {
-    /// The settings of its source, as the mirror process last stored them. A writable topic keeps
-    /// each until a client sets that key.
+    /// The settings of its source, as the mirror process last stored them. On a writable topic, a
+    /// value that a client sets replaces the stored one.
     pub fn source_settings(&self) -> &SourceSettings {
         &self.source_settings
     }
@@ -73,13 +82,11 @@ impl Image {
             }
             PairChange::Exclude(topic, exclusion) => {
                 pairs.exclusions.insert(topic.clone(), *exclusion);
-                // No mirror process may be left to withdraw the finding.
-                for unmirrored in pairs.patterns.values_mut() {
-                    unmirrored.retain(|finding| finding.topic != *topic);
-                }
+                pairs.withdraw_findings(topic);
             }
             PairChange::Include(topic) => {
                 pairs.exclusions.remove(topic);
+                pairs.withdraw_findings(topic);
             }
             PairChange::FollowSettings(update) => {
                 let id = self.names[update.topic.as_str()];

@@ -58,10 +58,11 @@ pub(super) fn exclude_deleted(image: &Image, topic: &Topic) -> Option<Record> {
         .then(|| Record::Pair(PairChange::Exclude(topic.name.clone(), exclusion)))
 }
 
-/// The record that ends the exclusion of a topic which gets a target.
+/// The record that ends the exclusion and the findings of a topic which gets a target.
 pub(super) fn end_exclusion(image: &Image, name: &str) -> Option<Record> {
     let is_excluded = image.mirror_exclusions().contains_key(name);
-    is_excluded.then(|| Record::Pair(PairChange::Include(name.to_owned())))
+    let is_reported = image.unmirrored_topics().any(|one| one.topic == name);
+    (is_excluded || is_reported).then(|| Record::Pair(PairChange::Include(name.to_owned())))
 }
 
 /// The record that notes which settings a client has chosen. `wanted` has all of the topic's
@@ -85,7 +86,10 @@ pub(super) fn note_chosen_settings(
             }
         }
     } else {
-        settings.retain(|key, _| !is_chosen(key));
+        settings.retain(|key, _| wanted.contains_key(key));
+        for (key, source) in settings.iter_mut().filter(|(key, _)| is_chosen(key)) {
+            *source = followed_setting(&wanted[key]);
+        }
     }
     store_source_settings(topic, settings)
 }
@@ -94,8 +98,8 @@ pub(super) fn note_chosen_settings(
 /// each promotion and failover: the topic then has the only replicas of its new records.
 pub(super) fn restore_retention(topic: &Topic) -> Vec<Record> {
     let mut settings = topic.source_settings().clone();
-    for (key, _) in topic.shortened_retention() {
-        settings.remove(key);
+    for (key, value) in topic.shortened_retention() {
+        settings.insert(key.clone(), followed_setting(value));
     }
     let Some(stored) = store_source_settings(topic, settings) else {
         return Vec::new();
@@ -153,6 +157,14 @@ fn follow_settings(image: &Image, update: &SettingsUpdate) -> Result<Vec<Record>
     records.retain(|record| !matches!(record, Record::Pair(_)));
     records.extend(store_source_settings(topic, settings));
     Ok(records)
+}
+
+fn followed_setting(value: &str) -> SourceSetting {
+    SourceSetting {
+        value: value.to_owned(),
+        last_followed: value.to_owned(),
+        is_overridden: false,
+    }
 }
 
 /// None if the topic has these already.

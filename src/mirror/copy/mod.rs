@@ -2,7 +2,7 @@
 //!
 //! Each partition has a task (`partition`), which reads like a program for that partition alone (`session`). One task per
 //! broker and kind of request gathers the partitions' questions (`link`). `jobs` tells the partitions what both clusters
-//! say of them, and `topics` creates topics and follows their settings.
+//! say of them, `topics` creates topics, and `settings` follows their settings.
 
 mod appender;
 mod engine;
@@ -14,6 +14,7 @@ mod link;
 mod partition;
 mod progress;
 mod session;
+mod settings;
 mod topics;
 mod view;
 

@@ -1,12 +1,12 @@
-//! Creates the mirrors of new topics, and follows partition counts and settings.
+//! Creates the mirrors of new topics, and reports the selected topics that get none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{MirrorTarget, Role, TopicId};
-use corelog_client::{ConfigChange, ConfigResource, MirroredTopic, NewTopic, TopicFilter};
+use corelog_base::{MirrorTarget, PairChange, Role, SettingsUpdate, TopicId};
+use corelog_client::{MirroredTopic, NewTopic, PairPatterns};
 use corelog_wire::kafka::ErrorCode;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -14,9 +14,12 @@ use tokio::time::sleep;
 use super::engine::{Engine, Side};
 use super::job::Facts;
 use super::link::Halt;
+use super::settings::SettingsRound;
 use super::view::{Direction, View};
-use crate::rules::{self, SETTINGS, Settings};
-use crate::{Error, Kind, Note};
+use crate::pair::settings::read_values;
+use crate::pair::unpaired::{Listing, Listings, Unpaired};
+use crate::rules::settings::{self as rules, Alignment, Settings};
+use crate::{Error, Kind, Note, Severity, pair};
 
 const PERIOD: Duration = Duration::from_secs(3);
 
@@ -30,8 +33,10 @@ pub(crate) struct Topics {
     replicas: Option<i16>,
     /// Of this round.
     warnings: BTreeSet<String>,
-    /// Why a topic could not be created, if waiting won't help.
-    refusal: Option<String>,
+    /// The selected topics that had no mirror after the last round, by name.
+    unpaired: BTreeMap<String, Unpaired>,
+    /// See [`pair::store_patterns`].
+    last_sent: Option<[PairPatterns; 2]>,
 }
 
 impl Topics {
@@ -42,137 +47,170 @@ impl Topics {
             facts: watch::Sender::new(AllFacts::new()),
             replicas,
             warnings: BTreeSet::new(),
-            refusal: None,
+            unpaired: BTreeMap::new(),
+            last_sent: None,
         }
     }
 
     /// Ends only if every topic is refused at the start. Otherwise one topic's trouble must not end the others' mirrors.
     pub(crate) async fn follow(mut self) -> Result<(), Error> {
-        let (mut logged, mut is_first) = (BTreeSet::new(), true);
+        let mut logged = BTreeSet::new();
+        let mut is_first = true;
         loop {
-            let (from, to) = self.direction.views();
             let topics = self.direction.topics();
-            self.align_all(&from, &topics).await;
+            self.align_all(&topics).await;
             if !self.direction.is_back {
-                let missing = self.missing(&from, &to);
-                self.create(&from, &missing).await;
-            }
-            let has_work = !topics.is_empty() || !self.facts.borrow().is_empty();
-            if let Some(why) = self.refusal.take().filter(|_| is_first && !has_work) {
-                return Err(Error::new(Kind::Refused, why));
+                let outcome = self.create_new().await;
+                if is_first && topics.is_empty() && self.facts.borrow().is_empty() {
+                    self.check_not_refused()?;
+                }
+                let outcome = match outcome {
+                    Ok(findings) => {
+                        let destination = &self.engine.to.side.client;
+                        pair::store_patterns(destination, findings, &mut self.last_sent).await
+                    }
+                    Err(error) => Err(error),
+                };
+                self.warnings
+                    .extend(outcome.err().map(|error| error.to_string()));
             }
             for warning in self.warnings.difference(&logged) {
                 tracing::warn!("{warning}");
             }
-            (logged, is_first) = (mem::take(&mut self.warnings), false);
+            logged = mem::take(&mut self.warnings);
+            is_first = false;
             sleep(PERIOD).await;
         }
     }
 
-    /// The selected topics that the destination lacks.
-    fn missing<'a>(&mut self, from: &'a View, to: &View) -> Vec<&'a str> {
+    fn check_not_refused(&self) -> Result<(), Error> {
+        let mut all = self.unpaired.iter();
+        match all.find(|(_, reason)| matches!(reason, Unpaired::Refused(_))) {
+            Some((name, reason)) => Err(Error::new(
+                Kind::Refused,
+                reason.to_difference(name, Severity::Fatal).message,
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Creates the mirrors of new topics. Gives the patterns with the topics that get none.
+    async fn create_new(&mut self) -> Result<PairPatterns, Error> {
+        let (from, to) = self.direction.views();
+        let listings = Listings {
+            source: listing(&from),
+            destination: listing(&to),
+        };
         let selection = &self.direction.selection;
-        let topics = from
-            .metadata
-            .topics
-            .iter()
-            .filter(|(name, topic)| !topic.internal && selection.matches(name));
-        let names = Vec::from_iter(topics.map(|(name, _)| name.as_str()));
-        for pattern in selection.unmatched(&names) {
-            self.warnings.insert(format!("'{pattern}' matches no topic that the mirror's user may describe at the source; waiting for one"));
+        let names = Vec::from_iter(
+            from.metadata
+                .topics
+                .iter()
+                .filter(|(_, topic)| !topic.internal)
+                .map(|(name, _)| name.as_str()),
+        );
+        self.warnings.extend(selection.warnings(&names));
+        let is_selected = |name: &str| selection.matches(name);
+        self.unpaired = listings
+            .unpaired(&self.engine.to.side.client, is_selected)
+            .await?;
+        let mut new = names;
+        new.retain(|name| {
+            let topic = &from.metadata.topics[*name];
+            let is_ready = !topic.partitions.is_empty() && topic.id != TopicId::ZERO;
+            is_ready && matches!(self.unpaired.get(*name), Some(Unpaired::New))
+        });
+        self.create(&from, &new).await;
+        for (name, reason) in &self.unpaired {
+            if !matches!(reason, Unpaired::New) {
+                self.warnings
+                    .insert(reason.to_difference(name, Severity::Warning).to_string());
+            }
         }
-        let mut missing = Vec::new();
-        for name in names {
-            let theirs = &from.metadata.topics[name];
-            let why = match to.mirrors.get(name) {
-                Some(ours) if from.is_source_of(ours) => continue,
-                Some(_) => "the destination's topic of that name belongs to another source",
-                None if to.metadata.topics.contains_key(name) => {
-                    "the destination has an ordinary topic of that name. Delete that, or leave it out of --topics"
-                }
-                None if theirs.partitions.is_empty() => continue,
-                None if theirs.id == TopicId::ZERO => {
-                    "the source gives it no topic id. That needs Kafka 3.0 or later, with inter.broker.protocol.version 2.8 or later"
-                }
-                None => {
-                    missing.push(name);
-                    continue;
-                }
-            };
-            self.warnings
-                .insert(format!("topic '{name}' is not mirrored: {why}"));
-        }
-        missing
+        Ok(listings.findings(&self.direction.selection, &self.unpaired))
     }
 
     async fn create(&mut self, from: &View, names: &[&str]) {
         let engine = Arc::clone(&self.engine);
-        let note = Note {
-            source_cluster: from.cluster().to_owned(),
-            ..Note::default()
-        };
-        let (mut wanted, mut retentions) = (Vec::new(), Vec::new());
-        for (name, settings) in settings_of(&engine.from.side, names).await {
-            let mut settings = match settings {
-                Ok(settings) => settings,
-                Err(error) => {
-                    self.refused(&engine.from.side, &name, &error);
-                    continue;
+        let mut wanted = Vec::new();
+        let mut all_settings = Vec::new();
+        let read = read_values(&engine.from.side.client, names).await;
+        for &name in names {
+            match read.as_ref().map(|all| all.get(name)) {
+                Ok(Some(Ok(settings))) => {
+                    wanted.push(self.new_mirror(from, name, &settings.values));
+                    all_settings.push(&settings.values);
                 }
-            };
-            let Some(source) = from.metadata.topics.get(&name).map(|topic| topic.id) else {
-                continue;
-            };
-            retentions.push(rules::delete_retention(&settings));
-            settings.insert("durability".to_owned(), "disk".to_owned());
-            let topic = NewTopic {
-                partitions: from.partition_count(&name, source),
-                name,
-                replicas: self.replicas,
-                configs: settings.into_iter().collect(),
-            };
-            wanted.push((
-                topic,
-                MirrorTarget {
-                    revision: 0,
-                    role: Role::Mirror,
-                    generation: 0,
-                    source,
-                    reverse: false,
-                    note: note.encode(),
-                },
-            ));
+                Ok(Some(Err(error))) | Err(error) => self.refused(&engine.from.side, name, error),
+                Ok(None) => {}
+            }
         }
         let outcomes = engine.to.side.client.create_mirrors(&wanted).await;
         let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error); wanted.len()]);
-        for (((topic, target), delete_retention), outcome) in
-            wanted.iter().zip(retentions).zip(outcomes)
+        let mut updates = Vec::new();
+        for (((topic, target), settings), outcome) in wanted.iter().zip(all_settings).zip(outcomes)
         {
             match outcome {
                 Ok(()) => {
                     tracing::info!("created the mirror of topic '{}'", topic.name);
                     self.direction.to.borrow().expect_change();
-                    self.publish(
-                        target.source,
-                        Ok(Facts {
-                            delete_retention,
-                            remark: String::new(),
-                        }),
-                    );
+                    let facts = Facts {
+                        delete_retention: rules::delete_retention(settings),
+                        remark: String::new(),
+                    };
+                    self.publish(target.source, Ok(facts));
+                    updates.push(PairChange::FollowSettings(SettingsUpdate {
+                        topic: topic.name.clone(),
+                        source: target.source,
+                        revision: 1,
+                        source_settings: Alignment::exact(settings, settings).source_settings,
+                        ..SettingsUpdate::default()
+                    }));
                 }
                 // The next view shows whose it is.
                 Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
                 Err(error) => self.refused(&engine.to.side, &topic.name, &error),
             }
         }
+        // From now on, the controller notes a retention that an operator sets. A cluster below
+        // feature level 7 refuses this. After any other error, the next round repeats it.
+        let _ = engine.to.side.client.change_pair(&updates).await;
+    }
+
+    fn new_mirror(&self, from: &View, name: &str, settings: &Settings) -> (NewTopic, MirrorTarget) {
+        let source = from.metadata.topics[name].id;
+        let mut configs = Vec::from_iter(settings.clone());
+        configs.push(("durability".to_owned(), "disk".to_owned()));
+        let topic = NewTopic {
+            name: name.to_owned(),
+            partitions: from.partition_count(name, source),
+            replicas: self.replicas,
+            configs,
+        };
+        let note = Note {
+            source_cluster: from.cluster().to_owned(),
+            ..Note::default()
+        };
+        let target = MirrorTarget {
+            revision: 0,
+            role: Role::Mirror,
+            generation: 0,
+            source,
+            reverse: false,
+            note: note.encode(),
+        };
+        (topic, target)
     }
 
     fn refused(&mut self, side: &Side, name: &str, error: &corelog_client::Error) {
-        let why = format!("topic '{name}' is not mirrored: {}", side.explain(error));
-        if !error.is_retriable() {
-            self.refusal = Some(why.clone());
+        let why = side.explain(error);
+        if error.is_retriable() {
+            self.warnings
+                .insert(format!("topic '{name}' is not mirrored: {why}"));
+        } else {
+            self.unpaired
+                .insert(name.to_owned(), Unpaired::Refused(why));
         }
-        self.warnings.insert(why);
     }
 
     fn publish(&self, source: TopicId, facts: Result<Facts, Halt>) {
@@ -180,119 +218,52 @@ impl Topics {
             .send_if_modified(|all| all.insert(source, facts.clone()) != Some(facts));
     }
 
-    async fn align_all(&mut self, from: &View, topics: &[MirroredTopic]) {
-        let engine = Arc::clone(&self.engine);
+    async fn align_all(&mut self, topics: &[MirroredTopic]) {
+        let (from, _) = self.direction.views();
         let ids = BTreeSet::from_iter(from.metadata.topics.values().map(|topic| topic.id));
         self.facts
             .send_modify(|all| all.retain(|id, _| ids.contains(id)));
-        let is_followed = |topic: &&MirroredTopic| {
+        let mirrors = Vec::from_iter(topics.iter().filter(|topic| {
             topic.target.role == Role::Mirror && ids.contains(&topic.target.source)
+        }));
+        let round = SettingsRound {
+            engine: &self.engine,
+            from: &from,
+            is_back: self.direction.is_back,
         };
-        let topics = Vec::from_iter(topics.iter().filter(is_followed));
-        let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-        let theirs = settings_of(&engine.from.side, &names).await;
-        let ours = settings_of(&engine.to.side, &names).await;
-        for topic in topics {
-            let (name, source) = (&topic.name, topic.target.source);
-            let (side, error) = match (theirs.get(name), ours.get(name)) {
-                (Some(Ok(theirs)), Some(Ok(ours))) => {
-                    let changes = rules::changes(theirs, ours, engine.follow_deletes);
-                    if !changes.set.is_empty() && !has_source(&engine.from.side, topic).await {
-                        continue;
+        let aligned = round.align_mirrors(&mirrors).await;
+        for topic in mirrors {
+            let source = topic.target.source;
+            match aligned.as_ref().map(|all| all.get(&topic.name)) {
+                Ok(Some(Ok(facts))) => {
+                    if !facts.remark.is_empty() {
+                        self.warnings
+                            .insert(format!("topic '{}': {}", topic.name, facts.remark));
                     }
-                    let remark = align(
-                        &engine.to.side,
-                        topic,
-                        from.partition_count(name, source),
-                        changes,
-                    )
-                    .await;
-                    if !remark.is_empty() {
-                        self.warnings.insert(format!("topic '{name}': {remark}"));
-                    }
-                    self.publish(
-                        source,
-                        Ok(Facts {
-                            delete_retention: rules::delete_retention(theirs),
-                            remark,
-                        }),
-                    );
-                    continue;
+                    self.publish(source, Ok(facts.clone()));
                 }
-                (Some(Err(error)), _) => (&engine.from.side, error),
-                (_, Some(Err(error))) => (&engine.to.side, error),
-                _ => continue,
-            };
-            self.warnings.insert(side.explain(error));
-            // Partitions go on with the settings that they know.
-            let is_known = matches!(self.facts.borrow().get(&source), Some(Ok(_)));
-            if !is_known {
-                self.publish(source, Err(side.halt(error)));
+                Ok(Some(Err((side, error)))) | Err((side, error)) => {
+                    self.warnings.insert(side.explain(error));
+                    // Partitions go on with the settings that they know.
+                    let is_known = matches!(self.facts.borrow().get(&source), Some(Ok(_)));
+                    if !is_known {
+                        self.publish(source, Err(side.halt(error)));
+                    }
+                }
+                Ok(None) => {}
             }
         }
-    }
-}
-
-/// Settings are asked for by name, and the view is older than they are. They may be those of a topic that was created again,
-/// whose retention must not delete the old one's records.
-async fn has_source(from: &Side, topic: &MirroredTopic) -> bool {
-    let names = [topic.name.as_str()];
-    let now = from.client.metadata(TopicFilter::Named(&names)).await;
-    now.is_ok_and(|now| now.topics.get(&topic.name).map(|of| of.id) == Some(topic.target.source))
-}
-
-/// Says what stays different.
-async fn align(
-    to: &Side,
-    topic: &MirroredTopic,
-    partition_count: Option<i32>,
-    changes: rules::Changes,
-) -> String {
-    let mut remarks = Vec::new();
-    if let Some(count) = partition_count.filter(|count| count.unsigned_abs() > topic.partitions) {
-        match to.client.create_partitions(&topic.name, count, false).await {
-            Ok(()) => tracing::info!("topic '{}' now has {count} partitions", topic.name),
-            Err(error) => remarks.push(to.explain(&error)),
+        if let Err((side, error)) = round.widen_source(topics).await {
+            let side = side.name;
+            self.warnings
+                .insert(format!("settings don't go back: at the {side}: {error}"));
         }
     }
-    if !changes.set.is_empty() {
-        let steps = Vec::from_iter(
-            changes
-                .set
-                .iter()
-                .map(|(key, value)| ConfigChange::Set(key.clone(), value.clone())),
-        );
-        let resource = ConfigResource::Topic(topic.name.clone());
-        match to.client.alter_configs(&resource, &steps, false).await {
-            Ok(()) => {
-                for (key, value) in &changes.set {
-                    tracing::info!("topic '{}' now has {key}={value}", topic.name);
-                }
-            }
-            Err(error) => remarks.push(to.explain(&error)),
-        }
-    }
-    if !changes.withheld.is_empty() {
-        remarks.push(format!(
-            "the source keeps less, by {}. Only --follow-deletes follows that",
-            changes.withheld.join(" and ")
-        ));
-    }
-    remarks.join("; ")
 }
 
-async fn settings_of(
-    side: &Side,
-    names: &[&str],
-) -> BTreeMap<String, Result<Settings, corelog_client::Error>> {
-    match side.client.topics_settings(names, SETTINGS).await {
-        Ok(all) => all
-            .into_iter()
-            .map(|(name, settings)| (name, settings.map(rules::effective)))
-            .collect(),
-        Err(error) => names
-            .iter()
-            .map(|name| ((*name).to_owned(), Err(error.clone())))
-            .collect(),
+fn listing(view: &View) -> Listing<'_> {
+    Listing {
+        metadata: &view.metadata,
+        mirrors: &view.mirrors,
     }
 }

@@ -2,7 +2,7 @@
 
 mod gaps;
 mod history;
-mod settings;
+pub(crate) mod settings;
 mod stop;
 #[cfg(test)]
 #[path = "rules_test.rs"]
@@ -12,5 +12,5 @@ pub use corelog_client::{PartitionProducer, RawFetched};
 pub(crate) use gaps::{PART_OVERHEAD_BYTES, cut_to_fit, is_overtaken};
 pub use gaps::{Plan, Position, plan, plan_last_gap};
 pub use history::{compare, compared_offset, first_header, reported_stop};
-pub(crate) use settings::{Changes, SETTINGS, Settings, changes, delete_retention, effective};
+pub(crate) use settings::{SETTINGS, effective};
 pub use stop::Stop;

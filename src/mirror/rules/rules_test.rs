@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use corelog_base::{LeaderEpoch, MirrorStanding, Offset, ProducerId, TimestampMs};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, batches, filler, verify};
 
+use super::settings::changes;
 use super::*;
 
 fn batch(base: i64, count: usize) -> BytesMut {

@@ -1,0 +1,141 @@
+//! `mirror include` and `mirror exclude`: an operator decides which topics belong to the pair.
+
+use corelog_base::{Exclusion, MirrorTarget, PairChange, Role, TopicId};
+use corelog_client::{Client, PairPatterns};
+
+use super::stored::{change_all, read_patterns};
+use super::topics::{Inventory, mirrors_of};
+use super::unpaired::Unpaired;
+use crate::{Error, Kind, Note, Selection, Severity, Sides};
+
+/// Lets deleted and excluded topics be mirrored again. A topic that only the destination has
+/// counts as promoted afterwards. Gives each topic with what follows for it.
+///
+/// # Errors
+/// `Refused` if a pattern matches no topic, or a topic can't be mirrored; what a cluster refuses.
+pub async fn include(sides: &Sides, patterns: &[String]) -> Result<Vec<(String, String)>, Error> {
+    let selection = Selection::parse(patterns)?;
+    let destination = &sides.destination;
+    let inventory = Inventory::read(sides).await?;
+    let listings = inventory.listings();
+    let ours = &listings.destination.metadata.topics;
+    let names = Vec::from_iter(
+        listings
+            .source
+            .metadata
+            .topics
+            .keys()
+            .chain(ours.keys())
+            .map(String::as_str),
+    );
+    if let Some(pattern) = selection.unmatched(&names).first() {
+        let why = format!("no topic of either cluster matches '{pattern}'");
+        return Err(Error::new(Kind::Refused, why));
+    }
+    let is_selected = |name: &str| selection.matches(name);
+    let mut changes = Vec::new();
+    for (name, reason) in listings.unpaired(destination, is_selected).await? {
+        if matches!(
+            reason,
+            Unpaired::Excluded | Unpaired::MirrorDeleted | Unpaired::PromotedDeleted
+        ) {
+            changes.push(PairChange::Include(name));
+        }
+    }
+    change_all(destination, &changes).await?;
+    let mut lines = Vec::new();
+    let mut refusals = Vec::new();
+    for (name, reason) in listings.unpaired(destination, is_selected).await? {
+        match reason {
+            Unpaired::New => {
+                let text = "will be mirrored by a 'corelog mirror run' whose --topics match it";
+                lines.push((name, text.to_owned()));
+            }
+            Unpaired::OnlyAtDestination if sides.source_has_roles => {
+                count_as_promoted(sides, ours[&name].id).await?;
+                let text = format!(
+                    "counts as promoted. Now create its mirror at the source with \
+                     'corelog mirror promote {name} --reverse'"
+                );
+                lines.push((name, text));
+            }
+            _ => refusals.push(reason.to_difference(&name, Severity::Fatal).to_string()),
+        }
+    }
+    if refusals.is_empty() {
+        return Ok(lines);
+    }
+    refusals.extend(
+        lines
+            .iter()
+            .map(|(name, text)| format!("topic '{name}' {text}")),
+    );
+    Err(Error::new(Kind::Refused, refusals.join("\n")))
+}
+
+/// Leaves the topics with these names out of every pair, and removes stored patterns with their
+/// findings. Gives each name with what has happened to it.
+///
+/// # Errors
+/// `Refused` for a mirrored topic, or a pattern that is not stored; what the cluster refuses.
+pub async fn exclude(
+    destination: &Client,
+    names: &[String],
+) -> Result<Vec<(String, String)>, Error> {
+    let Some(stored) = read_patterns(destination).await? else {
+        let why = "exclusions need feature level 7: run 'corelog cluster upgrade finalize', or \
+                   leave the topic out of --topics";
+        return Err(Error::new(Kind::Refused, why));
+    };
+    let mirrors = mirrors_of(destination, "destination").await?;
+    let mut changes = Vec::new();
+    let mut lines = Vec::new();
+    for name in names {
+        let patterns = Vec::from_iter(stored.keys().filter(|one| one.pattern == *name).cloned());
+        let is_finding = stored.values().flatten().any(|one| one.topic == *name);
+        let text = if name.contains(['*', '?']) {
+            if patterns.is_empty() {
+                return Err(unknown_pattern(name, &stored));
+            }
+            "is no longer stored. A 'corelog mirror run' that still has this pattern stores it again"
+        } else if mirrors.contains_key(name) && !is_finding {
+            let why = format!("topic '{name}' is mirrored or promoted, so it can't be excluded");
+            return Err(Error::new(Kind::Refused, why));
+        } else {
+            changes.push(PairChange::Exclude(name.clone(), Exclusion::Requested));
+            "gets no mirror until you run 'corelog mirror include'"
+        };
+        changes.extend(patterns.into_iter().map(PairChange::RemovePattern));
+        lines.push((name.clone(), text.to_owned()));
+    }
+    change_all(destination, &changes).await?;
+    Ok(lines)
+}
+
+/// Gives an ordinary topic the record of a promoted one that its source has deleted.
+async fn count_as_promoted(sides: &Sides, topic: TopicId) -> Result<(), Error> {
+    let note = Note {
+        source_cluster: sides.source_cluster.clone(),
+        ..Note::default()
+    };
+    let target = MirrorTarget {
+        revision: 0,
+        role: Role::Writable,
+        generation: 0,
+        source: TopicId::ZERO,
+        reverse: false,
+        note: note.encode(),
+    };
+    let stored = sides.destination.alter_mirror(topic, &target).await;
+    stored
+        .map(drop)
+        .map_err(|error| Error::of(error, "include a topic at the destination"))
+}
+
+fn unknown_pattern(pattern: &str, stored: &PairPatterns) -> Error {
+    let known = Vec::from_iter(stored.keys().map(|one| one.pattern.as_str()));
+    let why = format!(
+        "'{pattern}' is not among the stored patterns, {known:?}. To exclude topics, give their names"
+    );
+    Error::new(Kind::Refused, why)
+}

@@ -1,0 +1,101 @@
+use super::*;
+
+fn one(key: &str, value: &str) -> Settings {
+    effective([(key.to_owned(), value.to_owned())].into())
+}
+
+/// The mirror's value after each of the source's values. Both start with the first.
+fn followed(key: &str, values: &[&str]) -> Vec<String> {
+    let mut mirror = one(key, values[0]);
+    let mut stored = SourceSettings::new();
+    let after = values.iter().map(|value| {
+        let alignment = Alignment::of_mirror(&one(key, value), &mirror, &stored, false);
+        mirror.extend(alignment.set);
+        stored = alignment.source_settings;
+        let again = Alignment::of_mirror(&one(key, value), &mirror, &stored, false);
+        assert!(
+            again.set.is_empty() && again.is_stored_as(&stored),
+            "{again:?}"
+        );
+        assert_eq!(
+            safeguards(&mirror, &stored).is_empty(),
+            again.withheld.is_empty()
+        );
+        mirror[key].clone()
+    });
+    after.collect()
+}
+
+#[test]
+fn a_safeguard_ends_when_the_source_takes_its_change_back() {
+    assert_eq!(
+        followed(POLICY, &["delete", "compact", "delete"]),
+        ["delete", "", "delete"]
+    );
+    assert_eq!(
+        followed("retention.ms", &["5", "1", "9", "-1"]),
+        ["5", "5", "9", "-1"]
+    );
+    assert_eq!(
+        followed("compression.type", &["lz4", "zstd"]),
+        ["lz4", "zstd"]
+    );
+}
+
+#[test]
+fn only_a_switch_replaces_the_retention_that_an_operator_has_set() {
+    let [source, mirror] = ["9", "5"].map(|value| one("retention.ms", value));
+    let mut stored = Alignment::exact(&source, &source).source_settings;
+    stored
+        .values_mut()
+        .for_each(|setting| setting.is_overridden = true);
+    let alignment = Alignment::of_mirror(&source, &mirror, &stored, true);
+    assert!(alignment.set.is_empty() && alignment.is_stored_as(&stored));
+    assert_eq!(Alignment::exact(&source, &mirror).set, source);
+}
+
+#[test]
+fn another_spelling_of_a_ratio_is_no_change() {
+    let [kafka, same, other] = ["0.0", "0", "0.5"].map(|value| one(RATIO, value));
+    assert_eq!(changes(&kafka, &same, false), Changes::default());
+    assert_eq!(changes(&kafka, &other, false).set, kafka);
+}
+
+#[test]
+fn the_values_of_redpanda_become_those_of_kafka() {
+    for (key, value, expected) in [
+        ("delete.retention.ms", "-1", Some("9223372036854775807")),
+        ("segment.ms", "-1", Some("9223372036854775807")),
+        (RATIO, "-1", None),
+        ("segment.bytes", "4294967296", Some("2147483647")),
+        ("retention.bytes", "18446744073709551615", Some("-1")),
+        ("compression.type", "none", Some("uncompressed")),
+        (POLICY, "none", Some("")),
+    ] {
+        assert_eq!(
+            one(key, value).get(key).map(String::as_str),
+            expected,
+            "{key}"
+        );
+    }
+}
+
+#[test]
+fn the_way_back_only_lets_kafka_keep_and_take_more() {
+    for (key, primary, kafka, is_set) in [
+        ("retention.ms", "-1", "5", true),
+        ("retention.ms", "1", "5", false),
+        ("max.message.bytes", "9", "5", true),
+        ("max.message.bytes", "1", "5", false),
+        (POLICY, "compact", "compact,delete", true),
+        (POLICY, "compact", "delete", false),
+        (BEFORE, "1", "5", false),
+    ] {
+        let set = widened(&one(key, primary), &one(key, kafka));
+        assert_eq!(
+            set.get(key).map(String::as_str),
+            is_set.then_some(primary),
+            "{key}"
+        );
+    }
+}
