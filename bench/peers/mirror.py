@@ -1,9 +1,10 @@
-"""`corelog mirror run` between two nodes: the rate of a first copy, the lag behind a steady source, and its memory.
+"""`corelog mirror run` between two nodes: the rate of a first copy, the lag behind a steady source, its memory, and a promotion.
 
 Both nodes and the mirror share this host's cores and disk. The producer that it is compared with has only one node beside it.
 """
 
 import contextlib
+import itertools
 import json
 import os
 import statistics
@@ -19,6 +20,8 @@ from matrix import WORKLOADS, bench, parser_of
 
 WAIT_SECONDS = 120
 POLL_SECONDS = 0.05
+REST_SECONDS = 5
+TOPICS_PER_COMMAND = 200
 
 
 class Node(Corelog):
@@ -52,15 +55,16 @@ class Node(Corelog):
 
 
 class Mirror:
-    """A process that mirrors one topic."""
+    """A process that mirrors one topic, or the topics of one pattern."""
 
     def __init__(self, source: Node, destination: Node, topic: str) -> None:
         self.source, self.destination, self.topic = source, destination, topic
-        settings, self.log = (os.path.join(source.options.build, name) for name in ["client.properties", "mirror.log"])
-        with open(settings, "w") as file:
+        self.settings, self.log = (os.path.join(source.options.build, name) for name in ["client.properties", "mirror.log"])
+        with open(self.settings, "w") as file:
             file.write(f"bootstrap.servers={source.address}\n")
         with open(self.log, "w") as log:
-            self.process = subprocess.Popen(destination.words("mirror", "run", "--source", settings, "--topics", topic), stdout=log, stderr=log)
+            words = destination.words("mirror", "run", "--source", self.settings, "--topics", topic)
+            self.process = subprocess.Popen(words, stdout=log, stderr=log)
 
     def close(self) -> None:
         self.process.kill()
@@ -76,6 +80,28 @@ class Mirror:
                 raise RuntimeError(f"the mirror got to {found} of {records} records: see {self.log}")
             time.sleep(POLL_SECONDS)
         return time.monotonic() - begin
+
+    def promote(self, topic_count: int, *flags: str) -> float:
+        """Seconds from the end of the plan to the end of the command. The fence stands for a part of them."""
+        deadline = time.monotonic() + WAIT_SECONDS
+        while self.level_topics() < topic_count:
+            if self.process.poll() is not None or time.monotonic() > deadline:
+                raise RuntimeError(f"the mirror has not caught up: see {self.log}")
+            time.sleep(1)
+        words = self.destination.words("mirror", "promote", self.topic, "--source", self.settings, "--yes", "--timeout", f"{WAIT_SECONDS}s")
+        begin, said = None, []
+        with subprocess.Popen([*words, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as command:
+            for line in command.stderr or []:
+                said.append(line)
+                if "If this command is interrupted" in line:
+                    begin = time.monotonic()
+        if command.returncode or begin is None:
+            raise RuntimeError(f"the promotion has failed: {''.join(said[:5])}")
+        return time.monotonic() - begin
+
+    def level_topics(self) -> int:
+        said = subprocess.run(self.destination.words("mirror", "status", self.topic, "--format", "json"), capture_output=True, check=False)
+        return 0 if said.returncode else sum(row["lag_records"] == 0 for row in json.loads(said.stdout)["topics"])
 
     def peak_mib(self) -> float:
         with open(f"/proc/{self.process.pid}/status") as status:
@@ -117,9 +143,33 @@ def memory(source: Node, destination: Node, options: Namespace) -> Iterator[str]
         yield f"| peak memory with {options.partitions:,} partitions | {mirror.peak_mib():.0f} MiB; the first copy had {copied} | 256 MiB |"
 
 
+def fence(source: Node, destination: Node, options: Namespace) -> Iterator[str]:
+    """With --no-fence, the source's logs must rest as Kafka's do. With --reverse, it is fenced by roles, and needs no rest."""
+    count = options.fence_partitions
+    for topic_count, (flag, rest) in itertools.product([1, count], [("--no-fence", REST_SECONDS), ("--reverse", 0)]):
+        prefix, partitions = f"promoted-{topic_count}{flag}-", count // topic_count
+        names = [f"{prefix}{index}" for index in range(topic_count)]
+        chunks = [names[start : start + TOPICS_PER_COMMAND] for start in range(0, topic_count, TOPICS_PER_COMMAND)]
+        for chunk in chunks:
+            source.topic("create", *chunk, "-p", str(partitions))
+        # Each partition gets a last batch to compare.
+        for name, index in itertools.product(names, range(partitions)):
+            subprocess.run(source.words("produce", name, "-q", "-p", str(index)), input=b"x" * SIZE + b"\n", check=True)
+        with contextlib.closing(Mirror(source, destination, f"{prefix}*")) as mirror:
+            seconds = mirror.promote(topic_count, flag) - rest
+        yield f"| `promote {flag}`, {topic_count:,} x {partitions:,} partitions | {seconds:.1f} s beyond {rest} s of rest | 10 s |"
+        for node, chunk in itertools.product([source, destination], chunks):
+            node.topic("delete", *chunk)
+
+
+PARTS = {part.__name__: part for part in [steady_lag, first_copy, fence, memory]}
+
+
 def main() -> None:
     parser = parser_of(__doc__, 1, 2, 25900, "three")
     parser.add_argument("--partitions", type=int, default=10_000, help="of the topic with which memory is measured")
+    parser.add_argument("--fence-partitions", type=int, default=3000, help="that are promoted, in one topic and in as many topics")
+    parser.add_argument("--parts", nargs="+", choices=list(PARTS), default=list(PARTS), help="what to measure")
     options = parser.parse_args()
     source, destination = Node(options, "source", options.port), Node(options, "destination", options.port + 2)
     with contextlib.ExitStack() as stack:
@@ -127,8 +177,8 @@ def main() -> None:
             node.start()
             stack.callback(node.stop)
         print("| | measured | aim |\n|---|---|---|")
-        for part in [steady_lag, first_copy, memory]:
-            for line in part(source, destination, options):
+        for part in options.parts:
+            for line in PARTS[part](source, destination, options):
                 print(line, flush=True)
 
 

@@ -1,7 +1,7 @@
 //! `corelog mirror status`.
 
 use clap::Args;
-use corelog_mirror::{GroupStatus, Selection, Status, TopicStatus};
+use corelog_mirror::{GroupStatus, ReportedDifference, Selection, Status, TopicStatus};
 use serde_json::json;
 
 use super::common::{Common, Failure, despite_offline, print, print_json, table};
@@ -23,7 +23,11 @@ pub(crate) async fn status(arguments: StatusArgs) -> Result<(), Failure> {
         .transpose()?;
     let client = common.client().await?;
     let status = corelog_mirror::status(&client, selection.as_ref()).await?;
-    if status.topics.is_empty() && selection.is_some() {
+    let names_topic = status
+        .differences
+        .iter()
+        .any(|one| one.difference.topic.is_some());
+    if status.topics.is_empty() && selection.is_some() && !names_topic {
         return Err(Failure {
             hint: Some("'corelog mirror status' shows all mirrored topics.".to_owned()),
             ..Failure::refused(format!("no mirrored topic matches {}", topics.join(", ")))
@@ -37,6 +41,12 @@ pub(crate) async fn status(arguments: StatusArgs) -> Result<(), Failure> {
 }
 
 fn text(status: &Status) -> String {
+    if status.topics.is_empty() && !status.differences.is_empty() {
+        return format!(
+            "No topic is mirrored.\n\n{}",
+            differences_text(&status.differences)
+        );
+    }
     if status.topics.is_empty() {
         return "No topic is mirrored. Start with 'corelog mirror run --source FILE --topics PATTERN'.\n".to_owned();
     }
@@ -54,6 +64,9 @@ fn text(status: &Status) -> String {
     if !status.groups.is_empty() {
         let rows: Vec<_> = status.groups.iter().map(group_row).collect();
         parts.push(table(&["GROUP", "SAFE TO MOVE", "WHY"], &rows));
+    }
+    if !status.differences.is_empty() {
+        parts.push(differences_text(&status.differences));
     }
     for (title, lines) in [
         (
@@ -73,6 +86,22 @@ fn text(status: &Status) -> String {
         }
     }
     parts.join("\n")
+}
+
+fn differences_text(differences: &[ReportedDifference]) -> String {
+    let mut text = "Differences between the clusters:\n".to_owned();
+    for reported in differences {
+        let difference = &reported.difference;
+        text += &format!(
+            "  {} ({}, {}): {}.\n    {}\n",
+            difference.severity.name(),
+            difference.kind.name(),
+            reported.when(),
+            visible(&difference.message),
+            visible(&difference.remedy)
+        );
+    }
+    text
 }
 
 fn topic_row(topic: &TopicStatus) -> Vec<String> {

@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
-use corelog_mirror::Error;
 use corelog_mirror::switch::{Failback, Failover, Line, Promotion};
+use corelog_mirror::{Difference, DifferenceKind, Error};
 use serde_json::{Value, json};
 
 use super::common::{Common, Failure, print, print_json, say};
@@ -31,6 +31,8 @@ pub(crate) struct PromoteArgs {
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = parse_duration)]
     timeout: Duration,
     #[command(flatten)]
+    accepted: Accepted,
+    #[command(flatten)]
     choice: Choice,
 }
 
@@ -51,7 +53,17 @@ pub(crate) struct FailbackArgs {
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = parse_duration)]
     timeout: Duration,
     #[command(flatten)]
+    accepted: Accepted,
+    #[command(flatten)]
     choice: Choice,
+}
+
+#[derive(Args)]
+struct Accepted {
+    /// Switch despite blocking differences of these kinds: topics, partitions, groups, settings,
+    /// permissions. The plan names each one.
+    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = parse_kind)]
+    accept: Vec<DifferenceKind>,
 }
 
 #[derive(Args)]
@@ -78,10 +90,15 @@ pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), Failure> {
         no_fence: arguments.no_fence,
         principal: arguments.source_principal,
         timeout: arguments.timeout,
+        accept: arguments.accepted.accept,
     };
     let plan = command.plan(&choice.topics).await.map_err(failure)?;
     choice
-        .carry_out(plan.lines.clone(), command.run(plan))
+        .carry_out_switch(
+            plan.lines.clone(),
+            plan.differences.clone(),
+            command.run(plan),
+        )
         .await
 }
 
@@ -91,7 +108,11 @@ pub(crate) async fn failover(arguments: FailoverArgs) -> Result<(), Failure> {
     let command = Failover { destination };
     let plan = command.plan(&choice.topics).await.map_err(failure)?;
     choice
-        .carry_out(plan.lines.clone(), command.run(plan))
+        .carry_out_switch(
+            plan.lines.clone(),
+            plan.differences.clone(),
+            command.run(plan),
+        )
         .await
 }
 
@@ -102,10 +123,15 @@ pub(crate) async fn failback(arguments: FailbackArgs) -> Result<(), Failure> {
         sides: arguments.source.connect(destination).await?,
         new_offsets: arguments.new_offsets,
         timeout: arguments.timeout,
+        accept: arguments.accepted.accept,
     };
     let plan = command.plan(&choice.topics).await.map_err(failure)?;
     choice
-        .carry_out(plan.lines.clone(), command.run(plan))
+        .carry_out_switch(
+            plan.lines.clone(),
+            plan.differences.clone(),
+            command.run(plan),
+        )
         .await
 }
 
@@ -113,6 +139,15 @@ impl Choice {
     pub(super) async fn carry_out(
         &self,
         plan: Vec<Line>,
+        run: impl Future<Output = Result<Vec<Line>, Error>>,
+    ) -> Result<(), Failure> {
+        self.carry_out_switch(plan, Vec::new(), run).await
+    }
+
+    async fn carry_out_switch(
+        &self,
+        plan: Vec<Line>,
+        differences: Vec<Difference>,
         run: impl Future<Output = Result<Vec<Line>, Error>>,
     ) -> Result<(), Failure> {
         match self.common.is_json() {
@@ -131,9 +166,12 @@ impl Choice {
             Box::pin(run).await.map_err(failure)?
         };
         match self.common.is_json() {
-            true => {
-                print_json(&json!({"plan": values(&plan), "done": values(&done), "dry": self.dry}))
-            }
+            true => print_json(&json!({
+                "plan": values(&plan),
+                "differences": differences,
+                "done": values(&done),
+                "dry": self.dry,
+            })),
             false => print(&text(&done)),
         }
     }
@@ -162,7 +200,19 @@ pub(super) fn failure(error: Error) -> Failure {
     }
 }
 
-fn parse_principal(text: &str) -> Result<String, String> {
+fn parse_kind(text: &str) -> Result<DifferenceKind, String> {
+    let found = DifferenceKind::ALL
+        .into_iter()
+        .find(|kind| kind.name() == text);
+    found.ok_or_else(|| {
+        format!(
+            "the kinds are {}",
+            DifferenceKind::ALL.map(DifferenceKind::name).join(", ")
+        )
+    })
+}
+
+pub(super) fn parse_principal(text: &str) -> Result<String, String> {
     match text.split_once(':') {
         Some((kind, name)) if !kind.is_empty() && !["", "*"].contains(&name) => Ok(text.to_owned()),
         _ => Err("name one principal with its type, such as User:mirror".to_owned()),

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use corelog_base::{MirrorStanding, Offset};
 use corelog_client::{
-    Client, Error as ClientError, FoundOffset, Isolation, MirroredTopic, OffsetAt, TopicFilter,
-    TopicMetadata, TopicPartition,
+    Client, Error as ClientError, FoundOffset, Metadata, MirroredTopic, TopicFilter, TopicMetadata,
+    TopicPartition,
 };
 use corelog_wire::kafka::ErrorCode;
 
 use crate::record::{Record, is_unchanged, partitions};
-use crate::wait::{Obstacle, Wait, all};
+use crate::wait::{Obstacle, Wait};
 use crate::{Error, Kind, Selection};
 
 pub(crate) type Each<T> = BTreeMap<TopicPartition, T>;
@@ -40,7 +40,8 @@ impl<'a> Cluster<'a> {
         Error::of(error, format!("{what} at the {}", self.side))
     }
 
-    async fn mirrored(self) -> Result<BTreeMap<String, MirroredTopic>, Error> {
+    /// The topics that have a target, by name.
+    pub(crate) async fn mirrored(self) -> Result<BTreeMap<String, MirroredTopic>, Error> {
         let topics = self.client.mirrored_topics().await;
         let topics = topics.map_err(|error| self.failed("list the mirrors", error))?;
         Ok(topics
@@ -107,23 +108,42 @@ impl<'a> Cluster<'a> {
         records: &mut [Record],
         edit: impl Fn(&mut Record),
     ) -> Result<(), Error> {
-        let edit = &edit;
-        let calls = records.iter_mut().map(|record| async move {
+        let mut changed = Vec::new();
+        let mut changes = Vec::new();
+        for record in records {
             let mut wanted = record.clone();
             edit(&mut wanted);
             if wanted.note != record.note || wanted.topic.target != record.topic.target {
                 wanted.topic.target.note = wanted.note.encode();
-                let stored = self
-                    .client
-                    .alter_mirror(wanted.topic.id, &wanted.topic.target)
-                    .await;
-                let what = format!("change the role of topic '{}'", record.name());
-                wanted.topic.target = stored.map_err(|error| self.failed(&what, error))?;
-                *record = wanted;
+                changes.push((wanted.topic.id, wanted.topic.target));
+                changed.push((record, wanted.note));
             }
-            Ok(())
-        });
-        all(calls).await.map(drop)
+        }
+        let stored = self.client.alter_mirrors(&changes).await;
+        let stored =
+            stored.map_err(|error| self.failed("change the roles of the topics", error))?;
+        let mut outcome = Ok(());
+        for ((record, note), stored) in changed.into_iter().zip(stored) {
+            match stored {
+                Ok(target) => (record.topic.target, record.note) = (target, note),
+                Err(error) => {
+                    let what = format!("change the role of topic '{}'", record.name());
+                    outcome = outcome.and(Err(self.failed(&what, error)));
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Requests metadata from all brokers, because one that is cut off names old leaders. Later
+    /// calls go to the newest leaders.
+    pub(crate) async fn newest_metadata(self, topics: &[MirroredTopic]) -> Result<Metadata, Error> {
+        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        let metadata = self
+            .client
+            .metadata_from_all(TopicFilter::Named(&names))
+            .await;
+        metadata.map_err(|error| self.failed("describe the topics", error))
     }
 
     /// The topics with these names, without those that don't exist.
@@ -168,15 +188,6 @@ impl<'a> Cluster<'a> {
             self.client.log_ends(&asked).await,
             |found: FoundOffset| found.offset,
         )
-    }
-
-    pub(crate) async fn last_stable(self, asked: &[TopicPartition]) -> Result<Each<Offset>, Error> {
-        let items = asked.iter().map(|at| (at.clone(), OffsetAt::Latest));
-        let found = self
-            .client
-            .list_offsets(items.collect(), Isolation::Committed)
-            .await;
-        self.complete(asked, found, |found: FoundOffset| found.offset)
     }
 
     fn complete<A, T>(

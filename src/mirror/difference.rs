@@ -2,10 +2,12 @@
 
 use std::fmt;
 
-use corelog_client::{Client, MirroredTopic};
+use corelog_base::{MirrorTarget, Role};
+use corelog_client::{Client, MirroredTopic, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use crate::Sides;
+use crate::cluster::Cluster;
 
 /// The topics that a comparison covers, and the switch that it prepares.
 #[derive(Clone, Copy)]
@@ -39,7 +41,39 @@ pub(crate) struct SwitchFlags<'a> {
     pub principal: Option<&'a str>,
 }
 
+impl SwitchDirection {
+    /// Whether the records of the destination's topic with this target flow in this direction.
+    pub(crate) fn carries(self, target: &MirrorTarget) -> bool {
+        match self {
+            Self::ToDestination => target.role == Role::Mirror,
+            Self::ToSource => target.role != Role::Mirror && target.reverse,
+        }
+    }
+
+    /// The old primary and the new one.
+    pub(crate) fn clusters(self, sides: &Sides) -> (Cluster<'_>, Cluster<'_>) {
+        let source = Cluster::source(&sides.source);
+        let destination = Cluster::destination(&sides.destination);
+        match self {
+            Self::ToDestination => (source, destination),
+            Self::ToSource => (destination, source),
+        }
+    }
+
+    /// The words for the old primary and the new one.
+    pub(crate) fn side_names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::ToDestination => ("source", "destination"),
+            Self::ToSource => ("destination", "source"),
+        }
+    }
+}
+
 impl Scope<'_> {
+    pub(crate) fn has_new_offsets(&self) -> bool {
+        self.switch.is_some_and(|flags| flags.new_offsets)
+    }
+
     /// The cluster that takes the writes before the switch.
     pub(crate) fn old_primary(&self) -> &Client {
         match self.direction {
@@ -68,6 +102,9 @@ pub struct Difference {
     pub message: String,
     /// What an operator can do about it.
     pub remedy: String,
+    /// It often ends by itself within seconds, so a switch waits before it refuses.
+    #[serde(skip)]
+    pub(crate) is_transient: bool,
 }
 
 /// The subject of a difference. These are the values of `--accept`.
@@ -95,6 +132,26 @@ pub enum Severity {
     Fatal,
 }
 
+impl DifferenceKind {
+    pub const ALL: [Self; 5] = [
+        Self::Topics,
+        Self::Partitions,
+        Self::Groups,
+        Self::Settings,
+        Self::Permissions,
+    ];
+
+    pub fn name(self) -> &'static str {
+        ["topics", "partitions", "groups", "settings", "permissions"][self as usize]
+    }
+}
+
+impl Severity {
+    pub fn name(self) -> &'static str {
+        ["warning", "pending", "blocking", "fatal"][self as usize]
+    }
+}
+
 impl Difference {
     pub(crate) fn new(
         kind: DifferenceKind,
@@ -108,7 +165,27 @@ impl Difference {
             group: None,
             message: message.into(),
             remedy: String::new(),
+            is_transient: false,
         }
+    }
+
+    pub(crate) fn of_partition(at: &TopicPartition, severity: Severity, message: &str) -> Self {
+        Self::new(
+            DifferenceKind::Partitions,
+            severity,
+            format!("{at}: {message}"),
+        )
+        .with_topic(&at.topic)
+    }
+
+    pub(crate) fn transient(mut self) -> Self {
+        self.is_transient = true;
+        self
+    }
+
+    /// Whether neither a flag nor waiting lets a switch go on.
+    pub(crate) fn is_final(&self) -> bool {
+        self.severity == Severity::Fatal && !self.is_transient
     }
 
     pub(crate) fn with_topic(mut self, topic: &str) -> Self {

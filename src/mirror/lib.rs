@@ -6,6 +6,7 @@
 mod acls;
 pub mod back;
 mod cluster;
+mod comparison;
 mod copy;
 mod difference;
 mod error;
@@ -28,4 +29,4 @@ pub use note::{Note, Step};
 pub use run::{RunOptions, run};
 pub use selection::Selection;
 pub use sides::Sides;
-pub use status::{GroupStatus, Status, TopicStatus, status};
+pub use status::{GroupStatus, ReportedDifference, Status, TopicStatus, status};

@@ -1,5 +1,6 @@
 //! A topic's record in the metadata, with its note decoded.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use corelog_base::{PartitionIndex, Role};
@@ -72,7 +73,7 @@ pub(crate) fn partitions(records: &[Record]) -> Vec<TopicPartition> {
     records.iter().flat_map(Record::partitions).collect()
 }
 
-pub(crate) fn names(records: &[Record]) -> Vec<String> {
+pub(crate) fn names(records: &[Record]) -> BTreeSet<String> {
     records
         .iter()
         .map(|record| record.topic.name.clone())

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::copy::{Direction, Engine, Jobs, Side, Topics, View};
-use crate::{Error, Selection, Sides, back, groups};
+use crate::{Error, Selection, Sides, back, comparison};
 
 #[derive(Clone, Debug)]
 pub struct RunOptions {
@@ -57,7 +57,7 @@ pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
         let back = Direction {
             from: to,
             to: from,
-            selection: options.topics,
+            selection: options.topics.clone(),
             is_back: true,
         };
         directions.push((back, [destination, source]));
@@ -73,7 +73,12 @@ pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
     tasks.spawn(View::follow(source_views));
     tasks.spawn(View::follow(destination_views));
     tasks.spawn(list_topics(forward, lists));
-    tasks.spawn(groups::follow(sides.clone(), topics.clone(), options.acls));
+    tasks.spawn(comparison::follow(
+        sides.clone(),
+        topics.clone(),
+        options.topics,
+        options.acls,
+    ));
     tasks.spawn(back::follow(sides, topics, holder));
     while let Some(ended) = tasks.join_next().await {
         ended.unwrap_or_else(|error| resume_unwind(error.into_panic()))?;

@@ -1,5 +1,6 @@
 //! How the mirrors stand, by what the destination's leaders have heard. It never asks the source.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -7,9 +8,14 @@ use corelog_base::{CopyState, MirrorReport, MirrorStanding, Role};
 use corelog_client::{Client, MirroredTopic};
 use serde::Serialize;
 
-use crate::groups::{Detail, EQUAL, Side, Verdict, partitions_of};
-use crate::{Error, Note, Selection, Step};
+use crate::comparison::{AgedDifference, Detail, Verdict};
+use crate::groups::{Side, partitions_of};
+use crate::{Difference, Error, Note, Selection, Step, pair};
 
+/// Why a group is safe to move.
+const EQUAL: &str = "it has no members, and its offsets are equal";
+const OLD_PROCESS: &str =
+    "a 'corelog mirror run' of version 0.3.0 compares only the offsets of groups: upgrade it";
 /// Four rounds. An older verdict calls no group safe.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(20);
 
@@ -19,6 +25,8 @@ const VERDICT_AGE_MAX: Duration = Duration::from_secs(20);
 pub struct Status {
     pub topics: Vec<TopicStatus>,
     pub groups: Vec<GroupStatus>,
+    /// What `mirror run` last found, the most severe first.
+    pub differences: Vec<ReportedDifference>,
     pub missing_users: BTreeSet<String>,
     /// ACLs of the source that were left out, because they may be of a fence.
     pub missing_acls: BTreeSet<String>,
@@ -53,6 +61,26 @@ pub struct GroupStatus {
     pub why: String,
 }
 
+/// A difference that `mirror run` has found.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct ReportedDifference {
+    #[serde(flatten)]
+    pub difference: Difference,
+    /// The time since the comparison. None for a finding that is stored in the metadata.
+    pub age_seconds: Option<f64>,
+}
+
+impl ReportedDifference {
+    /// Its age in words.
+    pub fn when(&self) -> String {
+        match self.age_seconds {
+            Some(age) => format!("found {age:.0} s ago"),
+            None => "on record".to_owned(),
+        }
+    }
+}
+
 /// Shows the selected topics, or all, and the groups that read them. A group is judged by all of its topics.
 ///
 /// # Errors
@@ -62,7 +90,7 @@ pub async fn status(destination: &Client, selection: Option<&Selection>) -> Resu
     let mut topics = topics.map_err(|error| Error::of(error, "list the destination's mirrors"))?;
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     let side = Side::new(destination, "destination");
-    side.metadata(&topics).await?;
+    let cluster_id = side.metadata(&topics).await?.cluster_id.unwrap_or_default();
     let partitions: Vec<_> = topics.iter().flat_map(partitions_of).collect();
     let mut standings = side.standings(&partitions).await?;
     let views = topics.into_iter().map(|topic| View {
@@ -73,7 +101,66 @@ pub async fn status(destination: &Client, selection: Option<&Selection>) -> Resu
         is_shown: selection.is_none_or(|selection| selection.matches(&topic.name)),
         topic,
     });
-    Ok(summary(&views.collect::<Vec<_>>()))
+    let views: Vec<_> = views.collect();
+    let mut status = summary(&views, &cluster_id);
+    let stored = pair::stored_differences(destination)
+        .await
+        .unwrap_or_else(|error| {
+            status.warnings.insert(error.to_string());
+            Vec::new()
+        });
+    status.differences = differences(&views, stored);
+    if let Some(selection) = selection {
+        let shown: BTreeSet<_> = status.groups.iter().map(|row| &row.group).collect();
+        let details = views.iter().filter_map(View::detail);
+        let known: BTreeSet<_> = details
+            .flat_map(|(detail, _)| detail.groups)
+            .map(|one| one.group)
+            .collect();
+        status
+            .differences
+            .retain(|ReportedDifference { difference, .. }| {
+                match (&difference.group, &difference.topic) {
+                    (Some(group), _) if shown.contains(group) => true,
+                    (_, Some(topic)) => selection.matches(topic),
+                    // A group that could not be read may read any topic.
+                    (group, None) => group.as_ref().is_none_or(|group| !known.contains(group)),
+                }
+            });
+    }
+    Ok(status)
+}
+
+/// The differences that the leaders and the metadata have, each once, with its smallest age.
+fn differences(views: &[View], stored: Vec<Difference>) -> Vec<ReportedDifference> {
+    let mut by_message: BTreeMap<String, ReportedDifference> = BTreeMap::new();
+    for (detail, since_sent) in views.iter().filter_map(View::detail) {
+        for AgedDifference { difference, age_ms } in detail.differences {
+            let age = since_sent.saturating_add(Duration::from_millis(age_ms));
+            let age_seconds = Some(age.as_secs_f64());
+            let known = by_message.get(&difference.message);
+            if known.is_none_or(|known| age_seconds < known.age_seconds) {
+                by_message.insert(
+                    difference.message.clone(),
+                    ReportedDifference {
+                        difference,
+                        age_seconds,
+                    },
+                );
+            }
+        }
+    }
+    for difference in stored {
+        by_message
+            .entry(difference.message.clone())
+            .or_insert(ReportedDifference {
+                difference,
+                age_seconds: None,
+            });
+    }
+    let mut all: Vec<_> = by_message.into_values().collect();
+    all.sort_by_key(|one| (Reverse(one.difference.severity), one.difference.kind));
+    all
 }
 
 struct View {
@@ -113,36 +200,46 @@ impl View {
         self.is_mirror() || self.topic.target.reverse
     }
 
-    fn state_of<'a>(&self, partition: Option<&'a MirrorStanding>) -> (State, &'a str) {
+    fn state_of(&self, partition: Option<&MirrorStanding>, cluster_id: &str) -> (State, String) {
         let Some(standing) = partition else {
-            return (State::Offline, "its leader doesn't answer");
+            return (State::Offline, "its leader doesn't answer".to_owned());
         };
-        match &standing.report {
-            Some((report, _)) if report.state >= CopyState::Stopped => {
-                (State::Halted(report.state), report.message.as_str())
+        let explain = |report: &MirrorReport| report.explain(self.topic.target.role, cluster_id);
+        let current = standing.report.as_ref().filter(|(report, age)| {
+            report.state >= CopyState::Stopped || *age < MirrorReport::SILENCE_MAX
+        });
+        match current.map(|(report, _)| report) {
+            // A way back that was ended may have left its last report.
+            Some(report) if report.state == CopyState::Stopped && !self.needs_process() => {
+                (State::Idle, String::new())
             }
-            _ if !self.needs_process() => (State::Idle, ""),
-            Some((report, age)) if *age < MirrorReport::SILENCE_MAX => {
-                (State::Going(report.state), report.message.as_str())
+            Some(report) if report.state >= CopyState::Stopped => {
+                (State::Halted(report.state), explain(report))
             }
-            _ => (
-                State::Silent,
-                "no process reports. Is 'corelog mirror run' running?",
+            Some(report) if self.needs_process() => (State::Going(report.state), explain(report)),
+            Some(report) if report.state == CopyState::Retrying => (
+                State::Idle,
+                format!("stranded records would go unnoticed: {}", explain(report)),
             ),
+            None if self.needs_process() => {
+                let why = "no process reports. Is 'corelog mirror run' running?";
+                (State::Silent, why.to_owned())
+            }
+            _ => (State::Idle, String::new()),
         }
     }
 
-    fn row(&self) -> TopicStatus {
+    fn row(&self, cluster_id: &str) -> TopicStatus {
         let target = &self.topic.target;
         let states = self
             .partitions
             .iter()
-            .map(|one| self.state_of(one.as_ref()))
+            .map(|one| self.state_of(one.as_ref(), cluster_id))
             .enumerate();
         let worst = states
             .rev()
             .max_by_key(|(_, (state, message))| (*state, !message.is_empty()));
-        let (index, (state, message)) = worst.unwrap_or((0, (State::Idle, "")));
+        let (index, (state, message)) = worst.unwrap_or((0, (State::Idle, String::new())));
         let mut messages = Vec::new();
         match Note::of(target).map(|note| note.step) {
             Ok(Step::Promoting | Step::Lifting) => {
@@ -186,21 +283,20 @@ impl View {
         }
     }
 
-    /// With the age of its verdicts.
+    /// The last comparison in this role, with the time since it was sent.
     fn detail(&self) -> Option<(Detail, Duration)> {
         let (bytes, age) = self.partitions.first()?.as_ref()?.detail.as_ref()?;
         let detail: Detail = serde_json::from_slice(bytes).ok()?;
-        let age = age.saturating_add(Duration::from_millis(detail.age_ms));
-        (detail.generation == self.topic.target.generation).then_some((detail, age))
+        (detail.generation == self.topic.target.generation).then_some((detail, *age))
     }
 }
 
-fn summary(views: &[View]) -> Status {
+fn summary(views: &[View], cluster_id: &str) -> Status {
     let mut status = Status::default();
     let mut groups: BTreeMap<String, Vec<(&View, Verdict)>> = BTreeMap::new();
     let mut unchecked = Vec::new();
     for view in views {
-        let (row, name) = (view.row(), view.topic.name.as_str());
+        let (row, name) = (view.row(cluster_id), view.topic.name.as_str());
         let state = row.state;
         if view.is_shown {
             status.topics.push(row);
@@ -220,6 +316,10 @@ fn summary(views: &[View]) -> Status {
             unchecked.push(name);
             continue;
         };
+        if !detail.is_compared {
+            status.warnings.insert(OLD_PROCESS.to_owned());
+        }
+        let age = age.saturating_add(Duration::from_millis(detail.age_ms));
         let is_stale = age > VERDICT_AGE_MAX;
         unchecked.extend((is_stale || detail.is_partial).then_some(name));
         for mut verdict in detail.groups {
@@ -247,7 +347,7 @@ fn summary(views: &[View]) -> Status {
             count => format!(" and {count} more"),
         };
         status.warnings.insert(format!(
-            "there is no current and complete list of the groups of topic '{first}'{more}"
+            "there is no current and complete list of the groups and differences of topic '{first}'{more}"
         ));
     }
     for (group, verdicts) in groups {

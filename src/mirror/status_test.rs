@@ -46,7 +46,7 @@ fn view(obstacle: Option<&str>, topics: usize) -> View {
 fn after(change: impl FnOnce(&mut MirrorStanding)) -> (&'static str, Option<u64>, bool) {
     let mut view = view(None, 1);
     change(view.partitions[0].as_mut().unwrap());
-    let status = summary(&[view]);
+    let status = summary(&[view], "b");
     (
         status.topics[0].state,
         status.topics[0].lag_records,
@@ -76,13 +76,16 @@ fn old_news_is_never_safe() {
 #[test]
 fn a_group_is_judged_also_by_topics_that_are_not_shown() {
     let is_safe = |other: View| {
-        let status = summary(&[
-            view(None, 2),
-            View {
-                is_shown: false,
-                ..other
-            },
-        ]);
+        let status = summary(
+            &[
+                view(None, 2),
+                View {
+                    is_shown: false,
+                    ..other
+                },
+            ],
+            "b",
+        );
         assert_eq!(status.topics.len(), 1);
         status.groups[0].safe_to_move
     };
@@ -99,7 +102,42 @@ fn verdicts_end_with_their_role() {
     let mut view = view(None, 1);
     let target = &mut view.topic.target;
     (target.role, target.generation, target.reverse) = (Role::Writable, 2, true);
-    let status = summary(&[view]);
+    let status = summary(&[view], "b");
     assert_eq!(status.topics[0].role, "promoting");
     assert_eq!((status.groups.len(), status.warnings.len()), (0, 1));
+}
+
+#[test]
+fn a_difference_is_shown_once_with_its_whole_age() {
+    let difference = Difference::new(
+        crate::DifferenceKind::Topics,
+        crate::Severity::Blocking,
+        "x",
+    );
+    let views = [9, 4].map(|seconds| {
+        let aged = AgedDifference {
+            difference: difference.clone(),
+            age_ms: 2000,
+        };
+        let detail = Detail {
+            generation: 1,
+            differences: vec![aged],
+            ..Default::default()
+        };
+        let mut view = view(None, 1);
+        view.partitions[0].as_mut().unwrap().detail =
+            Some((detail.encode(), Duration::from_secs(seconds)));
+        view
+    });
+    let shown = differences(&views, vec![difference]);
+    assert_eq!((shown.len(), shown[0].age_seconds), (1, Some(6.0)));
+}
+
+#[test]
+fn a_promoted_topic_whose_source_refuses_says_so() {
+    let mut view = view(None, 1);
+    view.topic.target.role = Role::Writable;
+    let standing = view.partitions[0].as_mut().unwrap();
+    standing.report.as_mut().unwrap().0.state = CopyState::Retrying;
+    assert!(view.row("b").message.contains("would go unnoticed"));
 }

@@ -12,6 +12,8 @@ use crate::{Error, Kind};
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// For a change that is committed, and only has to reach the brokers.
 const SPREAD_MAX: Duration = Duration::from_secs(60);
+/// A look may wait 5 s by design. After a longer one, the obstacle before it is no longer the cause.
+const SLOW_LOOK: Duration = Duration::from_secs(6);
 const CALLS_MAX: usize = 32;
 
 /// Why the caller must go on waiting. None once its condition holds.
@@ -43,10 +45,19 @@ impl Wait {
         look: impl Future<Output = Result<Obstacle, Error>>,
     ) -> Result<bool, Error> {
         let left = self.time_max.saturating_sub(self.started.elapsed());
+        let look_started = Instant::now();
         self.last = match timeout(left, look).await {
             Ok(Ok(obstacle)) => obstacle,
             Ok(Err(error)) if error.is_retriable() => Some(error.to_string()),
             Ok(Err(error)) => return Err(error),
+            Err(_) if look_started.elapsed() > SLOW_LOOK => {
+                let why = format!(
+                    "timed out: the clusters have not answered all requests within {:.0?}. Check \
+                     their brokers, or raise --timeout",
+                    look_started.elapsed()
+                );
+                return Err(Error::new(Kind::TimedOut, why));
+            }
             Err(_) => return Err(self.timed_out()),
         };
         if self.last.is_none() {

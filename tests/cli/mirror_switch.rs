@@ -18,13 +18,13 @@ use super::*;
 const READ: [&str; 6] = ["consume", "t", "-e", "--read-committed", "-f", "%o:%v "];
 
 /// The commands for the topic `t` of a destination.
-struct Link {
+pub(super) struct Link {
     to: String,
     dir: TempDir,
 }
 
 impl Link {
-    fn between(from: &Broker, to: &Broker) -> Self {
+    pub(super) fn between(from: &Broker, to: &Broker) -> Self {
         let (to, dir) = (to.address.clone(), scratch());
         fs::write(
             dir.path().join("source"),
@@ -47,7 +47,7 @@ impl Link {
         )
     }
 
-    fn spawn(&self, words: &str) -> Process {
+    pub(super) fn spawn(&self, words: &str) -> Process {
         self.with_words(words, |words| {
             let mut command = Command::new(BINARY);
             command
@@ -58,22 +58,22 @@ impl Link {
         })
     }
 
-    fn mirror(&self) -> Process {
+    pub(super) fn mirror(&self) -> Process {
         self.spawn("run --topics t")
     }
 
-    fn call(&self, words: &str) -> Ended {
+    pub(super) fn call(&self, words: &str) -> Ended {
         self.with_words(words, |words| run(&self.to, words, ""))
     }
 
-    fn await_ready(&self, words: &str) {
+    pub(super) fn await_ready(&self, words: &str) {
         self.with_words(&format!("{words} --dry-run"), |words| {
             until(&self.to, words)
         });
     }
 
     #[track_caller]
-    fn switch(&self, words: &str) -> String {
+    pub(super) fn switch(&self, words: &str) -> String {
         self.await_ready(words);
         let (code, out, error) = self.call(&format!("{words} --yes --timeout 120s"));
         assert_eq!(code, 0, "{out}{error}");
@@ -81,13 +81,13 @@ impl Link {
     }
 
     #[track_caller]
-    fn refuses(&self, words: &str, why: &str) {
+    pub(super) fn refuses(&self, words: &str, why: &str) {
         let (code, out, error) = self.call(words);
         assert!(code == 1 && error.contains(why), "{code}: {out}{error}");
     }
 }
 
-fn with_client<T>(broker: &Broker, call: impl AsyncFnOnce(Client) -> T) -> T {
+pub(super) fn with_client<T>(broker: &Broker, call: impl AsyncFnOnce(Client) -> T) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().unwrap().block_on(async {
         let client = Client::connect(&[&broker.address], Options::default()).await;
@@ -96,7 +96,7 @@ fn with_client<T>(broker: &Broker, call: impl AsyncFnOnce(Client) -> T) -> T {
 }
 
 #[track_caller]
-fn eventually(mut holds: impl FnMut() -> bool) {
+pub(super) fn eventually(mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + WAIT_MAX;
     while !holds() {
         assert!(Instant::now() < deadline, "the condition never held");
@@ -105,7 +105,7 @@ fn eventually(mut holds: impl FnMut() -> bool) {
 }
 
 /// The role and the end of the topic's only partition.
-fn standing(broker: &Broker) -> Option<(Role, i64)> {
+pub(super) fn standing(broker: &Broker) -> Option<(Role, i64)> {
     let at = [TopicPartition::new("t", PartitionIndex(0))];
     let mut found = with_client(broker, async |client| client.mirror_standings(&at).await);
     let standing = found.pop_first()?.1.ok()?;
@@ -113,7 +113,7 @@ fn standing(broker: &Broker) -> Option<(Role, i64)> {
 }
 
 /// A source with one record.
-fn source() -> Broker {
+pub(super) fn source() -> Broker {
     let broker = Broker::start();
     until(&broker.address, &["topic", "create", "t", "-p", "1"]);
     write(&broker, "a");
@@ -121,12 +121,12 @@ fn source() -> Broker {
 }
 
 #[track_caller]
-fn write(broker: &Broker, value: &str) {
+pub(super) fn write(broker: &Broker, value: &str) {
     ok(broker, &["produce", "t"], &format!("{value}\n"));
 }
 
 #[track_caller]
-fn await_records(broker: &Broker, expected: &str) {
+pub(super) fn await_records(broker: &Broker, expected: &str) {
     until_it(&broker.address, &READ, |(_, out, _)| out.trim() == expected);
 }
 
@@ -140,7 +140,7 @@ fn batch_of(value: &str) -> BatchBuilder {
 }
 
 /// Writes one record in a transaction that stays open.
-fn open_transaction(broker: &Broker) {
+pub(super) fn open_transaction(broker: &Broker) {
     let batch = with_client(broker, async |client| {
         // This waits for the coordinator, but its timeout is too short to keep.
         client.fence_transactional_id("open").await.unwrap();

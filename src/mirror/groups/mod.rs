@@ -7,23 +7,16 @@
 mod comparison;
 mod context;
 mod delivery;
-mod detail;
 mod ends;
 mod findings;
-mod follower;
 mod group;
 mod history;
 mod listing;
 mod note;
-mod old_group;
-mod round;
 mod rule;
 mod settings;
 mod side;
 mod view;
 
-pub(crate) use comparison::{ComparedGroup, GroupComparison, GroupFindings};
-pub(crate) use detail::{Detail, EQUAL, Verdict};
-pub use follower::follow;
-pub use round::{GroupStanding, compare, sync};
+pub(crate) use comparison::{GroupComparison, GroupFindings};
 pub(crate) use side::{Side, leader_address, partitions_of};

@@ -4,8 +4,8 @@ use corelog_base::{MirrorStanding, Role};
 use corelog_client::Client;
 
 use super::plan::{Line, Plan};
-use super::rules::offsets;
 use crate::cluster::Cluster;
+use crate::comparison::offsets;
 use crate::record::{Record, partitions, those};
 use crate::{Error, Step};
 
@@ -49,7 +49,11 @@ impl EndReverse {
                 }
             }
         }
-        Ok(Plan { lines, records })
+        Ok(Plan {
+            lines,
+            records,
+            ..Plan::default()
+        })
     }
 
     /// # Errors

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use corelog_base::Role;
 
-use super::cluster::Cluster;
 use super::fence::Fence;
+use super::gate::Gate;
 use super::plan::{Command, Line, Plan};
-use super::quiescence::{Barrier, PATIENCE, Quiescence};
-use super::record::{Record, names, those};
-use super::rules::{
-    busy_group, check_not_reopened, check_owner, check_same_topic, needs_failback, offsets, refuse,
-    unconfirmed, unequal, unmoved_group,
-};
-use super::wait::{Obstacle, Wait};
-use crate::{Error, Sides, Step, back, groups};
+use super::quiescence::{Barrier, PATIENCE};
+use super::rules::{check_not_reopened, check_owner, needs_failback, refuse};
+use crate::cluster::Cluster;
+use crate::comparison::offsets;
+use crate::difference::{SwitchDirection, SwitchFlags};
+use crate::record::{Record, those};
+use crate::wait::Wait;
+use crate::{DifferenceKind, Error, Selection, Sides, Step, back};
 
 const DRAINING: (Role, Step) = (Role::Fenced, Step::FailingBack);
 const TURNED: (Role, Step) = (Role::Mirror, Step::FailingBack);
@@ -25,6 +25,8 @@ pub struct Failback {
     pub new_offsets: bool,
     /// After this time a topic that still waits becomes writable again. It doesn't bound writing with new offsets.
     pub timeout: Duration,
+    /// The kinds of blocking differences that don't stop it.
+    pub accept: Vec<DifferenceKind>,
 }
 
 impl Failback {
@@ -45,7 +47,7 @@ impl Failback {
                         "the source will get the missing records at new offsets, each at least once. Groups may pass over records that only the source has. Offsets that applications store themselves will be wrong"
                     }
                     false => {
-                        "will be a mirror again once the source has all its records and group offsets"
+                        "will be a mirror again once the source has all its records, group offsets and settings"
                     }
                 });
             } else {
@@ -56,15 +58,33 @@ impl Failback {
             }
         }
         // An interrupted failback is not refused here: it must go on to its end, or to taking writes again.
-        self.check_ready(&those(&records, |record| record.role() == Role::Writable))
-            .await?;
-        Ok(Plan { lines, records })
+        let unstarted = those(&records, |record| record.role() == Role::Writable);
+        let has_started = records.iter().any(|record| record.note.step != Step::None);
+        let differences = if unstarted.is_empty() && has_started {
+            Vec::new()
+        } else {
+            Box::pin(self.gate(patterns)?.admit(&unstarted)).await?
+        };
+        lines.extend(differences.iter().map(Line::of_difference));
+        if !unstarted.is_empty() {
+            lines.push(Line::general(self.order_text()));
+        }
+        Ok(Plan {
+            lines,
+            differences,
+            records,
+            patterns: patterns.to_vec(),
+        })
     }
 
     /// # Errors
     /// What has kept a topic from going back. The text says where it takes writes.
     pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
-        let (records, mut lines) = plan.run(self, self.here(), self.timeout).await?;
+        let command = GatedFailback {
+            failback: self,
+            gate: self.gate(&plan.patterns)?,
+        };
+        let (records, mut lines) = plan.run(&command, self.here(), self.timeout).await?;
         lines.extend(records.iter().map(outcome));
         Ok(lines)
     }
@@ -77,76 +97,28 @@ impl Failback {
         Cluster::source(&self.sides.source)
     }
 
-    async fn check_ready(&self, work: &[Record]) -> Result<(), Error> {
-        if work.is_empty() {
-            return Ok(());
-        }
-        self.check_source(work).await?;
-        match (self.new_offsets, self.sides.source_has_roles) {
-            (true, _) => {}
-            (false, true) => {
-                let twins = Fence::of(&self.sides).twins(work).await?;
-                self.there().await_reports(&twins).await?;
-            }
-            (false, false) => self.here().await_reports(work).await?,
-        }
-        let topics = names(work);
-        let found = groups::compare(&self.sides.destination, &self.sides.source, &topics).await?;
-        refuse(busy_group(&found, "destination"))
+    fn gate(&self, patterns: &[String]) -> Result<Gate<'_>, Error> {
+        Ok(Gate {
+            sides: &self.sides,
+            selection: Selection::parse(patterns)?,
+            direction: SwitchDirection::ToSource,
+            flags: SwitchFlags {
+                new_offsets: self.new_offsets,
+                ..SwitchFlags::default()
+            },
+            accept: &self.accept,
+        })
     }
 
-    async fn check_source(&self, work: &[Record]) -> Result<(), Error> {
-        let topics = self.there().topics(work).await?;
-        work.iter()
-            .try_for_each(|record| check_same_topic(record, topics.get(record.name())))?;
-        let twins = Fence::of(&self.sides).twins(work).await?;
-        for (record, twin) in work.iter().zip(&twins) {
-            if self.new_offsets && twin.role() != Role::Writable {
-                return Err(record.refusal("the source takes no writes. Keep the offsets with 'corelog mirror promote --reverse', or run 'corelog mirror failover' at the source first"));
-            }
-            if !self.new_offsets && !twin.mirrors(record) {
-                return Err(record.refusal("the source is no longer its mirror, and may have other records. Add --new-offsets"));
-            }
+    /// The order in which clients move without losing a send.
+    fn order_text(&self) -> &'static str {
+        if self.sides.source_has_roles && !self.new_offsets {
+            "Move plain producers to the source before the failback. They retry there for their \
+             delivery.timeout.ms. Stop the other clients, and start them there afterwards."
+        } else {
+            "Stop all clients before the failback, and start them at the source only afterwards. \
+             A send that reaches a fence in Kafka fails for good."
         }
-        Ok(())
-    }
-
-    async fn obstacle(
-        &self,
-        work: &[Record],
-        local: &mut Quiescence<'_>,
-        lines: &mut Vec<Line>,
-    ) -> Result<Obstacle, Error> {
-        self.here().check_unchanged(work).await?;
-        self.check_source(work).await?;
-        // A mirror takes no local marker, so a transaction that is open now would stay open for good.
-        let open = local.look(lines).await?;
-        if open.is_some() || self.new_offsets {
-            return Ok(open);
-        }
-        let ends = self.there().log_ends(work).await?;
-        let asked: Vec<_> = ends.keys().cloned().collect();
-        let stable = self.there().last_stable(&asked).await?;
-        for (at, end) in local.ends() {
-            let differs = [&ends, &stable]
-                .into_iter()
-                .find_map(|there| unequal(there.get(at).copied(), Some(*end)));
-            if let Some(why) = differs {
-                return Ok(Some(format!("{at}: {why}")));
-            }
-        }
-        if !self.sides.source_has_roles {
-            let standings = self.here().standings(work).await?;
-            if let Some(why) = standings
-                .iter()
-                .find_map(|(at, standing)| Some(format!("{at}: {}", unconfirmed(standing)?)))
-            {
-                return Ok(Some(why));
-            }
-        }
-        let topics = names(work);
-        let found = groups::sync(&self.sides.destination, &self.sides.source, &topics).await?;
-        Ok(unmoved_group(&found, "destination"))
     }
 
     /// Moves the records that are in one state to the next.
@@ -164,14 +136,14 @@ impl Failback {
         self.here().change(records, edit).await
     }
 
-    async fn append(&self, records: &mut [Record]) -> Result<(), Error> {
+    async fn append(&self, gate: &Gate<'_>, records: &mut [Record]) -> Result<(), Error> {
         let stop = |record: &mut Record| record.topic.target.reverse = false;
         self.here().change(records, stop).await?;
         for record in records
             .iter_mut()
             .filter(|record| record.state() == DRAINING)
         {
-            let check = async || self.check_source(std::slice::from_ref(record)).await;
+            let check = async || gate.check_identity(std::slice::from_ref(record)).await;
             back::copy_with_new_offsets(&self.sides, &record.topic, check).await?;
             // Topic by topic, so that a repeated command doesn't write a finished one again.
             self.advance(
@@ -204,11 +176,10 @@ impl Failback {
             ))
         }))
     }
-}
 
-impl Command for Failback {
     async fn attempt(
         &self,
+        gate: &Gate<'_>,
         records: &mut [Record],
         wait: &mut Wait,
         lines: &mut Vec<Line>,
@@ -222,14 +193,13 @@ impl Command for Failback {
         let work = those(records, |record| record.state() == DRAINING);
         if !work.is_empty() {
             self.here().await_roles(&work, wait).await?;
-            let mut local = Quiescence::of(self.here(), &work, Barrier::Role);
-            while wait
-                .goes_on(self.obstacle(&work, &mut local, lines))
-                .await?
-            {}
-            match self.new_offsets {
-                true => self.append(records).await?,
-                false => self.advance(records, DRAINING, TURNED).await?,
+            let mut drain = gate.drain(&work, Barrier::Role);
+            while wait.goes_on(Box::pin(drain.look(lines))).await? {}
+            lines.extend(drain.lines());
+            if self.new_offsets {
+                self.append(gate, records).await?;
+            } else {
+                self.advance(records, DRAINING, TURNED).await?;
             }
         }
         self.check_turned(&those(records, |record| record.state() == TURNED))
@@ -237,6 +207,31 @@ impl Command for Failback {
         self.advance(records, TURNED, (Role::Mirror, Step::Lifting))
             .await?;
         Fence::of(&self.sides).finish_lifting(records).await
+    }
+
+    async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
+        self.advance(records, DRAINING, (Role::Writable, Step::None))
+            .await?;
+        Ok(records.iter().map(outcome).collect())
+    }
+}
+
+/// A failback with the selection of its plan.
+struct GatedFailback<'a> {
+    failback: &'a Failback,
+    gate: Gate<'a>,
+}
+
+impl Command for GatedFailback<'_> {
+    async fn attempt(
+        &self,
+        records: &mut [Record],
+        wait: &mut Wait,
+        lines: &mut Vec<Line>,
+    ) -> Result<(), Error> {
+        self.failback
+            .attempt(&self.gate, records, wait, lines)
+            .await
     }
 
     fn check_restart(&self, before: &[Record], now: &[Record]) -> Result<(), Error> {
@@ -247,9 +242,7 @@ impl Command for Failback {
     }
 
     async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
-        self.advance(records, DRAINING, (Role::Writable, Step::None))
-            .await?;
-        Ok(records.iter().map(outcome).collect())
+        self.failback.undo(records).await
     }
 }
 
@@ -261,7 +254,7 @@ fn outcome(record: &Record) -> Line {
         }
         (Role::Mirror, Step::None) => "is a mirror. Restart its clients with the source's address",
         (_, Step::None) => {
-            "stays fenced here, because its offsets differ. Restart its clients with the source's address. To mirror it again, delete it here"
+            "stays fenced here, because its offsets differ. Restart its clients with the source's address. To mirror it again, delete it here, at the destination, and run 'corelog mirror include'"
         }
         _ => {
             "may be fenced in both clusters. Run the command again, or make it writable here with 'corelog mirror failover'"

@@ -4,16 +4,21 @@ use std::time::Duration;
 
 use corelog_base::{MirrorStanding, Role};
 use corelog_client::Client;
+use tokio::time::timeout;
 
 use super::cluster::{Cluster, Each};
 use super::plan::{Command, Line, Plan};
 use super::record::{Record, partitions};
-use super::rules::{loss, offsets};
+use super::rules::{already, loss};
 use super::wait::Wait;
-use crate::{Error, Step};
+use crate::comparison::offsets;
+use crate::status::{Status, status};
+use crate::{Difference, Error, Selection, Step};
 
 /// For starting over, while other commands change the same topics.
 const TRIES_FOR: Duration = Duration::from_secs(30);
+/// The last comparison is read from the leaders of all mirrors. A silent one must not delay a failover.
+const STATUS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub struct Failover {
     pub destination: Client,
@@ -26,10 +31,15 @@ impl Failover {
     /// `Refused` if a pattern matches no mirrored topic; what the cluster refuses.
     pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
         let records = self.here().select(patterns).await?;
-        let standings = self
-            .destination
-            .mirror_standings(&partitions(&records))
-            .await;
+        let selection = Selection::parse(patterns)?;
+        let asked = partitions(&records);
+        let (standings, last_found) = tokio::join!(
+            self.destination.mirror_standings(&asked),
+            timeout(
+                STATUS_WAIT_MAX,
+                Box::pin(status(&self.destination, Some(&selection)))
+            ),
+        );
         let standings: Each<MirrorStanding> = standings
             .into_iter()
             .filter_map(|(at, found)| Some((at, found.ok()?)))
@@ -37,7 +47,7 @@ impl Failover {
         let mut lines = Vec::new();
         for record in &records {
             let text = match record.role() {
-                Role::Writable => "is writable already",
+                Role::Writable => &already(record, "is writable already"),
                 _ => {
                     "will become writable. This doesn't fence the other cluster: keep producers away from it"
                 }
@@ -57,7 +67,21 @@ impl Failover {
                 ));
             }
         }
-        Ok(Plan { lines, records })
+        let differences = match last_found {
+            Ok(Ok(status)) => name_differences(status, &mut lines),
+            _ => {
+                lines.push(Line::general(
+                    "warning: the last comparison of the clusters could not be read",
+                ));
+                Vec::new()
+            }
+        };
+        Ok(Plan {
+            lines,
+            differences,
+            records,
+            patterns: patterns.to_vec(),
+        })
     }
 
     /// # Errors
@@ -128,6 +152,25 @@ impl Command for Failover {
             })
             .collect())
     }
+}
+
+/// Adds a line for all that `mirror run` last found. None of it stops a failover.
+fn name_differences(status: Status, lines: &mut Vec<Line>) -> Vec<Difference> {
+    lines.extend(status.differences.iter().map(|reported| Line {
+        topic: reported.difference.topic.clone().unwrap_or_default(),
+        text: format!("{}: {}", reported.when(), reported.difference),
+    }));
+    lines.extend(
+        status
+            .warnings
+            .iter()
+            .map(|warning| Line::general(format!("warning: {warning}"))),
+    );
+    status
+        .differences
+        .into_iter()
+        .map(|reported| reported.difference)
+        .collect()
 }
 
 fn foreseen(standing: &MirrorStanding) -> String {

@@ -8,12 +8,11 @@ mod end_reverse;
 mod failback;
 mod failover;
 mod fence;
-mod history;
+mod gate;
 mod plan;
 mod promotion;
 mod quiescence;
 mod reattach;
-mod reports;
 mod reversal;
 mod rules;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! What a command will do, and the loop that does it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -8,22 +9,47 @@ use tokio::time::Instant;
 use super::cluster::Cluster;
 use super::record::{Record, is_unchanged};
 use super::wait::Wait;
-use crate::{Error, Kind};
+use crate::{Difference, Error, Kind, Severity};
 
 /// The topics that a command has chosen. It runs on no others, whatever matches by then.
+#[derive(Default)]
 pub struct Plan {
     pub lines: Vec<Line>,
+    /// The result of the comparison. Each also has a line.
+    pub differences: Vec<Difference>,
     pub(super) records: Vec<Record>,
+    /// The patterns that chose the topics.
+    pub(super) patterns: Vec<String>,
 }
 
-/// A sentence for the operator about one topic.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// A sentence for the operator.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Line {
+    /// Empty if the sentence is about no single topic.
     pub topic: String,
     pub text: String,
 }
 
 impl Line {
+    pub(super) fn general(text: impl Into<String>) -> Self {
+        Self {
+            topic: String::new(),
+            text: text.into(),
+        }
+    }
+
+    /// For a difference that doesn't stop a planned switch.
+    pub(super) fn of_difference(difference: &Difference) -> Self {
+        let label = match difference.severity {
+            Severity::Blocking => "accepted",
+            severity => severity.name(),
+        };
+        Self {
+            topic: difference.topic.clone().unwrap_or_default(),
+            text: format!("{label}: {difference}"),
+        }
+    }
+
     pub(super) fn of(record: &Record, text: impl Into<String>) -> Self {
         Self {
             topic: record.topic.name.clone(),
@@ -34,6 +60,9 @@ impl Line {
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.topic.is_empty() {
+            return f.write_str(&self.text);
+        }
         write!(f, "{}: {}", self.topic, self.text)
     }
 }
@@ -69,6 +98,8 @@ impl Plan {
         loop {
             let mut wait = Wait::lasting(timeout.saturating_sub(started.elapsed()));
             let Err(error) = command.attempt(&mut records, &mut wait, &mut lines).await else {
+                let mut shown = BTreeSet::from_iter(self.lines);
+                lines.retain(|line| shown.insert(line.clone()));
                 return Ok((records, lines));
             };
             let undone = match here.reread(&records).await {

@@ -2,21 +2,19 @@
 
 use std::time::Duration;
 
-use corelog_base::{MirrorStanding, Offset, Role};
+use corelog_base::Role;
 
-use super::cluster::{Cluster, Each};
 use super::fence::Fence;
-use super::history::check_history;
+use super::gate::{Drain, Gate};
 use super::plan::{Command, Line, Plan};
-use super::quiescence::{Barrier, PATIENCE, Quiescence};
-use super::record::{Record, names, those};
+use super::quiescence::{Barrier, PATIENCE};
 use super::reversal::Reversal;
-use super::rules::{
-    busy_group, check_owner, check_same_topic, needs_promotion, refuse, unequal, unmoved_group,
-    unready,
-};
-use super::wait::{Obstacle, Wait};
-use crate::{Error, Sides, Step, groups};
+use super::rules::{already, check_owner, needs_promotion};
+use crate::cluster::Cluster;
+use crate::difference::{SwitchDirection, SwitchFlags};
+use crate::record::{Record, names, those};
+use crate::wait::{Obstacle, Wait};
+use crate::{DifferenceKind, Error, Selection, Sides, Step};
 
 pub struct Promotion {
     pub sides: Sides,
@@ -28,6 +26,8 @@ pub struct Promotion {
     pub principal: Option<String>,
     /// After this time the fence is lifted, unless the role has changed.
     pub timeout: Duration,
+    /// The kinds of blocking differences that don't stop it.
+    pub accept: Vec<DifferenceKind>,
 }
 
 impl Promotion {
@@ -39,8 +39,12 @@ impl Promotion {
         let mut work = self.work(&records)?;
         work.retain(|record| !missing.contains(&record.topic.name));
         // An interrupted promotion is not refused here: it must go on to its end, or to lifting its fence.
-        self.check_ready(&those(&work, |record| record.note.step == Step::None))
-            .await?;
+        let unstarted = those(&work, |record| record.note.step == Step::None);
+        let differences = if unstarted.is_empty() && !work.is_empty() {
+            Vec::new()
+        } else {
+            Box::pin(self.gate(patterns)?.admit(&unstarted)).await?
+        };
         let fences = self
             .fence()
             .design(self.fenced(&work), self.own().as_deref())
@@ -54,27 +58,40 @@ impl Promotion {
                 say(&self.fence_text(fences.get(record.name()).map(Vec::as_slice)));
                 if record.role() == Role::Mirror {
                     say(
-                        "will become writable once it has all of the source's records and group offsets",
+                        "will become writable once it has all of the source's records, group offsets and settings",
                     );
                 }
                 if self.reverse {
                     say("its new records will go back to the source");
                 }
             } else {
-                say("is promoted already");
+                say(&already(record, "is promoted already"));
             }
         }
-        Ok(Plan { lines, records })
+        lines.extend(differences.iter().map(Line::of_difference));
+        if work.iter().any(|record| record.role() == Role::Mirror) {
+            lines.push(Line::general(self.order_text()));
+        }
+        Ok(Plan {
+            lines,
+            differences,
+            records,
+            patterns: patterns.to_vec(),
+        })
     }
 
     /// # Errors
     /// What has kept a topic from being promoted. The text says whether its fence was lifted.
     pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
-        let (records, mut lines) = plan.run(self, self.here(), self.timeout).await?;
+        let command = GatedPromotion {
+            promotion: self,
+            gate: self.gate(&plan.patterns)?,
+        };
+        let (records, mut lines) = plan.run(&command, self.here(), self.timeout).await?;
         for record in &records {
             lines.push(Line::of(
                 record,
-                "is writable. Restart its producers with this cluster's address",
+                "is writable. Producers that have moved go on by themselves. Start the other clients with this cluster's address",
             ));
             if record.is_reversed() {
                 lines.push(Line::of(
@@ -93,12 +110,39 @@ impl Promotion {
         Ok(lines)
     }
 
-    fn here(&self) -> Cluster<'_> {
-        Cluster::destination(&self.sides.destination)
+    fn gate(&self, patterns: &[String]) -> Result<Gate<'_>, Error> {
+        Ok(Gate {
+            sides: &self.sides,
+            selection: Selection::parse(patterns)?,
+            direction: SwitchDirection::ToDestination,
+            flags: SwitchFlags {
+                reverse: self.reverse,
+                no_fence: self.no_fence,
+                new_offsets: false,
+                principal: self.principal.as_deref(),
+            },
+            accept: &self.accept,
+        })
     }
 
-    fn there(&self) -> Cluster<'_> {
-        Cluster::source(&self.sides.source)
+    /// The order in which clients move without losing a send.
+    fn order_text(&self) -> String {
+        let fate = if self.no_fence && !self.turns_source() {
+            "are stranded there"
+        } else if self.sides.source_has_roles {
+            "fail for good after that time"
+        } else {
+            "fail for good at the fence, with TOPIC_AUTHORIZATION_FAILED"
+        };
+        format!(
+            "Move plain producers to this cluster before the promotion. They retry here for their \
+             delivery.timeout.ms, by default 2 minutes in Java. Sends to the source {fate}. Stop an \
+             application that reads and writes, promote all of its topics together, and then start it."
+        )
+    }
+
+    fn here(&self) -> Cluster<'_> {
+        Cluster::destination(&self.sides.destination)
     }
 
     fn fence(&self) -> Fence<'_> {
@@ -165,43 +209,19 @@ impl Promotion {
         Ok(work)
     }
 
-    async fn check_topics(&self, work: &[Record]) -> Result<(), Error> {
-        let topics = self.there().topics(work).await?;
-        work.iter()
-            .try_for_each(|record| check_same_topic(record, topics.get(record.name())))
-    }
-
-    async fn check_ready(&self, work: &[Record]) -> Result<(), Error> {
-        self.check_topics(work).await?;
-        let mirrors = those(work, is_mirror);
-        if !mirrors.is_empty() {
-            self.here().await_reports(&mirrors).await?;
-            let topics = names(&mirrors);
-            let found =
-                groups::compare(&self.sides.source, &self.sides.destination, &topics).await?;
-            refuse(busy_group(&found, "source"))?;
-        }
-        if self.reverse {
-            self.reversal().check_allowed(work).await?;
-            self.reversal()
-                .check_ends(&those(work, |record| !is_mirror(record)))
-                .await?;
-        }
-        Ok(())
-    }
-
     /// Ends when the source has stopped, and this cluster has all that the source has.
     async fn drain(
         &self,
+        gate: &Gate<'_>,
         work: &[Record],
         wait: &mut Wait,
         lines: &mut Vec<Line>,
     ) -> Result<(), Error> {
-        self.check_topics(work).await?;
+        gate.check_identity(work).await?;
         self.fence().align(work).await?;
         self.fence().await_effect(work, wait).await?;
-        if self.reverse {
-            self.reversal().check_allowed(work).await?;
+        if self.reverse && !self.sides.source_has_roles {
+            self.reversal().check_kafka_takes_writes(work).await?;
         }
         let is_exact = self.sides.source_has_roles && work.iter().all(Record::wants_fence);
         let barrier = if is_exact {
@@ -209,59 +229,33 @@ impl Promotion {
         } else {
             Barrier::Other
         };
-        let mut source = Quiescence::of(self.there(), work, barrier);
-        while wait
-            .goes_on(self.obstacle(work, &mut source, lines))
-            .await?
-        {}
+        let mut drain = gate.drain(work, barrier);
+        while wait.goes_on(self.obstacle(work, &mut drain, lines)).await? {}
         if self.turns_source() {
             self.reversal().turn_source(work, wait).await?;
             // A fenced partition takes markers, so only now are its ends final.
-            while wait
-                .goes_on(self.obstacle(work, &mut source, lines))
-                .await?
-            {}
+            while wait.goes_on(self.obstacle(work, &mut drain, lines)).await? {}
         }
+        lines.extend(drain.lines());
         Ok(())
     }
 
     async fn obstacle(
         &self,
         work: &[Record],
-        source: &mut Quiescence<'_>,
+        drain: &mut Drain<'_>,
         lines: &mut Vec<Line>,
     ) -> Result<Obstacle, Error> {
-        self.here().check_unchanged(work).await?;
-        if let Some(why) = source.look(lines).await? {
-            return Ok(Some(why));
+        match Box::pin(drain.look(lines)).await? {
+            // Somebody may have deleted an ACL meanwhile.
+            None => self.fence().obstacle(work).await,
+            obstacle => Ok(obstacle),
         }
-        let standings = self.here().standings(work).await?;
-        let mirrors = names(&those(work, is_mirror));
-        if let Some(why) = lacking(&mirrors, source.ends(), &standings) {
-            return Ok(Some(why));
-        }
-        self.reversal()
-            .check_ends(&those(work, |record| !is_mirror(record)))
-            .await?;
-        if !mirrors.is_empty() {
-            let found = groups::sync(&self.sides.source, &self.sides.destination, &mirrors).await?;
-            if let Some(why) = unmoved_group(&found, "source") {
-                return Ok(Some(why));
-            }
-        }
-        check_history(&self.sides, &standings).await?;
-        self.check_topics(work).await?;
-        // Those calls took time, in which somebody may have written, or deleted an ACL.
-        if self.there().log_ends(work).await? != *source.ends() {
-            return Ok(Some("the source is still being written to".to_owned()));
-        }
-        self.fence().obstacle(work).await
     }
-}
 
-impl Command for Promotion {
     async fn attempt(
         &self,
+        gate: &Gate<'_>,
         records: &mut [Record],
         wait: &mut Wait,
         lines: &mut Vec<Line>,
@@ -286,7 +280,8 @@ impl Command for Promotion {
                 }
             };
             self.here().change(records, start).await?;
-            self.drain(&those(records, is_chosen), wait, lines).await?;
+            self.drain(gate, &those(records, is_chosen), wait, lines)
+                .await?;
             let finish = |record: &mut Record| {
                 if is_chosen(record) {
                     record.enter(Role::Writable, Step::None);
@@ -327,20 +322,25 @@ impl Command for Promotion {
     }
 }
 
-fn is_mirror(record: &Record) -> bool {
-    record.role() == Role::Mirror
+/// A promotion with the selection of its plan.
+struct GatedPromotion<'a> {
+    promotion: &'a Promotion,
+    gate: Gate<'a>,
 }
 
-/// The first partition of these topics, in either cluster, that is not completely mirrored. `topics` is sorted.
-fn lacking(topics: &[String], ends: &Each<Offset>, standings: &Each<MirrorStanding>) -> Obstacle {
-    let both = ends.keys().chain(standings.keys());
-    both.filter(|at| topics.binary_search(&at.topic).is_ok())
-        .find_map(|at| {
-            let standing = standings.get(at);
-            let why = unequal(ends.get(at).copied(), standing.map(|standing| standing.end));
-            Some(format!(
-                "{at}: {}",
-                why.or_else(|| standing.and_then(unready))?
-            ))
-        })
+impl Command for GatedPromotion<'_> {
+    async fn attempt(
+        &self,
+        records: &mut [Record],
+        wait: &mut Wait,
+        lines: &mut Vec<Line>,
+    ) -> Result<(), Error> {
+        self.promotion
+            .attempt(&self.gate, records, wait, lines)
+            .await
+    }
+
+    async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
+        self.promotion.undo(records).await
+    }
 }

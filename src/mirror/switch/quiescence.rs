@@ -5,22 +5,17 @@ use std::time::Duration;
 use corelog_base::Offset;
 use corelog_client::TopicPartition;
 use corelog_wire::kafka::ErrorCode;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::cluster::{Cluster, Each};
 use super::plan::Line;
 use super::record::Record;
 use super::wait::{Obstacle, all};
 use crate::Error;
+use crate::comparison::OPEN_STATES;
 
 /// How long the ends must stay the same behind ACLs, and how long a transaction gets to commit behind a role.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
-const OPEN_STATES: [&str; 4] = [
-    "Ongoing",
-    "PrepareCommit",
-    "PrepareAbort",
-    "PrepareEpochFence",
-];
 
 /// What keeps producers out.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,8 +32,13 @@ pub(super) struct Quiescence<'a> {
     barrier: Barrier,
     started: Instant,
     ends: Each<Offset>,
-    /// The last partition whose end was seen to move, and when.
-    moved: Option<(TopicPartition, Instant)>,
+    /// When these ends were first read.
+    ends_since: Instant,
+    /// When they were last requested.
+    ends_checked: Instant,
+    /// The last partition whose end was seen to move.
+    moved: Option<TopicPartition>,
+    next_look: Instant,
 }
 
 impl<'a> Quiescence<'a> {
@@ -49,28 +49,20 @@ impl<'a> Quiescence<'a> {
             barrier,
             started: Instant::now(),
             ends: Each::new(),
+            ends_since: Instant::now(),
+            ends_checked: Instant::now(),
             moved: None,
+            next_look: Instant::now(),
         }
     }
 
-    /// As of the last look.
-    pub(super) fn ends(&self) -> &Each<Offset> {
-        &self.ends
-    }
-
-    /// Adds a line for each transaction that it aborts.
+    /// Reads the ends, and returns an open transaction. Adds a line for each one that it aborts.
     pub(super) async fn look(&mut self, lines: &mut Vec<Line>) -> Result<Obstacle, Error> {
+        sleep_until(self.next_look).await;
         let side = self.cluster.side;
         // Transactions come first: once one has ended, its markers are within the ends.
         let open = self.transactions().await?;
-        let ends = self.cluster.log_ends(self.records).await?;
-        if let Some((at, _)) = ends
-            .iter()
-            .find(|(at, end)| self.ends.get(*at) != Some(*end))
-        {
-            self.moved = Some((at.clone(), Instant::now()));
-        }
-        self.ends = ends;
+        let written = self.written_since_look().await?;
         if let Some((id, at)) = open.first() {
             if self.barrier == Barrier::Role && self.started.elapsed() >= PATIENCE {
                 self.abort(&open, lines).await?;
@@ -79,22 +71,52 @@ impl<'a> Quiescence<'a> {
                 "transaction '{id}' is open in {at} at the {side}. Stop its producer"
             )));
         }
-        let recent = self
-            .moved
-            .as_ref()
-            .filter(|(_, when)| when.elapsed() < PATIENCE);
-        if let (Some((at, _)), Barrier::Other) = (recent, self.barrier) {
-            return Ok(Some(format!(
-                "the end of {at} at the {side} has not stayed the same for {PATIENCE:?}. Stop the producers that no fence binds, such as super users"
-            )));
+        Ok(written)
+    }
+
+    /// Reads the ends, and names one that has moved.
+    pub(super) async fn written_since_look(&mut self) -> Result<Obstacle, Error> {
+        self.ends_checked = Instant::now();
+        let ends = self.cluster.log_ends(self.records).await?;
+        if ends == self.ends {
+            return Ok(None);
         }
-        // The list lacks hanging transactions, and those that this principal may not describe.
-        let asked: Vec<TopicPartition> = self.ends.keys().cloned().collect();
-        let stable = self.cluster.last_stable(&asked).await?;
-        let unstable = stable
-            .iter()
-            .find(|(at, stable)| self.ends[*at] != **stable);
-        Ok(unstable.map(|(at, stable)| format!("{at} has an open transaction or unreplicated records at the {side}, from offset {stable} on")))
+        let before = std::mem::replace(&mut self.ends, ends);
+        self.ends_since = Instant::now();
+        if before.is_empty() {
+            return Ok(None);
+        }
+        let mut both = self.ends.keys().chain(before.keys());
+        self.moved = both
+            .find(|at| before.get(*at) != self.ends.get(*at))
+            .cloned();
+        let side = self.cluster.side;
+        Ok(self
+            .unrested()
+            .or_else(|| Some(format!("the {side} is still being written to"))))
+    }
+
+    /// Why the ends of the last look may not be final.
+    pub(super) fn unrested(&self) -> Obstacle {
+        if self.barrier == Barrier::Role || self.ends_checked >= self.ends_since + PATIENCE {
+            return None;
+        }
+        let side = self.cluster.side;
+        Some(match &self.moved {
+            Some(at) => format!(
+                "the end of {at} at the {side} has not stayed the same for {PATIENCE:?}. Stop the \
+                 producers that no fence binds, such as super users"
+            ),
+            None => format!(
+                "no record has come, but the logs of the {side} must rest for {PATIENCE:?} before \
+                 the last comparison. Raise --timeout"
+            ),
+        })
+    }
+
+    /// Delays the next look until the ends can have rested.
+    pub(super) fn rest_before_next_look(&mut self) {
+        self.next_look = self.ends_since + PATIENCE;
     }
 
     /// The open transactions that name one of the topics, each with such a partition.

@@ -8,10 +8,9 @@ use std::collections::BTreeMap;
 use corelog_base::Role;
 
 use super::fence::Fence;
-use super::history::check_history;
 use super::plan::{Line, Plan};
-use super::rules::{check_same_topic, offsets};
 use crate::cluster::Cluster;
+use crate::comparison::{check_history, offsets, replaced_topic};
 use crate::record::{Record, those};
 use crate::{Error, Kind, Sides};
 
@@ -49,7 +48,11 @@ impl Reattach {
                     .map(|record| Line::of(record, "is attached already")),
             );
         }
-        Ok(Plan { lines, records })
+        Ok(Plan {
+            lines,
+            records,
+            ..Plan::default()
+        })
     }
 
     /// # Errors
@@ -84,7 +87,9 @@ impl Reattach {
         let destination = Cluster::destination(&sides.destination);
         let topics = source.topics(records).await?;
         for record in records {
-            check_same_topic(record, topics.get(record.name()))?;
+            if let Some(difference) = replaced_topic(&record.topic, topics.get(record.name())) {
+                return Err(Error::new(Kind::Refused, difference.to_string()));
+            }
         }
         let ids = BTreeMap::from_iter(
             records

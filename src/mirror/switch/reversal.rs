@@ -9,8 +9,8 @@ use super::cluster::Cluster;
 use super::fence::Fence;
 use super::plan::Line;
 use super::record::{Record, those};
-use super::rules::divergence;
 use super::wait::{Wait, all};
+use crate::comparison::divergence;
 use crate::permissions::Login;
 use crate::rules::{SETTINGS, effective};
 use crate::{Error, Kind, Note, Sides, Step, back};
@@ -31,27 +31,11 @@ impl<'a> Reversal<'a> {
         }
     }
 
-    pub(super) async fn check_allowed(self, records: &[Record]) -> Result<(), Error> {
-        if !self.sides.source_has_roles {
-            return self.check_kafka_takes_writes(records).await;
-        }
-        // As our mirror, the source's topic would forget the way back to its own source.
-        let twins = Fence::of(self.sides).twins(records).await?;
-        let serves_third = |twin: &&Record| {
-            twin.is_reversed() && twin.note.source_cluster != self.sides.destination_cluster
-        };
-        match twins.iter().find(serves_third) {
-            Some(twin) => Err(twin.refusal(format_args!(
-                "the source sends its records back to the cluster {}. Leave out --reverse, or run 'corelog mirror end-reverse' against the source first",
-                twin.note.source_cluster
-            ))),
-            None => Ok(()),
-        }
-    }
-
+    /// Refuses if Kafka denies the way back, as the fence itself may do.
+    ///
     /// One request covers all topics. A trial write follows for the first topic, because Kafka's
     /// versions need different ACLs for markers, and for each topic that the answer leaves in doubt.
-    async fn check_kafka_takes_writes(self, records: &[Record]) -> Result<(), Error> {
+    pub(super) async fn check_kafka_takes_writes(self, records: &[Record]) -> Result<(), Error> {
         let mut topics = Vec::from_iter(records.iter().map(Record::name));
         let login = Login::read(self.there, &topics).await?;
         let first = topics.first().copied();
@@ -94,36 +78,6 @@ impl<'a> Reversal<'a> {
             })
         });
         Ok(lines.collect())
-    }
-
-    pub(super) async fn check_ends(self, records: &[Record]) -> Result<(), Error> {
-        let ended = records
-            .iter()
-            .filter(|record| record.note.has_ended_reverse);
-        let ended = Vec::from_iter(ended.map(|record| Line::of(record, "its way back was ended")));
-        let lines: Vec<String> = self
-            .divergences(records)
-            .await?
-            .iter()
-            .chain(&ended)
-            .map(Line::to_string)
-            .collect();
-        if lines.is_empty() {
-            return Ok(());
-        }
-        let remedy = match self.sides.source_has_roles {
-            true => {
-                "Save what you need with 'corelog consume', delete the topic at the source, and run this command again."
-            }
-            false => {
-                "'corelog mirror failback --new-offsets' appends this cluster's records to the source's."
-            }
-        };
-        let why = format!(
-            "the records can't go back at the same offsets\n{}\n{remedy}",
-            lines.join("\n")
-        );
-        Err(Error::new(Kind::Refused, why))
     }
 
     /// Makes mirrors of the fenced topics of a corelog source. They must have no open transaction.

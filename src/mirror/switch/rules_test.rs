@@ -7,6 +7,7 @@ use corelog_client::MirroredTopic;
 
 use super::record::Record;
 use super::rules::*;
+use crate::comparison::divergence;
 use crate::{Note, Step};
 
 fn record(role: Role, step: Step) -> Record {
@@ -78,23 +79,6 @@ fn reported(state: CopyState, lag_seconds: u64, age_seconds: u64) -> MirrorStand
         end: Offset(7),
         report: Some((report, Duration::from_secs(age_seconds))),
         ..MirrorStanding::default()
-    }
-}
-
-#[test]
-fn only_a_fresh_report_of_a_small_lag_counts() {
-    let mut ready = reported(CopyState::Running, 5, 1);
-    assert_eq!(unready(&ready), None);
-    assert!(unconfirmed(&ready).is_some());
-    ready.end = Offset(9);
-    assert_eq!(unconfirmed(&ready), None);
-    for standing in [
-        MirrorStanding::default(),
-        reported(CopyState::Running, 6, 1),
-        reported(CopyState::Running, 0, 30),
-        reported(CopyState::Stopped, 0, 1),
-    ] {
-        assert!(unready(&standing).is_some(), "{standing:?}");
     }
 }
 

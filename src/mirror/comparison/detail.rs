@@ -1,13 +1,14 @@
 //! What the process leaves for `status` with the leader of a topic's partition 0. It is JSON, so keys may be added.
 
+use std::cmp::Reverse;
+
 use bytes::Bytes;
 use corelog_base::MirrorStanding;
 use serde::{Deserialize, Serialize};
 
-/// Why a group is safe to move.
-pub(crate) const EQUAL: &str = "it has no members, and its offsets are equal";
+use crate::Difference;
 
-#[derive(Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Detail {
     /// Of the topic's role. Verdicts hold for one direction only.
@@ -21,6 +22,16 @@ pub(crate) struct Detail {
     pub missing_acls: Vec<String>,
     pub extra_acls: Vec<String>,
     pub warnings: Vec<String>,
+    /// False from a process of 0.3.0, which compares only the offsets of groups.
+    pub is_compared: bool,
+    pub differences: Vec<AgedDifference>,
+}
+
+/// A difference, with its age when it was sent.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct AgedDifference {
+    pub difference: Difference,
+    pub age_ms: u64,
 }
 
 /// It holds for all topics that one process mirrors in one direction.
@@ -37,6 +48,8 @@ impl Detail {
     /// Shortens the lists until a leader takes them, the groups last.
     pub(crate) fn encode(mut self) -> Bytes {
         const CUT: &str = "some lists are too long to be shown in full";
+        self.differences
+            .sort_by_key(|aged| Reverse(aged.difference.severity));
         loop {
             let text = serde_json::to_vec(&self).expect("a detail has only strings as keys");
             if text.len() <= MirrorStanding::DETAIL_BYTES_MAX {
@@ -50,6 +63,8 @@ impl Detail {
             ];
             if let Some(list) = lists.into_iter().find(|list| !list.is_empty()) {
                 list.truncate(list.len() / 2);
+            } else if !self.differences.is_empty() {
+                self.differences.truncate(self.differences.len() * 3 / 4);
             } else if self.groups.is_empty() {
                 self.warnings.clear();
             } else {

@@ -1,0 +1,152 @@
+//! Finds the open transactions of the old primary that a switch must abort or wait for.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use corelog_base::Offset;
+use corelog_client::TopicPartition;
+use tokio::time::Instant;
+
+use super::compare::Stage;
+use super::logs::Logs;
+use crate::cluster::{Cluster, Each};
+use crate::difference::{Scope, SwitchDirection};
+use crate::{Difference, Error, Severity};
+
+/// The states in which a transaction has yet to write its markers.
+pub(crate) const OPEN_STATES: [&str; 4] = [
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "PrepareEpochFence",
+];
+/// Half of a switch's default timeout.
+const STUCK_AFTER: Duration = Duration::from_secs(15);
+
+/// Follows the last stable offsets. That needs neither a wall clock nor a permission.
+#[derive(Default)]
+pub(super) struct OpenTransactions {
+    seen: Each<StableOffset>,
+}
+
+#[derive(Clone, Copy)]
+struct StableOffset {
+    offset: Offset,
+    /// When it last moved, or was at the log's end.
+    since: Instant,
+    /// One of the two has been observed.
+    was_live: bool,
+}
+
+impl OpenTransactions {
+    pub(super) async fn differences(
+        &mut self,
+        scope: &Scope<'_>,
+        stage: Stage,
+        logs: &Logs,
+    ) -> Result<Vec<Difference>, Error> {
+        let (cluster, _) = scope.direction.clusters(scope.sides);
+        let side = cluster.side;
+        let stuck = self.observe(stage, logs, Instant::now());
+        let ids = transactional_ids(cluster, &stuck).await?;
+        let sets_role = scope
+            .switch
+            .is_none_or(|flags| flags.reverse || !flags.no_fence);
+        let aborts = scope.direction == SwitchDirection::ToSource
+            || (scope.sides.source_has_roles && sets_role);
+        let found = stuck.iter().map(|(at, from)| {
+            let id = ids.get(at);
+            let message = match id {
+                Some(id) => {
+                    format!("transaction '{id}' is open at the {side}, from offset {from} on")
+                }
+                None => format!(
+                    "the {side} has an open transaction or unreplicated records from offset {from} \
+                     on, and no coordinator lists a transaction"
+                ),
+            };
+            let remedy = match id {
+                Some(_) if aborts => {
+                    "A planned switch aborts it unless it ends in time.".to_owned()
+                }
+                Some(id) => {
+                    format!("Let it end, or run 'corelog txn abort {id}' against the {side}.")
+                }
+                None => format!(
+                    "Run 'corelog txn list --hanging' against the {side}, and check that the \
+                     mirror's user may describe transactional ids."
+                ),
+            };
+            // `--accept` lets a switch start in the hope that it ends. No switch ends before it.
+            let severity = if stage == Stage::BehindFence || (aborts && id.is_some()) {
+                Severity::Pending
+            } else {
+                Severity::Blocking
+            };
+            Difference::of_partition(at, severity, &message)
+                .with_remedy(remedy)
+                .transient()
+        });
+        Ok(found.collect())
+    }
+
+    /// Returns the last stable offsets that may hold up a switch. A busy partition always has an
+    /// open transaction, so before the fence only an offset that stands still counts.
+    pub(super) fn observe(&mut self, stage: Stage, logs: &Logs, now: Instant) -> Each<Offset> {
+        let mut before = std::mem::take(&mut self.seen);
+        let mut stuck = Each::new();
+        for (at, log) in logs {
+            let Ok(log) = log else { continue };
+            let is_open = log.last_stable < log.end;
+            let stable = match before.remove(at) {
+                Some(known) if is_open && known.offset == log.last_stable => known,
+                known => StableOffset {
+                    offset: log.last_stable,
+                    since: now,
+                    was_live: known.is_some() || !is_open,
+                },
+            };
+            let counts = match stage {
+                Stage::Following => now - stable.since >= STUCK_AFTER,
+                Stage::BeforeFence => !stable.was_live,
+                Stage::BehindFence => true,
+            };
+            if is_open && counts {
+                stuck.insert(at.clone(), stable.offset);
+            }
+            self.seen.insert(at.clone(), stable);
+        }
+        stuck
+    }
+}
+
+/// The id of each partition's oldest open transaction, if coordinators list all that are open in it.
+async fn transactional_ids(
+    cluster: Cluster<'_>,
+    stuck: &Each<Offset>,
+) -> Result<Each<String>, Error> {
+    let mut ids = Each::new();
+    if stuck.is_empty() {
+        return Ok(ids);
+    }
+    let partitions: Vec<TopicPartition> = stuck.keys().cloned().collect();
+    let producers = cluster.client.describe_producers(partitions).await;
+    let listed = cluster
+        .client
+        .list_transactions(&OPEN_STATES.map(str::to_owned))
+        .await;
+    let listed = listed.map_err(|error| cluster.failed("list the transactions", error))?;
+    let listed: BTreeMap<_, _> = listed.iter().map(|one| (one.producer, &one.id)).collect();
+    for (at, producers) in producers {
+        // If the leader refuses, the transaction is still reported, only without its id.
+        let open = producers
+            .iter()
+            .flatten()
+            .filter(|one| one.open_from.is_some());
+        let named = open.map(|one| Some((one.open_from, *listed.get(&one.producer)?)));
+        if let Some(Some((_, id))) = named.min() {
+            ids.insert(at, id.clone());
+        }
+    }
+    Ok(ids)
+}

@@ -1,0 +1,158 @@
+//! `status` and the switches name the same differences, and before any fence is set.
+
+use corelog_base::{Offset, PartitionIndex, Role};
+use corelog_client::{MirrorAppend, TopicPartition};
+
+use super::mirror_setup::ok;
+use super::mirror_switch::{
+    Link, await_records, eventually, open_transaction, source, standing, with_client, write,
+};
+use super::until::{until, until_json};
+use super::*;
+
+const STATUS: &[&str] = &["mirror", "status"];
+
+fn commit(broker: &Broker, group: &str, offset: i64) {
+    let at = TopicPartition::new("t", PartitionIndex(0));
+    let commits = vec![(at, (Offset(offset), String::new()))];
+    let outcomes = with_client(broker, async |client| {
+        client.commit(group, None, commits).await
+    });
+    outcomes.unwrap().remove(0).1.unwrap();
+}
+
+/// Waits until `status` says these words of the only group. Returns whether it is safe to move.
+#[track_caller]
+fn is_safe(broker: &Broker, words: &str) -> bool {
+    let status = until_json(&broker.address, STATUS, |status| {
+        status["groups"][0]["why"]
+            .as_str()
+            .is_some_and(|why| why.contains(words))
+    });
+    status["groups"][0]["safe_to_move"] == true
+}
+
+/// Moves the mirror's log start, as its own retention would. No mirror process may be running.
+fn trim_mirror(broker: &Broker, start: i64) {
+    eventually(|| {
+        with_client(broker, async |client| {
+            let topic = client.mirrored_topics().await.unwrap().remove(0);
+            let parts = [MirrorAppend {
+                topic: topic.id,
+                partition: PartitionIndex(0),
+                generation: topic.target.generation,
+                source: topic.target.source,
+                batches: Vec::new(),
+                log_start: Some(Offset(start)),
+                report: None,
+                progress: None,
+                detail: None,
+            }];
+            let connection = client.open(&broker.address).await.unwrap();
+            connection.mirror_append(1, &parts).await.unwrap()[0].is_ok()
+        })
+    });
+}
+
+#[test]
+fn records_that_the_mirror_has_deleted_are_named_by_every_command() {
+    const LOST: &str = "the destination has deleted offsets 0 to 0";
+    let (a, b) = (source(), Broker::start());
+    write(&a, "b");
+    let link = Link::between(&a, &b);
+    let mirror = link.mirror();
+    await_records(&b, "0:a 1:b");
+    drop(mirror);
+    trim_mirror(&b, 1);
+    let _mirror = link.mirror();
+    let find = |output: &Value| {
+        let mut all = output["differences"].as_array()?.iter();
+        all.find(|one| one["message"].as_str().unwrap().contains(LOST))
+            .cloned()
+    };
+    let found = find(&until_json(&b.address, STATUS, |all| find(all).is_some())).unwrap();
+    assert!(
+        found["kind"] == "partitions" && found["severity"] == "blocking" && found["topic"] == "t"
+    );
+    assert!(found["age_seconds"].is_f64(), "{found}");
+    for command in [STATUS, &["mirror", "failover", "t", "--dry-run"]] {
+        let out = ok(&b, command, "");
+        for words in [LOST, " s ago", found["remedy"].as_str().unwrap()] {
+            assert!(out.contains(words), "{out}");
+        }
+    }
+    link.refuses("promote t --dry-run", "add --accept partitions");
+    link.refuses("promote t --yes --accept groups,settings", LOST);
+    assert_eq!(link.call("promote t --accept all").0, 2);
+    assert_eq!(standing(&a), Some((Role::Writable, 2)));
+    let out = link.switch("promote t --accept partitions --format json");
+    assert!(
+        find(&serde_json::from_str(&out).unwrap()).is_some(),
+        "{out}"
+    );
+    assert!(
+        out.contains("Move plain producers to this cluster before"),
+        "{out}"
+    );
+}
+
+#[test]
+fn a_group_is_safe_only_with_its_complete_changelog() {
+    const CHANGELOG: &str = "shop-counts-changelog";
+    let (a, b) = (source(), Broker::start());
+    until(&a.address, &["topic", "create", CHANGELOG, "-p", "1"]);
+    commit(&a, "shop", 1);
+    let link = Link::between(&a, &b);
+    let _input = link.mirror();
+    assert!(!is_safe(&b, CHANGELOG));
+    let state = link.spawn("run --topics shop-*");
+    assert!(is_safe(&b, "equal"));
+    link.refuses("promote t --dry-run", CHANGELOG);
+    drop(state);
+    ok(&a, &["produce", CHANGELOG], "x\n");
+    assert!(!is_safe(&b, CHANGELOG));
+}
+
+#[test]
+fn a_transaction_that_the_switch_cannot_abort_is_named_before_the_fence() {
+    let (a, b) = (source(), Broker::start());
+    open_transaction(&a);
+    let link = Link::between(&a, &b);
+    let _mirror = link.mirror();
+    link.await_ready("promote t");
+    link.refuses("promote t --no-fence --dry-run", "corelog txn abort open");
+    link.refuses(
+        "promote t --no-fence --accept partitions --timeout 1s",
+        "timed out",
+    );
+    let out = link.switch("promote t");
+    assert!(out.contains("aborted the open transaction 'open'"), "{out}");
+}
+
+#[test]
+fn a_full_primary_is_named_before_the_fence() {
+    let (mut a, b) = (source(), Broker::start());
+    let link = Link::between(&a, &b);
+    let _mirror = link.mirror();
+    link.await_ready("promote t");
+    assert!(a.stop());
+    let reserve = ["--set", "log.disk_reserve_bytes=1000000000000000"];
+    a.process = serve(a.dir.path(), &a.address, &reserve);
+    eventually(|| {
+        let (code, _, error) = link.call("promote t --dry-run");
+        code == 1 && error.contains("at the source is full")
+    });
+}
+
+#[test]
+fn a_timeout_blames_no_producer_of_an_idle_source() {
+    let (a, b) = (source(), Broker::start());
+    let link = Link::between(&a, &b);
+    let _mirror = link.mirror();
+    link.await_ready("promote t");
+    let (code, _, error) = link.call("promote t --no-fence --timeout 2s");
+    assert!(
+        code == 1 && error.contains("timed out") && !error.contains("producers"),
+        "{error}"
+    );
+}
