@@ -96,6 +96,7 @@ fn samples() -> Vec<Record> {
         topics: vec![topic.clone()],
         pinned: Vec::new(),
         mirrors: Vec::new(),
+        pairs: Vec::new(),
         brokers: [("c".into(), "3".into())].into(),
         broker: [(NodeId(1), [("d".into(), "4".into())].into())].into(),
         groups: [("billing".into(), [("e".into(), "5".into())].into())].into(),
@@ -158,6 +159,7 @@ fn samples_of_level_5(mut snapshot: Snapshot) -> Vec<Record> {
         Record::ClusterSettings(settings),
         Record::Snapshot(Box::new(snapshot.clone())),
     ];
+    all.extend(samples_of_level_7(snapshot.clone()));
     all.extend(samples_of_level_6(snapshot));
     all.extend(policy_changes().into_iter().map(Record::Policy));
     all
@@ -179,6 +181,14 @@ fn samples_of_level_6(mut snapshot: Snapshot) -> [Record; 2] {
         Record::Mirror(topic, target),
         Record::Snapshot(Box::new(snapshot)),
     ]
+}
+
+fn samples_of_level_7(mut snapshot: Snapshot) -> [Record; 2] {
+    let exclusion = corelog_base::Exclusion::PromotedDeleted(TopicId([4; 16]));
+    let change = corelog_base::PairChange::Exclude("orders".into(), exclusion);
+    snapshot.features = [(LEVEL_FEATURE.into(), 7)].into();
+    snapshot.pairs = vec![change.clone()];
+    [Record::Pair(change), Record::Snapshot(Box::new(snapshot))]
 }
 
 fn policy_changes() -> Vec<PolicyChange> {

@@ -215,3 +215,7 @@ fn check_exclusion(image: &Image, name: &str) -> Result<(), Error> {
     let why = format!("at most {EXCLUSIONS_MAX} topics can be excluded from mirroring");
     Err(Error::new(Kind::InvalidRequest, why))
 }
+
+#[cfg(test)]
+#[path = "pairs_test.rs"]
+mod tests;

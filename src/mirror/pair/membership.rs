@@ -4,8 +4,9 @@ use corelog_base::{Exclusion, MirrorTarget, PairChange, Role, TopicId};
 use corelog_client::{Client, PairPatterns};
 
 use super::stored::{change_all, read_patterns};
-use super::topics::{Inventory, mirrors_of};
+use super::topics::Inventory;
 use super::unpaired::Unpaired;
+use crate::cluster::Cluster;
 use crate::{Error, Kind, Note, Selection, Severity, Sides};
 
 /// Lets deleted and excluded topics be mirrored again. A topic that only the destination has
@@ -51,7 +52,8 @@ pub async fn include(sides: &Sides, patterns: &[String]) -> Result<Vec<(String, 
                 let text = "will be mirrored by a 'corelog mirror run' whose --topics match it";
                 lines.push((name, text.to_owned()));
             }
-            Unpaired::OnlyAtDestination if sides.source_has_roles => {
+            // A topic keeps its record for good, so a pattern is not enough.
+            Unpaired::OnlyAtDestination if sides.source_has_roles && patterns.contains(&name) => {
                 count_as_promoted(sides, ours[&name].id).await?;
                 let text = format!(
                     "counts as promoted. Now create its mirror at the source with \
@@ -87,7 +89,7 @@ pub async fn exclude(
                    leave the topic out of --topics";
         return Err(Error::new(Kind::Refused, why));
     };
-    let mirrors = mirrors_of(destination, "destination").await?;
+    let mirrors = Cluster::destination(destination).mirrored().await?;
     let mut changes = Vec::new();
     let mut lines = Vec::new();
     for name in names {

@@ -6,7 +6,7 @@ use corelog_base::{PairChange, Role, SettingsUpdate, SourceSettings};
 use corelog_client::{Client, Error as ClientError, MirroredTopic};
 use corelog_wire::kafka::ErrorCode;
 
-use super::topics::mirrors_of;
+use crate::cluster::Cluster;
 use crate::difference::{Scope, SwitchDirection};
 use crate::rules::settings::{self as rules, Alignment, SETTINGS, Settings};
 use crate::{Difference, DifferenceKind, Error, Kind, Severity};
@@ -76,7 +76,12 @@ pub(crate) async fn carry_over(scope: &Scope<'_>) -> Result<(), Error> {
         .iter()
         .any(|topic| topic.new_primary.of_source.is_some())
     {
-        records = mirrors_of(client, "new primary").await?;
+        records = Cluster {
+            client,
+            side: "new primary",
+        }
+        .mirrored()
+        .await?;
     }
     let mut writes = SettingsWrites::default();
     for topic in compared {
@@ -106,7 +111,7 @@ pub(crate) async fn carry_over(scope: &Scope<'_>) -> Result<(), Error> {
 
 /// The settings in which the destination's topics differ from what was last seen of their sources.
 pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Difference>, Error> {
-    let records = mirrors_of(destination, "destination").await?;
+    let records = Cluster::destination(destination).mirrored().await?;
     let names = Vec::from_iter(records.keys().map(String::as_str));
     let all = (read_with_source(destination, &names).await)
         .map_err(|error| Error::of(error, "read the destination's settings"))?;
@@ -375,8 +380,8 @@ fn unequal(
 
 fn kept_safeguard(topic: &str, key: &str, kept: &str) -> Difference {
     let message = format!(
-        "{key} of topic '{topic}' is still '{kept}' from its time as a standby, and that value \
-         doesn't go back to the source"
+        "{key} of topic '{topic}' is still '{kept}' from its time as a standby, and a failback \
+         doesn't carry that value over"
     );
     let remedy = format!("Choose one with 'corelog topic alter {topic} --set {key}=VALUE'.");
     Difference::new(DifferenceKind::Settings, Severity::Warning, message)

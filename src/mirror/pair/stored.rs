@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{PairChange, PairPattern, UnmirroredTopic};
+use corelog_base::{PairChange, PairPattern, Role, UnmirroredTopic};
 use corelog_client::{Client, PairPatterns};
 
 use super::settings::stored_safeguards;
 use super::unpaired::{Listings, Unpaired};
+use crate::cluster::Cluster;
 use crate::difference::SwitchDirection;
+use crate::record::Record;
 use crate::{Difference, DifferenceKind, Error, Selection, Severity};
 
 /// The metadata names so many topics per pattern. A switch names all.
@@ -56,10 +58,25 @@ pub(crate) async fn store_patterns(
     Ok(())
 }
 
-/// Removes the patterns and findings of one source. A running mirror process stores its own again.
-pub(crate) async fn forget_source(destination: &Client, cluster: &str) -> Result<(), Error> {
+/// Removes the patterns and findings of these records' sources, unless records still go to or come
+/// from such a source. A running mirror process stores its own again.
+pub(crate) async fn forget_unused_sources(
+    destination: &Client,
+    records: &[Record],
+) -> Result<(), Error> {
+    let mut unused = BTreeSet::from_iter(records.iter().map(|record| &record.note.source_cluster));
+    for topic in Cluster::destination(destination)
+        .mirrored()
+        .await?
+        .into_values()
+    {
+        let record = Record::of(topic)?;
+        if record.role() == Role::Mirror || record.is_reversed() {
+            unused.remove(&record.note.source_cluster);
+        }
+    }
     let mut stored = read_patterns(destination).await?.unwrap_or_default();
-    stored.retain(|pattern, _| pattern.source_cluster == cluster);
+    stored.retain(|pattern, _| unused.contains(&pattern.source_cluster));
     let changes = Vec::from_iter(stored.into_keys().map(PairChange::RemovePattern));
     change_all(destination, &changes).await
 }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{Exclusion, Role};
-use corelog_client::{Client, Metadata, MirroredTopic, TopicFilter};
+use corelog_client::{Metadata, MirroredTopic, TopicFilter};
 
 use super::unpaired::{Listing, Listings, Unpaired};
+use crate::cluster::Cluster;
 use crate::difference::{Scope, SwitchDirection};
 use crate::{Difference, DifferenceKind, Error, Selection, Severity, Sides};
 
@@ -79,7 +80,7 @@ pub(crate) async fn of_groups(
         return Ok(Vec::new());
     }
     let destination = &scope.sides.destination;
-    let mirrors = mirrors_of(destination, "destination").await?;
+    let mirrors = Cluster::destination(destination).mirrored().await?;
     let names = Vec::from_iter(owned.iter().map(|(name, _)| *name));
     let mut stored = (destination.pair_topics(&names).await)
         .map_err(|error| Error::of(error, "read the destination's excluded topics"))?;
@@ -131,7 +132,8 @@ fn judge_owned(
             let has_moved = (record.target.role == Role::Writable) == is_promotion;
             let remedy = "Name all topics of the application in one command.";
             // The scope of `run` lacks the topics of other mirror processes.
-            (!has_moved && scope.switch.is_some()).then_some((
+            let is_left_out = scope.switch.is_some() && !scope.selection.matches(&record.name);
+            (is_left_out && !has_moved).then_some((
                 Severity::Blocking,
                 "this switch leaves it out",
                 remedy,
@@ -179,13 +181,13 @@ impl Inventory {
             .map_err(|error| Error::of(error, "list the destination's topics"))?;
         let mut source_mirrors = BTreeMap::new();
         if sides.source_has_roles {
-            source_mirrors = mirrors_of(&sides.source, "source").await?;
+            source_mirrors = Cluster::source(&sides.source).mirrored().await?;
         }
         Ok(Self {
             source,
             source_mirrors,
             destination,
-            destination_mirrors: mirrors_of(&sides.destination, "destination").await?,
+            destination_mirrors: Cluster::destination(&sides.destination).mirrored().await?,
         })
     }
 
@@ -201,19 +203,6 @@ impl Inventory {
             },
         }
     }
-}
-
-/// The topics that have a role in this cluster, by name.
-pub(super) async fn mirrors_of(
-    client: &Client,
-    side: &str,
-) -> Result<BTreeMap<String, MirroredTopic>, Error> {
-    let topics = (client.mirrored_topics().await)
-        .map_err(|error| Error::of(error, format!("list the {side}'s mirrors")))?;
-    Ok(topics
-        .into_iter()
-        .map(|topic| (topic.name.clone(), topic))
-        .collect())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use super::plan::{Line, Plan};
 use crate::cluster::Cluster;
 use crate::comparison::offsets;
 use crate::record::{Record, partitions, those};
-use crate::{Error, Step};
+use crate::{Error, Step, pair};
 
 /// The command `mirror end-reverse`. The source keeps its fence.
 pub struct EndReverse {
@@ -67,6 +67,7 @@ impl EndReverse {
         Cluster::destination(&self.destination)
             .change(&mut records, end)
             .await?;
+        pair::forget_unused_sources(&self.destination, &plan.records).await?;
         let text = "its way back has ended. Nothing was changed at the source";
         Ok(records
             .iter()

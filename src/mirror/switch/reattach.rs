@@ -12,7 +12,7 @@ use super::plan::{Line, Plan};
 use crate::cluster::Cluster;
 use crate::comparison::{check_history, offsets, replaced_topic};
 use crate::record::{Record, those};
-use crate::{Error, Kind, Sides};
+use crate::{Error, Kind, Sides, pair};
 
 /// The command `mirror reattach`.
 pub struct Reattach {
@@ -72,6 +72,7 @@ impl Reattach {
             &sides.source_cluster,
         )
         .await?;
+        pair::forget_unused_sources(&sides.destination, &plan.records).await?;
         let text = "is attached. Start 'corelog mirror run' if it has ended";
         Ok(plan
             .records

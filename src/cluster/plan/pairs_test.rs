@@ -1,0 +1,150 @@
+use corelog_base::MirrorTarget;
+
+use super::*;
+use crate::testing::{apply, cluster, id, set, spec};
+use crate::{
+    LEVEL_FEATURE, MirrorRequest, Observed, decode, encode, plan_delete_topic, plan_mirror,
+};
+
+const KEY: &str = "retention.ms";
+
+fn target(revision: u32, role: Role) -> MirrorTarget {
+    MirrorTarget {
+        revision,
+        role,
+        generation: 0,
+        source: id(9),
+        reverse: false,
+        note: "".into(),
+    }
+}
+
+/// Applies the records as they are read from disk, and checks that a snapshot keeps the result.
+fn commit(image: &mut Image, records: Result<Vec<Record>, Error>) -> Result<(), Kind> {
+    let records = records.map_err(|error| error.kind)?;
+    let _ = apply(image, &decode(&encode(&records)).unwrap());
+    let mut restored = Image::default();
+    let _ = apply(
+        &mut restored,
+        &decode(&encode(&[image.snapshot()])).unwrap(),
+    );
+    assert_eq!(restored.topic_named("t"), image.topic_named("t"));
+    assert_eq!(restored.pair_patterns(), image.pair_patterns());
+    assert_eq!(restored.mirror_exclusions(), image.mirror_exclusions());
+    Ok(())
+}
+
+fn ask(image: &mut Image, request: MirrorRequest) -> Result<(), Kind> {
+    let records = plan_mirror(image, &Observed::default(), &request, id(1));
+    commit(image, records)
+}
+
+fn create_mirror(image: &mut Image) {
+    ask(
+        image,
+        MirrorRequest::Create(spec("t", 1), target(0, Role::Mirror)),
+    )
+    .unwrap();
+}
+
+fn follow(image: &mut Image, value: &str) -> Result<(), Kind> {
+    let update = SettingsUpdate {
+        topic: "t".into(),
+        source: id(9),
+        revision: 1,
+        values: [(KEY.into(), value.into())].into(),
+        source_settings: [(KEY.into(), followed_setting(value))].into(),
+        replaces_overrides: false,
+    };
+    ask(
+        image,
+        MirrorRequest::Pair(PairChange::FollowSettings(update)),
+    )
+}
+
+fn alter(image: &mut Image, change: ConfigChange) {
+    let records = plan_configs(image, &ConfigResource::Topic("t".into()), &[change], false);
+    commit(image, records).unwrap();
+}
+
+fn retention(image: &Image) -> (&str, bool) {
+    let topic = image.topic(id(1)).unwrap();
+    (&topic.configs()[KEY], topic.has_own_retention())
+}
+
+#[test]
+fn an_own_retention_lasts_until_it_is_deleted_or_the_mirror_is_promoted() {
+    let mut image = cluster(1);
+    create_mirror(&mut image);
+    follow(&mut image, "50").unwrap();
+    assert_eq!(retention(&image), ("50", false));
+    alter(&mut image, set(KEY, "60"));
+    assert_eq!(retention(&image), ("60", false));
+    follow(&mut image, "-1").unwrap();
+    assert_eq!(retention(&image), ("60", true));
+
+    alter(
+        &mut image,
+        ConfigChange {
+            operation: ConfigOperation::Delete,
+            ..set(KEY, "")
+        },
+    );
+    follow(&mut image, "70").unwrap();
+    assert_eq!(retention(&image), ("70", false));
+
+    alter(&mut image, set(KEY, "10"));
+    ask(
+        &mut image,
+        MirrorRequest::Set(id(1), target(1, Role::Writable)),
+    )
+    .unwrap();
+    assert_eq!(follow(&mut image, "1"), Err(Kind::Conflict));
+    assert_eq!(retention(&image), ("70", false));
+}
+
+#[test]
+fn a_deletion_is_recorded_from_level_7_on() {
+    for (level, expected) in [(6, None), (7, Some(Exclusion::MirrorDeleted(id(9))))] {
+        let mut image = cluster(1);
+        let _ = image.apply(&Record::Feature {
+            name: LEVEL_FEATURE.into(),
+            level,
+        });
+        create_mirror(&mut image);
+        assert_eq!(
+            follow(&mut image, "1").err(),
+            (level == 6).then_some(Kind::LevelTooLow)
+        );
+        let records = plan_delete_topic(&image, id(1));
+        commit(&mut image, records).unwrap();
+        assert_eq!(image.mirror_exclusions().get("t"), expected.as_ref());
+        create_mirror(&mut image);
+        assert!(image.mirror_exclusions().is_empty());
+    }
+}
+
+#[test]
+fn findings_are_bounded_and_end_with_a_mirror() {
+    let report = |message_bytes| {
+        let pattern = PairPattern {
+            source_cluster: "other".into(),
+            pattern: "*".into(),
+        };
+        let finding = UnmirroredTopic {
+            topic: "t".into(),
+            message: "m".repeat(message_bytes),
+            remedy: "remedy".into(),
+        };
+        MirrorRequest::Pair(PairChange::SetPattern(pattern, vec![finding]))
+    };
+    let mut image = cluster(1);
+    assert_eq!(
+        ask(&mut image, report(PAIR_PATTERNS_BYTES_MAX)),
+        Err(Kind::InvalidRequest)
+    );
+    ask(&mut image, report(1)).unwrap();
+    assert_eq!(image.unmirrored_topics().count(), 1);
+    create_mirror(&mut image);
+    assert_eq!(image.unmirrored_topics().count(), 0);
+}

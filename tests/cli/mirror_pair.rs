@@ -1,0 +1,241 @@
+//! Which topics belong to a pair of clusters, and which settings they have after a switch.
+
+use super::mirror_setup::{Mirror, Pair, ok, records};
+use super::until::{until_it, until_json};
+use super::*;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+#[track_caller]
+fn must(broker: &Broker, line: &str) {
+    ok(broker, &words(line), "a\n");
+}
+
+/// Runs a mirror command that needs the source, checks its exit code, and gives all it prints.
+#[track_caller]
+fn command(pair: &Pair, line: &str, expected_code: i32) -> String {
+    let arguments = [&["mirror"], &words(line)[..], &["--source", &pair.file]].concat();
+    let (code, out, error) = pair.destination.run(&arguments, "");
+    assert_eq!(code, expected_code, "{line}: {out}{error}");
+    out + &error
+}
+
+#[track_caller]
+fn assert_refused(pair: &Pair, line: &str, expected: &str) {
+    let said = command(pair, line, 1);
+    assert!(said.contains(expected), "{said}");
+}
+
+#[track_caller]
+fn until_said(broker: &Broker, line: &str, expected: &str) {
+    until_it(&broker.address, &words(line), |(_, out, error)| {
+        out.contains(expected) || error.contains(expected)
+    });
+}
+
+fn has_setting(described: &Value, setting: &str) -> bool {
+    let (key, value) = setting.split_once('=').unwrap();
+    let mut configs = described[0]["configs"].as_array().into_iter().flatten();
+    configs.any(|config| config["key"] == key && config["value"] == value)
+}
+
+#[track_caller]
+fn until_setting(broker: &Broker, setting: &str) {
+    until_json(&broker.address, &words("topic describe t"), |all| {
+        has_setting(all, setting)
+    });
+}
+
+#[track_caller]
+fn assert_settings(broker: &Broker, settings: &str) {
+    let described = until_json(&broker.address, &words("topic describe t"), |_| true);
+    for setting in words(settings) {
+        assert!(has_setting(&described, setting), "{setting}: {described}");
+    }
+}
+
+/// Mirrors `t*`. The topic `t` has one record, and a retention of an hour.
+fn mirrored() -> (Pair, Mirror) {
+    let pair = Pair::start();
+    must(
+        &pair.source,
+        "topic create t -p 1 -c retention.ms=3600000 -c durability=written",
+    );
+    must(&pair.source, "produce t");
+    let mirror = pair.mirror(&["--topics", "t*"]);
+    pair.until_equal("t");
+    (pair, mirror)
+}
+
+#[test]
+fn both_switches_carry_the_last_settings_over_and_end_the_safeguards() {
+    let (pair, _mirror) = mirrored();
+    must(
+        &pair.source,
+        "topic alter t -s cleanup.policy=compact -s compression.type=zstd",
+    );
+    until_said(
+        &pair.destination,
+        "mirror status",
+        "cleanup.policy of topic 't'",
+    );
+    must(&pair.source, "topic alter t -s retention.ms=-1");
+    let said = command(&pair, "promote t --reverse", 0);
+    assert!(said.contains("durability of topic 't'"), "{said}");
+    for broker in [&pair.destination, &pair.source] {
+        assert_settings(
+            broker,
+            "retention.ms=-1 cleanup.policy=compact compression.type=zstd durability=disk",
+        );
+    }
+    must(
+        &pair.destination,
+        "topic alter t -s cleanup.policy=delete -s retention.ms=7200000",
+    );
+    command(&pair, "failback t", 0);
+    assert_settings(&pair.source, "cleanup.policy=delete retention.ms=7200000");
+}
+
+#[test]
+fn a_safeguard_outlasts_a_failover_and_never_goes_back() {
+    let (pair, _mirror) = mirrored();
+    must(&pair.source, "topic alter t -s retention.ms=1800000");
+    until_said(
+        &pair.destination,
+        "mirror failover t --dry-run",
+        "A failover takes the one",
+    );
+    must(&pair.destination, "mirror failover t");
+    until_said(&pair.destination, "mirror status", "still '3600000'");
+    command(&pair, "promote t --reverse", 0);
+    must(
+        &pair.destination,
+        "topic alter t -s max.message.bytes=2000000",
+    );
+    until_setting(&pair.source, "max.message.bytes=2000000");
+    let said = command(&pair, "failback t", 0);
+    assert!(said.contains("still '3600000'"), "{said}");
+    assert_settings(&pair.source, "retention.ms=1800000");
+}
+
+#[test]
+fn a_retention_that_an_operator_has_set_on_a_mirror_is_given_up_only_on_request() {
+    let (pair, _mirror) = mirrored();
+    must(&pair.source, "topic alter t -s max.message.bytes=2000000");
+    until_setting(&pair.destination, "max.message.bytes=2000000");
+    must(&pair.destination, "topic alter t -s retention.ms=-1");
+    assert_refused(&pair, "promote t", "first set '-1' at the source");
+    command(&pair, "promote t --accept settings", 0);
+    assert_settings(&pair.destination, "retention.ms=3600000");
+}
+
+#[test]
+fn a_deleted_topic_is_mirrored_again_only_on_request() {
+    let (pair, mirror) = mirrored();
+    must(&pair.destination, "topic delete t");
+    until_said(
+        &pair.destination,
+        "mirror status",
+        "corelog mirror include t",
+    );
+    command(&pair, "include t", 0);
+    pair.until_equal("t");
+
+    command(&pair, "promote t", 0);
+    drop(mirror);
+    must(&pair.destination, "topic delete t");
+    let mirror = pair.mirror(&["--topics", "t*"]);
+    mirror.until_it_says("promoted and then deleted");
+    assert_ne!(pair.destination.run(&words("topic describe t"), "").0, 0);
+}
+
+#[test]
+fn a_name_that_is_taken_is_a_finding_until_it_is_excluded() {
+    let (pair, _mirror) = mirrored();
+    must(&pair.destination, "topic create taken");
+    must(&pair.source, "topic create taken");
+    let finding = "topic 'taken' is not mirrored: the destination has an ordinary topic";
+    for line in [
+        "cluster health",
+        "mirror status",
+        "mirror failover t* --dry-run",
+    ] {
+        until_said(&pair.destination, line, finding);
+    }
+    assert_refused(&pair, "promote t*", finding);
+    assert!(command(&pair, "promote t --dry-run", 0).contains(finding));
+    for wrong in ["t", "x*", "a/b"] {
+        assert_ne!(pair.destination.run(&["mirror", "exclude", wrong], "").0, 0);
+    }
+    must(&pair.destination, "mirror exclude taken");
+    until_it(
+        &pair.destination.address,
+        &words("cluster health"),
+        |(_, out, _)| !out.contains(finding),
+    );
+    command(&pair, "promote t*", 0);
+}
+
+#[test]
+fn a_new_topic_of_the_new_primary_blocks_the_failback_until_it_has_a_mirror() {
+    let (pair, _mirror) = mirrored();
+    command(&pair, "promote t* --reverse", 0);
+    must(&pair.destination, "topic create two -p 1");
+    must(&pair.destination, "produce two");
+    assert_refused(&pair, "failback t*", "topic 'two' is not mirrored");
+    until_said(
+        &pair.destination,
+        "cluster health",
+        "topic 'two' is not mirrored",
+    );
+    command(&pair, "include two", 0);
+    command(&pair, "promote two --reverse", 0);
+    pair.until_equal("two");
+    command(&pair, "failback t*", 0);
+    assert_eq!(records(&pair.source, "two"), ["0/0 a"]);
+}
+
+#[test]
+fn a_group_does_not_move_without_its_changelog() {
+    let (pair, _mirror) = mirrored();
+    must(&pair.source, "topic create shop-counts-changelog -p 1");
+    must(&pair.source, "group seek shop --to end --topics t");
+    let finding = "topic 'shop-counts-changelog' belongs to group 'shop', and is not mirrored";
+    assert_refused(&pair, "promote t", finding);
+    until_said(&pair.destination, "mirror status", finding);
+    let _second = pair.mirror(&["--topics", "shop-*"]);
+    pair.until_equal("shop-counts-changelog");
+    assert_refused(&pair, "promote t", "this switch leaves it out");
+    command(&pair, "promote t shop-*", 0);
+}
+
+#[test]
+fn the_variables_of_the_service_are_read_as_people_write_them() {
+    let pair = Pair::start();
+    must(&pair.source, "topic create orders-eu payments -p 1");
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let child = Command::new(BINARY)
+        .args([
+            "mirror",
+            "run",
+            "--source",
+            &pair.file,
+            "-b",
+            &pair.destination.address,
+        ])
+        .env("CORELOG_MIRROR_TOPICS", "orders-*, payments,")
+        .env("CORELOG_MIRROR_RATE", "50MB/s")
+        .env("CORELOG_MIRROR_FOLLOW_DELETE", "true")
+        .stderr(log.reopen().unwrap())
+        .spawn();
+    let _service = Process::from(child.unwrap());
+    pair.until_equal("orders-eu");
+    pair.until_equal("payments");
+    let said = fs::read_to_string(log.path()).unwrap();
+    assert!(
+        said.contains("did you mean CORELOG_MIRROR_FOLLOW_DELETES?"),
+        "{said}"
+    );
+}
