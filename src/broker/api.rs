@@ -80,7 +80,6 @@ pub struct MirrorPart {
     /// Trims the log up to here, at most to its end.
     pub log_start: Option<Offset>,
     pub report: Option<MirrorReport>,
-    /// Counts only with a report.
     pub progress: Option<MirrorProgress>,
     /// None leaves it unchanged.
     pub detail: Option<Bytes>,

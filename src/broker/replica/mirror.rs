@@ -86,10 +86,10 @@ impl Replica {
         if let Some(detail) = part.detail.take() {
             feed.detail = Some((detail, now));
         }
+        if holder.id != 0 && is_current && has_followed {
+            note_report(self, part.report.as_ref(), part.progress, cx);
+        }
         if let Some(report) = part.report.take().filter(|_| is_current) {
-            if has_followed {
-                note_report(self, &report, part.progress, cx);
-            }
             self.feed.get_or_insert_default().report = Some((report, now));
         }
         // Each batch is checked too. But the later batches of a misplaced part must not fit by chance.

@@ -16,6 +16,7 @@ use corelog_partition::{ControlSections, LevelTime, MirrorFacts, Partition};
 use super::commit::propose_control;
 use super::cx::Cx;
 use super::replica::Replica;
+use super::role::target;
 
 /// Offsets that have only risen are stored this often. An idle log stores its level no more often.
 pub(super) const STORE_EVERY: Duration = Duration::from_secs(600);
@@ -152,10 +153,10 @@ pub(super) fn last_level(replica: &Replica, now: TimestampMs) -> LastLevel {
     }
 }
 
-/// Takes the facts from the holder's report about the log's present role.
+/// Takes the facts from the holder's report or append for the log's present role.
 pub(super) fn note_report(
     replica: &mut Replica,
-    report: &MirrorReport,
+    report: Option<&MirrorReport>,
     progress: Option<MirrorProgress>,
     cx: &mut Cx<'_>,
 ) {
@@ -173,8 +174,8 @@ pub(super) fn note_report(
         if let Some(progress) = progress {
             tracker.note_source(progress, now);
         }
-    } else if let Some(end) = report.source_end
-        && super::role::target(replica, cx.image).is_some_and(|target| target.reverse)
+    } else if let Some(report) = report && let Some(end) = report.source_end
+        && target(replica, cx.image).is_some_and(|target| target.reverse)
         // Otherwise the other log may have other records below its end.
         && report.state < CopyState::Stopped
         && end <= replica.partition.high_watermark()
@@ -222,7 +223,7 @@ pub(super) fn time_before(now: TimestampMs, age: Duration) -> TimestampMs {
 /// the log that a backup has replaced.
 fn level_age(
     partition: &Partition,
-    report: &MirrorReport,
+    report: Option<&MirrorReport>,
     progress: Option<MirrorProgress>,
 ) -> Option<Duration> {
     let (end, age) = match progress {
@@ -230,10 +231,11 @@ fn level_age(
         Some(_) if partition.log_start() == partition.next_offset() => return Some(Duration::ZERO),
         Some(progress) => progress.level?,
         // Version 0.3.0 reports only its lag.
-        None if report.state == CopyState::Running && report.lag_records == 0 => {
+        None => {
+            let report = report
+                .filter(|report| report.state == CopyState::Running && report.lag_records == 0)?;
             (report.source_end?, report.lag)
         }
-        None => return None,
     };
     (end <= partition.high_watermark()).then_some(age)
 }

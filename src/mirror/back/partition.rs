@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::hold::Hold;
+use crate::Error;
 
 /// Beyond so many, the newest takes in later ends, which overstates the lag.
 const SEEN_ENDS_MAX: usize = 32;
@@ -160,18 +161,23 @@ impl Partition {
         self.state().doubt();
     }
 
-    pub(super) fn set_trouble(&self, trouble: CopyState, cause: MirrorCause, message: String) {
+    /// Reports a failure, and logs it if it is new. `cluster_id` is corelog's.
+    pub(super) fn set_trouble(
+        &self,
+        trouble: CopyState,
+        cause: MirrorCause,
+        error: &Error,
+        cluster_id: &str,
+    ) {
         let mut state = self.state();
-        if state.report.message != message {
-            tracing::warn!(
-                "the way back of {} is {}: {message}",
-                self.at,
-                trouble.name()
-            );
-        }
         state.report.state = trouble;
         state.report.cause = cause;
-        state.report.message = message;
+        let message = error.to_string();
+        if state.report.message != message {
+            state.report.message = message;
+            let text = state.report.explain(state.topic.target.role, cluster_id);
+            tracing::warn!("the way back of {} is {}: {text}", self.at, trouble.name());
+        }
     }
 }
 

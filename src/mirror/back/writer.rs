@@ -71,6 +71,7 @@ impl Writer {
     /// Ends when the offsets can no longer be equal, which a turn says by `Kind::Refused`.
     pub(super) async fn run(mut self) {
         let turns = Arc::clone(&self.turns);
+        let cluster_id = &turns.sides.destination_cluster;
         loop {
             self.partition.reported.notified().await;
             let _permit = turns.permits.acquire().await;
@@ -99,7 +100,7 @@ impl Writer {
                         Err(_) => MirrorCause::Other,
                     };
                     self.partition
-                        .set_trouble(CopyState::Stopped, cause, error.to_string());
+                        .set_trouble(CopyState::Stopped, cause, &error, cluster_id);
                     return;
                 }
                 Err(error) => {
@@ -107,7 +108,8 @@ impl Writer {
                     self.partition.set_trouble(
                         CopyState::Retrying,
                         cause_of(&error),
-                        error.to_string(),
+                        &error,
+                        cluster_id,
                     );
                 }
             }
