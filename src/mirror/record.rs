@@ -36,6 +36,11 @@ impl Record {
         (self.role(), self.note.step)
     }
 
+    /// A command has started on the topic, and not ended.
+    pub(crate) fn is_switching(&self) -> bool {
+        self.note.step != Step::None
+    }
+
     pub(crate) fn enter(&mut self, role: Role, step: Step) {
         (self.topic.target.role, self.note.step) = (role, step);
         if role == Role::Writable {

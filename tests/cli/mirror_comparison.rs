@@ -156,3 +156,18 @@ fn a_timeout_blames_no_producer_of_an_idle_source() {
         "{error}"
     );
 }
+
+#[test]
+fn a_way_back_needs_each_partition_of_the_source() {
+    let (a, b) = (source(), Broker::start());
+    let link = Link::between(&a, &b);
+    let mirror = link.mirror();
+    await_records(&b, "0:a");
+    drop(mirror);
+    ok(&b, &["mirror", "failover", "t"], "");
+    let grow = ["topic", "alter", "t", "--partitions", "2"];
+    ok(&a, &grow, "");
+    link.refuses("promote t --reverse", "only the source has this partition");
+    ok(&b, &grow, "");
+    link.switch("promote t --reverse");
+}

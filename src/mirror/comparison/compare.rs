@@ -29,6 +29,7 @@ pub(crate) enum Stage {
 /// A series of comparisons in one direction. It remembers enough to notice what stands still.
 pub(crate) struct Comparison {
     stage: Stage,
+    skips_permissions: bool,
     groups: GroupComparison,
     partitions: PartitionComparison,
 }
@@ -47,9 +48,15 @@ impl Comparison {
     pub(crate) fn new(stage: Stage) -> Self {
         Self {
             stage,
+            skips_permissions: false,
             groups: GroupComparison::default(),
             partitions: PartitionComparison::default(),
         }
+    }
+
+    /// Saves time behind the fence of a switch whose plan has compared the permissions.
+    pub(crate) fn skip_permissions(&mut self) {
+        self.skips_permissions = true;
     }
 
     /// Finds all that a client would see differently after a switch of the scope's topics.
@@ -75,8 +82,7 @@ impl Comparison {
             self.partitions.differences(&scope, stage).await
         };
         let permissions = async {
-            // The switch watches its fence itself, and a missing permission now fails its request.
-            if stage == Stage::BehindFence {
+            if self.skips_permissions {
                 return Ok(Vec::new());
             }
             permissions::differences(scope, &ids).await

@@ -220,6 +220,15 @@ fn irreversible(
         let early = Difference::of_partition(at, Severity::Fatal, "it is not writable yet");
         return Some(early.with_remedy("Try again.").transient());
     }
+    if destination.is_none() && source.end == Offset(0) {
+        let message = "only the source has this partition, so the way back cannot cover it";
+        return Some(
+            Difference::of_partition(at, Severity::Fatal, message).with_remedy(format!(
+                "Add it at the destination with 'corelog topic alter {} --partitions N'.",
+                at.topic
+            )),
+        );
+    }
     let promotion = standing.and_then(|standing| standing.promotion_offset);
     let why = divergence(promotion, source.end).or_else(|| {
         let why = "the marker of an open transaction will be stranded at the source";

@@ -57,13 +57,14 @@ impl Failback {
                 say("the source's fence will be lifted");
             }
         }
-        // An interrupted failback is not refused here: it must go on to its end, or to taking writes again.
+        // An interrupted failback is compared only behind its fence: it must go on to its end, or
+        // to taking writes again.
         let unstarted = those(&records, |record| record.role() == Role::Writable);
-        let has_started = records.iter().any(|record| record.note.step != Step::None);
+        let has_started = records.iter().any(Record::is_switching);
         let differences = if unstarted.is_empty() && has_started {
             Vec::new()
         } else {
-            Box::pin(self.gate(patterns)?.admit(&unstarted)).await?
+            Box::pin(self.gate(patterns, &records)?.admit(&unstarted)).await?
         };
         lines.extend(differences.iter().map(Line::of_difference));
         if !unstarted.is_empty() {
@@ -82,7 +83,7 @@ impl Failback {
     pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
         let command = GatedFailback {
             failback: self,
-            gate: self.gate(&plan.patterns)?,
+            gate: self.gate(&plan.patterns, &plan.records)?,
         };
         let (records, mut lines) = plan.run(&command, self.here(), self.timeout).await?;
         lines.extend(records.iter().map(outcome));
@@ -97,7 +98,7 @@ impl Failback {
         Cluster::source(&self.sides.source)
     }
 
-    fn gate(&self, patterns: &[String]) -> Result<Gate<'_>, Error> {
+    fn gate(&self, patterns: &[String], records: &[Record]) -> Result<Gate<'_>, Error> {
         Ok(Gate {
             sides: &self.sides,
             selection: Selection::parse(patterns)?,
@@ -107,6 +108,7 @@ impl Failback {
                 ..SwitchFlags::default()
             },
             accept: &self.accept,
+            is_resumed: records.iter().any(Record::is_switching),
         })
     }
 

@@ -6,13 +6,13 @@ use corelog_base::{MirrorStanding, Role};
 use corelog_client::Client;
 use tokio::time::timeout;
 
-use super::cluster::{Cluster, Each};
 use super::plan::{Command, Line, Plan};
-use super::record::{Record, partitions};
 use super::rules::{already, loss};
-use super::wait::Wait;
+use crate::cluster::{Cluster, Each};
 use crate::comparison::offsets;
+use crate::record::{Record, partitions};
 use crate::status::{Status, status};
+use crate::wait::Wait;
 use crate::{Difference, Error, Selection, Step};
 
 /// For starting over, while other commands change the same topics.

@@ -7,10 +7,10 @@ use corelog_client::{Acl, Error as ClientError, MirroredTopic, TopicFilter};
 use corelog_wire::kafka::ErrorCode;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::Cluster;
-use super::record::{Record, is_unchanged, those};
-use super::wait::{LOOK_EVERY, Obstacle, Wait, all};
+use crate::cluster::Cluster;
 use crate::permissions::{AclIndex, denial, fence_of, unfenceable};
+use crate::record::{Record, is_unchanged, those};
+use crate::wait::{LOOK_EVERY, Obstacle, Wait, all};
 use crate::{Error, Kind, Note, Sides, Step};
 
 /// A further round needs a change by another command.

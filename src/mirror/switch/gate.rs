@@ -25,6 +25,8 @@ pub(super) struct Gate<'a> {
     pub direction: SwitchDirection,
     pub flags: SwitchFlags<'a>,
     pub accept: &'a [DifferenceKind],
+    /// An earlier command has started on a topic, perhaps with other flags. No plan compares that.
+    pub is_resumed: bool,
 }
 
 /// The wait behind the fence, until the new primary has all that the old one has.
@@ -76,12 +78,16 @@ impl Gate<'_> {
 
     pub(super) fn drain<'a>(&'a self, records: &'a [Record], barrier: Barrier) -> Drain<'a> {
         let (old_primary, _) = self.direction.clusters(self.sides);
+        let mut comparison = Comparison::new(Stage::BehindFence);
+        if !self.is_resumed {
+            comparison.skip_permissions();
+        }
         Drain {
             gate: self,
             records,
             topics: topics_of(records),
             old_primary: Quiescence::of(old_primary, records, barrier),
-            comparison: Comparison::new(Stage::BehindFence),
+            comparison,
             left: Vec::new(),
         }
     }

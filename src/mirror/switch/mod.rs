@@ -19,8 +19,6 @@ mod rules;
 mod rules_test;
 mod unfence;
 
-use crate::{cluster, record, wait};
-
 pub use end_reverse::EndReverse;
 pub use failback::Failback;
 pub use failover::Failover;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::cluster::Cluster;
-use super::record::{Record, is_unchanged};
-use super::wait::Wait;
+use crate::cluster::Cluster;
+use crate::record::{Record, is_unchanged};
+use crate::wait::Wait;
 use crate::{Difference, Error, Kind, Severity};
 
 /// The topics that a command has chosen. It runs on no others, whatever matches by then.

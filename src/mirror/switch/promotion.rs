@@ -38,12 +38,13 @@ impl Promotion {
         let missing = self.missing(&records).await?;
         let mut work = self.work(&records)?;
         work.retain(|record| !missing.contains(&record.topic.name));
-        // An interrupted promotion is not refused here: it must go on to its end, or to lifting its fence.
+        // An interrupted promotion is compared only behind its fence: it must go on to its end, or
+        // to lifting its fence.
         let unstarted = those(&work, |record| record.note.step == Step::None);
         let differences = if unstarted.is_empty() && !work.is_empty() {
             Vec::new()
         } else {
-            Box::pin(self.gate(patterns)?.admit(&unstarted)).await?
+            Box::pin(self.gate(patterns, &records)?.admit(&unstarted)).await?
         };
         let fences = self
             .fence()
@@ -85,7 +86,7 @@ impl Promotion {
     pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
         let command = GatedPromotion {
             promotion: self,
-            gate: self.gate(&plan.patterns)?,
+            gate: self.gate(&plan.patterns, &plan.records)?,
         };
         let (records, mut lines) = plan.run(&command, self.here(), self.timeout).await?;
         for record in &records {
@@ -110,7 +111,7 @@ impl Promotion {
         Ok(lines)
     }
 
-    fn gate(&self, patterns: &[String]) -> Result<Gate<'_>, Error> {
+    fn gate(&self, patterns: &[String], records: &[Record]) -> Result<Gate<'_>, Error> {
         Ok(Gate {
             sides: &self.sides,
             selection: Selection::parse(patterns)?,
@@ -122,6 +123,7 @@ impl Promotion {
                 principal: self.principal.as_deref(),
             },
             accept: &self.accept,
+            is_resumed: records.iter().any(Record::is_switching),
         })
     }
 

@@ -7,12 +7,12 @@ use corelog_client::TopicPartition;
 use corelog_wire::kafka::ErrorCode;
 use tokio::time::{Instant, sleep_until};
 
-use super::cluster::{Cluster, Each};
 use super::plan::Line;
-use super::record::Record;
-use super::wait::{Obstacle, all};
 use crate::Error;
+use crate::cluster::{Cluster, Each};
 use crate::comparison::OPEN_STATES;
+use crate::record::Record;
+use crate::wait::{Obstacle, all};
 
 /// How long the ends must stay the same behind ACLs, and how long a transaction gets to commit behind a role.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);

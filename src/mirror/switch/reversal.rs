@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use corelog_base::{MirrorTarget, Role};
 use corelog_client::{AclOperation, AclResource, NewTopic};
 
-use super::cluster::Cluster;
 use super::fence::Fence;
 use super::plan::Line;
-use super::record::{Record, those};
-use super::wait::{Wait, all};
+use crate::cluster::Cluster;
 use crate::comparison::divergence;
 use crate::permissions::Login;
+use crate::record::{Record, those};
 use crate::rules::{SETTINGS, effective};
+use crate::wait::{Wait, all};
 use crate::{Error, Kind, Note, Sides, Step, back};
 
 #[derive(Clone, Copy)]

@@ -2,9 +2,9 @@
 
 use corelog_base::{MirrorStanding, Role};
 
-use super::record::Record;
-use super::wait::Obstacle;
 use crate::comparison::offsets;
+use crate::record::Record;
+use crate::wait::Obstacle;
 use crate::{Error, Kind, Step};
 
 /// Refuses a record that belongs to another source, or that another cluster has taken over.

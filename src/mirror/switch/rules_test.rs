@@ -5,9 +5,9 @@ use std::time::Duration;
 use corelog_base::{CopyState, MirrorReport, MirrorStanding, MirrorTarget, Offset, Role, TopicId};
 use corelog_client::MirroredTopic;
 
-use super::record::Record;
 use super::rules::*;
 use crate::comparison::divergence;
+use crate::record::Record;
 use crate::{Note, Step};
 
 fn record(role: Role, step: Step) -> Record {
