@@ -40,6 +40,7 @@ mod man_pages;
 mod may_stop;
 mod member;
 mod mirror;
+mod mirror_exits;
 mod mirror_membership;
 mod mirror_status;
 mod mirror_switch;

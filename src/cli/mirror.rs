@@ -13,6 +13,9 @@ use corelog_mirror::{Error, Kind, RunOptions, Selection, Sides};
 
 use super::common::{Common, EXIT_UNREACHABLE, Failure, run};
 use super::credentials::Route;
+use super::mirror_exits::{
+    EndReverseArgs, ReattachArgs, UnfenceArgs, end_reverse, reattach, unfence,
+};
 use super::mirror_membership::{ExcludeArgs, IncludeArgs, exclude, include};
 use super::mirror_status::{StatusArgs, status};
 use super::mirror_switch::{FailbackArgs, FailoverArgs, PromoteArgs, failback, failover, promote};
@@ -43,6 +46,12 @@ enum Command {
     Failover(FailoverArgs),
     /// Give promoted topics back to the source, and mirror them again.
     Failback(FailbackArgs),
+    /// Stop sending the records of promoted topics back, for good. It needs only the destination.
+    EndReverse(EndReverseArgs),
+    /// Lift the fence of promoted topics while the destination is down. It needs only the source.
+    Unfence(UnfenceArgs),
+    /// Go on mirroring after 'corelog log recover' has given one of the clusters a new id.
+    Reattach(ReattachArgs),
     /// Mirror topics again that were deleted here or excluded, or add topics that were created here.
     Include(IncludeArgs),
     /// Leave topics without a mirror although a pattern matches them, and stop the warnings about them.
@@ -88,6 +97,9 @@ impl Mirror {
             Command::Promote(arguments) => run(promote(arguments)),
             Command::Failover(arguments) => run(failover(arguments)),
             Command::Failback(arguments) => run(failback(arguments)),
+            Command::EndReverse(arguments) => run(end_reverse(arguments)),
+            Command::Unfence(arguments) => run(unfence(arguments)),
+            Command::Reattach(arguments) => run(reattach(arguments)),
             Command::Include(arguments) => run(include(arguments)),
             Command::Exclude(arguments) => run(exclude(arguments)),
         }
@@ -96,6 +108,10 @@ impl Mirror {
 
 impl SourceArgs {
     pub(crate) async fn connect(&self, destination: Client) -> Result<Sides, Failure> {
+        Ok(Sides::of(self.client().await?, destination).await?)
+    }
+
+    pub(crate) async fn client(&self) -> Result<Client, Failure> {
         let explained = |mut failure: Failure| {
             // The usual hint names -b, which is the destination here.
             if failure.code == EXIT_UNREACHABLE {
@@ -109,8 +125,7 @@ impl SourceArgs {
             of_side("source", failure)
         };
         let route = Route::of_file(&self.source).map_err(explained)?;
-        let source = route.client(options()).await.map_err(explained)?;
-        Ok(Sides::of(source, destination).await?)
+        route.client(options()).await.map_err(explained)
     }
 }
 
