@@ -26,6 +26,7 @@ mod lost_state;
 mod members;
 mod metrics;
 mod mirror_comparison;
+mod mirror_empty_fetch;
 mod mirror_groups;
 mod mirror_monitor;
 mod mirror_pair;

@@ -5,6 +5,7 @@ use corelog_native::{Client, Record};
 use super::failover::until_healthy;
 use super::founding::cluster;
 use super::mirror_setup::{Pair, offsets, ok, records};
+use super::secure_node::SecureNode;
 use super::until::{until, until_it, until_json};
 use super::*;
 
@@ -36,6 +37,22 @@ fn restart(broker: &mut Broker) {
     broker.process = serve(broker.dir.path(), &broker.address, &[]);
 }
 
+/// Copies the data directory of a node that has stopped.
+fn back_up(broker: &Broker) -> TempDir {
+    let backup = scratch();
+    let copied = Command::new("cp")
+        .arg("-aT")
+        .args([broker.dir.path(), backup.path()])
+        .status();
+    assert!(copied.unwrap().success());
+    backup
+}
+
+#[track_caller]
+fn command(broker: &Broker, line: &str) {
+    ok(broker, &Vec::from_iter(line.split(' ')), "");
+}
+
 #[track_caller]
 fn until_state(pair: &Pair, state: &str, says: &str) {
     pair.until_status("t", |row| {
@@ -60,8 +77,8 @@ fn until_setting(pair: &Pair, key: &str, value: &str) {
     });
 }
 
-#[test]
-fn transactions_keep_their_offsets_and_outcomes() {
+/// As [`pair_with`], with the address of the source's native listener.
+fn native_pair() -> (Pair, String) {
     let (dir, address, native) = (scratch(), free_address(), free_address());
     let process = Serve::new(BINARY)
         .kafka(&address)
@@ -77,6 +94,12 @@ fn transactions_keep_their_offsets_and_outcomes() {
         Broker::start(),
     );
     ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
+    (pair, native)
+}
+
+#[test]
+fn transactions_keep_their_offsets_and_outcomes() {
+    let (pair, native) = native_pair();
     let _mirror = pair.mirror(ALL);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = Client::builder()
@@ -287,12 +310,7 @@ fn an_outage_is_waited_out_and_a_truncation_that_has_grown_back_stops() {
     pair.until_equal("t");
     assert!(pair.source.stop());
     until_state(&pair, "retrying", "source");
-    let backup = scratch();
-    let copied = Command::new("cp")
-        .arg("-aT")
-        .args([pair.source.dir.path(), backup.path()])
-        .status();
-    assert!(copied.unwrap().success());
+    let backup = back_up(&pair.source);
     restart(&mut pair.source);
     produce(&pair, "b\n");
     pair.until_equal("t");
@@ -308,31 +326,198 @@ fn an_outage_is_waited_out_and_a_truncation_that_has_grown_back_stops() {
     assert_eq!(records(&pair.destination, "t"), ["0/0 a", "0/1 b"]);
 }
 
-#[test]
-fn a_pause_beyond_the_retention_of_tombstones_stops() {
-    let pair = Pair::of(
-        Broker::start_with(&["--set", "broker.log.cleaner.backoff.ms=100"]),
-        Broker::start(),
+/// The source has the topic `t` with the key `gone`. Both nodes remove tombstones quickly.
+fn compacted_pair(delete_retention_ms: u32) -> Pair {
+    let start = || Broker::start_with(&["--set", "broker.log.cleaner.backoff.ms=100"]);
+    let pair = Pair::of(start(), start());
+    let create = format!(
+        "topic create t -p 1 -c cleanup.policy=compact -c max.compaction.lag.ms=100 \
+         -c segment.ms=100 -c delete.retention.ms={delete_retention_ms}"
     );
-    let create = "topic create t -p 1 -c cleanup.policy=compact -c delete.retention.ms=100 -c max.compaction.lag.ms=100 -c segment.ms=100";
-    ok(&pair.source, &Vec::from_iter(create.split(' ')), "");
+    command(&pair.source, &create);
     ok(&pair.source, &["produce", "t", "-k", "gone"], "a\n");
-    let mirror = pair.mirror(ALL);
-    pair.until_equal("t");
-    drop(mirror);
-    ok(&pair.source, &["produce", "t", "-k", "gone", "-Z"], "\n");
+    pair
+}
+
+/// Deletes the key `gone`, and waits until compaction has removed its tombstone.
+fn delete_key(broker: &Broker) {
+    ok(broker, &["produce", "t", "-k", "gone", "-Z"], "\n");
     until_it(
-        &pair.source.address,
+        &broker.address,
         &["consume", "t", "-e", "-f", "%k\\n"],
         |(code, out, _)| {
             // New records bring the cleaner back.
-            ok(&pair.source, &["produce", "t", "-k", "stays"], "b\n");
+            ok(broker, &["produce", "t", "-k", "stays"], "b\n");
             *code == 0 && !out.contains("gone")
         },
     );
-    let _mirror = pair.mirror(ALL);
-    until_state(&pair, "stopped", "delete.retention.ms");
+}
+
+#[test]
+fn a_pause_beyond_the_retention_of_tombstones_stops() {
+    let pair = compacted_pair(100);
+    let mirror = pair.mirror(ALL);
+    pair.until_equal("t");
+    drop(mirror);
+    delete_key(&pair.source);
+    let mirror = pair.mirror(ALL);
+    until_state(&pair, "stopped", "raise delete.retention.ms");
     assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
+
+    // A longer retention doesn't bring the tombstone back.
+    drop(mirror);
+    command(
+        &pair.source,
+        "topic alter t --set delete.retention.ms=86400000",
+    );
+    pair.mirror(ALL).until_it_says("is stopped");
+    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
+}
+
+#[test]
+fn a_standby_that_was_restored_from_before_a_removed_tombstone_stops() {
+    let mut pair = compacted_pair(4000);
+    let _mirror = pair.mirror(ALL);
+    pair.until_equal("t");
+    assert!(pair.destination.stop());
+    let backup = back_up(&pair.destination);
+    restart(&mut pair.destination);
+    ok(&pair.source, &["produce", "t", "-k", "other"], "c\n");
+    pair.until_equal("t");
+    delete_key(&pair.source);
+    assert!(pair.destination.stop());
+    pair.destination.dir = backup;
+    restart(&mut pair.destination);
+    until_state(&pair, "stopped", "delete.retention.ms");
+}
+
+#[test]
+fn an_old_primary_that_returns_too_late_stops_and_the_new_one_keeps_its_topic() {
+    let pair = compacted_pair(1000);
+    let primary = &pair.destination;
+    let _mirror = pair.mirror(ALL);
+    pair.until_equal("t");
+    command(primary, "mirror failover t --yes");
+    delete_key(primary);
+    let promote = ["mirror", "promote", "t", "--source", &pair.file];
+    until(
+        &primary.address,
+        &[&promote[..], &["--reverse", "--yes"]].concat(),
+    );
+    until_state(&pair, "stopped", "Keep the topic at cluster");
+    let (_, health, _) = until_it(&primary.address, &["cluster", "health"], |(_, out, _)| {
+        out.contains("Keep the topic at cluster")
+    });
+    assert!(!health.contains("delete the mirrored topic"), "{health}");
+    assert_eq!(records(&pair.source, "t"), ["0/0 a"]);
+}
+
+#[test]
+fn an_overtaken_transaction_is_aborted_also_if_the_mirror_has_deleted_its_records() {
+    let (pair, native) = native_pair();
+    let mirror = pair.mirror(&["--topics", "t", "--follow-deletes"]);
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::builder()
+            .bootstrap(&native)
+            .connect()
+            .await
+            .unwrap();
+        let builder = client.producer("t").transactional("id");
+        let mut producer = builder
+            .timeout(Duration::from_secs(600))
+            .build()
+            .await
+            .unwrap();
+        let mut transaction = producer.begin().await.unwrap();
+        transaction
+            .send(Record::new("a"))
+            .await
+            .unwrap()
+            .await
+            .unwrap();
+        pair.until_equal("t");
+        trim(&pair, "1");
+        until_described(&pair, |topic| {
+            topic["partitions"][0]["log_start_offset"] == 1
+        });
+        drop(mirror);
+        transaction.commit().await.unwrap();
+    });
+    until_json(&pair.source.address, &["topic", "describe", "t"], |all| {
+        all[0]["partitions"][0]["high_watermark"] == 2
+    });
+    trim(&pair, "2");
+    produce(&pair, "b\n");
+    let _mirror = pair.mirror(ALL);
+    pair.until_equal("t");
+    assert_eq!(records(&pair.destination, "t"), ["0/2 b"]);
+}
+
+#[test]
+fn a_batch_above_the_request_limit_stops_until_the_limit_is_raised() {
+    let limit = ["--set", "broker.socket.request.max.bytes=100000"];
+    let mut pair = Pair::of(Broker::start(), Broker::start_with(&limit));
+    command(&pair.source, "topic create t -p 1");
+    for bytes in [60_000, 60_000, 200_000] {
+        produce(&pair, &("x".repeat(bytes) + "\n"));
+    }
+    let _mirror = pair.mirror(ALL);
+    until_state(&pair, "stopped", "Raise socket.request.max.bytes");
+    assert_eq!(offsets(&pair.destination, "t", "high_watermark"), [2]);
+    assert!(pair.destination.stop());
+    restart(&mut pair.destination);
+    pair.until_equal("t");
+}
+
+#[test]
+fn a_first_copy_under_a_rate_does_not_hold_up_a_topic_that_is_level() {
+    let pair = pair_with(&[]);
+    let batch = "x".repeat(50_000) + "\n";
+    command(&pair.source, "topic create archive -p 40");
+    for partition in 0..40 {
+        ok(
+            &pair.source,
+            &["produce", "archive", "-p", &partition.to_string()],
+            &batch,
+        );
+    }
+    // Each fetch has space for one batch of the archive.
+    let _mirror = pair.mirror(&["--topics", "*", "--rate", "60KB"]);
+    until_state(&pair, "running", "");
+    for _ in 0..2 {
+        produce(&pair, "a\n");
+        pair.until_equal("t");
+    }
+    assert!(offsets(&pair.destination, "archive", "high_watermark").contains(&0));
+}
+
+#[test]
+fn a_topic_that_a_lost_acl_hides_is_not_taken_for_deleted() {
+    let source = SecureNode::start(&[]);
+    source.ok("topic create t promoted -p 1");
+    source.create_user("mirror");
+    for topic in ["t", "promoted"] {
+        source.ok(&format!(
+            "acl allow mirror --operation read,describe-configs --topic {topic}"
+        ));
+    }
+    source.ok("acl allow mirror --operation describe --cluster");
+    let mut pair = Pair::start();
+    pair.file = source.path("mirror.java").display().to_string();
+    let _mirror = pair.mirror(ALL);
+    pair.until_status("promoted", |row| row["state"] == "running");
+    command(&pair.destination, "mirror failover promoted --yes");
+    for topic in ["t", "promoted"] {
+        source.ok(&format!(
+            "acl revoke mirror --operation read,describe-configs --topic {topic}"
+        ));
+    }
+    for topic in ["t", "promoted"] {
+        let row = pair.until_status(topic, |row| {
+            row["message"].to_string().contains("lacks Read")
+        });
+        assert_eq!(row["state"], "retrying");
+    }
 }
 
 #[test]

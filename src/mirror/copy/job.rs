@@ -7,6 +7,7 @@ use corelog_base::{LeaderEpoch, Offset, TopicId};
 use corelog_client::{MirrorAppend, TopicPartition, Wanted};
 
 use super::link::Halt;
+use crate::rules::Compaction;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Job {
@@ -42,8 +43,7 @@ pub(super) enum Duty {
 /// What follows from a topic's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Facts {
-    /// None unless the source compacts the topic.
-    pub(super) delete_retention: Option<Duration>,
+    pub(super) compaction: Compaction,
     /// What the mirror doesn't follow, for people.
     pub(super) remark: String,
 }
@@ -97,7 +97,10 @@ impl Job {
 
     /// The source's `delete.retention.ms`, if it is known to compact the topic.
     pub(super) fn delete_retention(&self) -> Option<Duration> {
-        self.topic.facts.as_ref()?.as_ref().ok()?.delete_retention
+        let compaction = self.topic.facts.as_ref()?.as_ref().ok()?.compaction;
+        compaction
+            .delete_retention
+            .filter(|_| compaction.is_enabled)
     }
 
     pub(super) fn remark(&self) -> &str {

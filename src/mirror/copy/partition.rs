@@ -144,14 +144,14 @@ impl Partition {
         let Some(facts) = job.topic.facts.clone() else {
             return pending().await;
         };
-        let delete_retention = facts?.delete_retention;
+        let compaction = facts?.compaction;
         session::mirror(
             &self.engine,
             job,
             &self.tracker,
             from,
             &standing,
-            delete_retention,
+            compaction,
         )
         .await
     }

@@ -22,7 +22,7 @@ use super::job::{Duty, Job, Leader};
 use super::level::LevelTime;
 use super::link::{Halt, Link, Pending};
 use super::progress::{Claim, Tracker};
-use crate::rules::{self, Plan, Position, Stop};
+use crate::rules::{self, Compaction, Plan, Position, Stop};
 
 /// Beyond the oldest append, so many may be under way while the partition fetches.
 const APPENDS_MAX: usize = 2;
@@ -58,7 +58,7 @@ pub(super) async fn mirror(
     tracker: &Tracker,
     from: Leader,
     standing: &MirrorStanding,
-    delete_retention: Option<Duration>,
+    compaction: Compaction,
 ) -> Result<Infallible, Halt> {
     let to = job.to.clone()?;
     let unchecked = last_batch(engine, job, &to, standing).await?;
@@ -89,7 +89,7 @@ pub(super) async fn mirror(
         position: Position {
             log_start: standing.log_start,
             end: standing.end,
-            delete_retention,
+            compaction,
             follow_deletes: engine.follow_deletes,
             ..Position::default()
         },
@@ -214,8 +214,6 @@ impl Session<'_> {
             let part = MirrorAppend {
                 batches: plan.batches,
                 log_start: plan.log_start,
-                // The leader must have the source's log start before retention sees these batches.
-                progress: Some(progress.facts(self.position.delete_retention, Instant::now())),
                 ..self.job.part()
             };
             slot.send(Append {
@@ -317,7 +315,7 @@ impl Session<'_> {
             .clone();
         let has_waited =
             self.lane == FetchLane::Slow && now - tail.since.max(self.started) >= SLOW_WAIT;
-        let is_compacted = self.position.delete_retention.is_some();
+        let is_compacted = self.position.compaction.is_enabled;
         let is_gap = tail.is_gap || is_compacted && has_waited && self.is_last_gap(raw).await?;
         let mut progress = self.tracker.lock();
         if !is_gap {

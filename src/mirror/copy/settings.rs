@@ -136,7 +136,7 @@ impl<'a> SettingsRound<'a> {
 
     fn judge(&self, mut theirs: TopicSettings, ours: &TopicSettings) -> (Facts, Alignment) {
         let mut facts = Facts {
-            delete_retention: rules::delete_retention(&theirs.values),
+            compaction: rules::compaction(&theirs.values),
             remark: String::new(),
         };
         if self.is_back {

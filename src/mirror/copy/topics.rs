@@ -155,7 +155,7 @@ impl Topics {
                     tracing::info!("created the mirror of topic '{}'", topic.name);
                     self.direction.to.borrow().expect_change();
                     let facts = Facts {
-                        delete_retention: rules::delete_retention(settings),
+                        compaction: rules::compaction(settings),
                         remark: String::new(),
                     };
                     self.publish(target.source, Ok(facts));

@@ -19,6 +19,15 @@ const FILLER_BYTES: usize = 61;
 /// A request needs at most so many bytes for itself and one partition, beside the batches.
 pub(crate) const PART_OVERHEAD_BYTES: usize = 1 << 10;
 
+/// The settings by which the source removes a topic's tombstones.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Compaction {
+    /// `cleanup.policy` includes `compact` now. It may have done so earlier.
+    pub is_enabled: bool,
+    /// `delete.retention.ms`, if the source reports it.
+    pub delete_retention: Option<Duration>,
+}
+
 /// Where the mirror of one partition stands.
 #[derive(Clone, Default, Debug)]
 pub struct Position {
@@ -29,8 +38,7 @@ pub struct Position {
     pub producers: Vec<PartitionProducer>,
     /// The time since the mirror last had all records of the source. `Duration::MAX` if it never had.
     pub lag: Duration,
-    /// The source's `delete.retention.ms`. None unless it compacts the topic.
-    pub delete_retention: Option<Duration>,
+    pub compaction: Compaction,
     pub follow_deletes: bool,
 }
 
@@ -102,7 +110,7 @@ pub fn plan(at: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
 /// Why the partition must stop.
 pub fn plan_last_gap(at: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
     let mut plan = plan(at, fetched)?;
-    if fetched.batches.is_empty() && at.delete_retention.is_some() {
+    if fetched.batches.is_empty() && at.compaction.is_enabled {
         plan.fill(at, fetched, fetched.high_watermark)?;
     }
     Ok(plan)
@@ -155,7 +163,10 @@ impl Position {
     /// A missing tombstone or marker only harms records that the mirror has, and keeps.
     fn check_tombstones(&self, fetched: &RawFetched) -> Result<(), Stop> {
         let is_trimmed = self.follow_deletes && fetched.log_start >= self.end;
-        let is_late = self.delete_retention.is_some_and(|kept| self.lag > kept);
+        let is_late = self
+            .compaction
+            .delete_retention
+            .is_some_and(|kept| self.lag > kept);
         match is_late && self.log_start < self.end && !is_trimmed {
             true => Err(Stop::Tombstones(self.end)),
             false => Ok(()),
@@ -184,7 +195,10 @@ impl Plan {
                 "the gap before it is too large".to_owned(),
             ));
         }
-        at.check_tombstones(fetched)?;
+        // A gap above the log start shows compaction, even if the policy has changed since.
+        if at.compaction.is_enabled || upto > fetched.log_start {
+            at.check_tombstones(fetched)?;
+        }
         if self.end == at.end && fetched.log_start > at.end && !at.is_new() {
             self.skipped = Some(at.end..upto.min(fetched.log_start));
             self.abort_open_transactions(at);

@@ -9,8 +9,8 @@ mod stop;
 mod tests;
 
 pub use corelog_client::{PartitionProducer, RawFetched};
+pub use gaps::{Compaction, Plan, Position, plan, plan_last_gap};
 pub(crate) use gaps::{PART_OVERHEAD_BYTES, cut_to_fit, is_overtaken};
-pub use gaps::{Plan, Position, plan, plan_last_gap};
 pub use history::{compare, compared_offset, first_header, reported_stop};
 pub(crate) use settings::{SETTINGS, effective};
 pub use stop::Stop;

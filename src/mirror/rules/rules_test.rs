@@ -34,7 +34,10 @@ fn at(end: i64) -> Position {
 
 fn compacted(end: i64, lag_seconds: u64) -> Position {
     Position {
-        delete_retention: Some(Duration::from_secs(10)),
+        compaction: Compaction {
+            is_enabled: true,
+            delete_retention: Some(Duration::from_secs(10)),
+        },
         lag: Duration::from_secs(lag_seconds),
         ..at(end)
     }
@@ -167,6 +170,17 @@ fn a_compacted_gap_after_a_long_lag_stops() {
     check(&compacted(5, 11), &gap, "r1");
     assert_eq!(
         plan(&compacted(2, 11), &gap),
+        Err(Stop::Tombstones(Offset(2)))
+    );
+}
+
+#[test]
+fn a_gap_in_a_topic_that_is_no_longer_compacted_stops_unless_retention_made_it() {
+    let mut late = compacted(2, 11);
+    late.compaction.is_enabled = false;
+    check(&late, &answer(5..6, &[batch(5, 1)]), "f3 r1");
+    assert_eq!(
+        plan(&late, &answer(0..6, &[batch(5, 1)])),
         Err(Stop::Tombstones(Offset(2)))
     );
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use corelog_base::{SourceSetting, SourceSettings};
 
+use super::gaps::Compaction;
+
 pub(crate) type Settings = BTreeMap<String, String>;
 
 const POLICY: &str = "cleanup.policy";
@@ -149,12 +151,15 @@ pub(crate) fn effective(mut source: Settings) -> Settings {
     source
 }
 
-/// None unless the topic is compacted.
-pub(crate) fn delete_retention(source: &Settings) -> Option<Duration> {
-    let kept = Duration::from_millis(bound(source.get("delete.retention.ms")?));
-    words(source.get(POLICY)?)
-        .contains("compact")
-        .then_some(kept)
+/// Reads how the topic's tombstones are removed.
+pub(crate) fn compaction(source: &Settings) -> Compaction {
+    let kept_ms = source.get("delete.retention.ms").map(|value| bound(value));
+    Compaction {
+        is_enabled: source
+            .get(POLICY)
+            .is_some_and(|policy| words(policy).contains("compact")),
+        delete_retention: kept_ms.map(Duration::from_millis),
+    }
 }
 
 /// The values of a topic that differ from its source's only because it is, or was, a standby.
