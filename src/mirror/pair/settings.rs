@@ -260,10 +260,18 @@ async fn compare(scope: &Scope<'_>) -> Result<(Vec<Compared>, Vec<Difference>), 
             (Some(Ok(theirs)), Some(Ok(ours))) if is_promotion => {
                 compared.push(Compared::new(name, theirs.values, ours));
             }
-            (Some(Ok(theirs)), Some(Ok(mut ours))) => compared.push(Compared {
-                safeguards: ours.take_safeguards(),
-                ..Compared::new(name, ours.values, theirs)
-            }),
+            (Some(Ok(theirs)), Some(Ok(mut ours))) => {
+                let mut safeguards = ours.take_safeguards();
+                // A value that only may be a safeguard is worth a warning if it differs.
+                let stored = ours.of_source.unwrap_or_default();
+                safeguards.retain(|key, kept| {
+                    stored.contains_key(key) || theirs.values.get(key).is_some_and(|at| at != kept)
+                });
+                compared.push(Compared {
+                    safeguards,
+                    ..Compared::new(name, ours.values, theirs)
+                });
+            }
             (Some(Err(error)), _) => unread.push(unreadable(name, "source", &error)),
             (_, Some(Err(error))) => unread.push(unreadable(name, "destination", &error)),
             _ => {

@@ -41,6 +41,15 @@ pub(crate) const SETTINGS: &[&str] = &[
     DIFFERENCE,
 ];
 
+/// The policy of a mirror whose source changed its own, and the defaults of the settings that
+/// version 0.3.0 didn't follow.
+const LEFT_BY_0_3: [(&str, &str); 4] = [
+    (POLICY, ""),
+    ("compression.type", "producer"),
+    ("errors.deadletterqueue.group.enable", "false"),
+    ("max.decompressed.message.bytes", "104857600"),
+];
+
 /// What a standby changes to follow its primary, and what it stores of the primary's settings.
 #[derive(Default, Debug)]
 pub(crate) struct Alignment {
@@ -163,12 +172,12 @@ pub(crate) fn compaction(source: &Settings) -> Compaction {
 }
 
 /// The values of a topic that differ from its source's only because it is, or was, a standby.
-/// If nothing is stored, only an empty `cleanup.policy` is recognized.
+/// If nothing is stored, they are the values that version 0.3.0 may have left.
 pub(crate) fn safeguards(values: &Settings, stored: &SourceSettings) -> Settings {
     let mut kept = values.clone();
     kept.retain(|key, value| match stored.get(key) {
         Some(source) => !is_same(key, value, &source.value),
-        None => stored.is_empty() && key == POLICY && value.is_empty(),
+        None => stored.is_empty() && LEFT_BY_0_3.contains(&(key.as_str(), value.as_str())),
     });
     kept
 }

@@ -55,6 +55,15 @@ fn only_a_switch_replaces_the_retention_that_an_operator_has_set() {
 }
 
 #[test]
+fn a_default_that_version_0_3_has_left_does_not_go_back() {
+    let default = one("compression.type", "producer");
+    assert_eq!(safeguards(&default, &SourceSettings::new()), default);
+    let retention = one("retention.ms", "1");
+    let stored = Alignment::exact(&retention, &retention).source_settings;
+    assert!(safeguards(&default, &stored).is_empty());
+}
+
+#[test]
 fn another_spelling_of_a_ratio_is_no_change() {
     let [kafka, same, other] = ["0.0", "0", "0.5"].map(|value| one(RATIO, value));
     assert_eq!(changes(&kafka, &same, false), Changes::default());
