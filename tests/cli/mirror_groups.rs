@@ -1,17 +1,18 @@
 //! `mirror run` brings groups and ACLs along, and `mirror status` tells how far it is.
 
 use corelog_base::{Offset, PartitionIndex};
-use corelog_client::{Client, Commit, Options, TopicPartition};
+use corelog_client::{Client, Commit, ConfigChange, ConfigResource, Options, TopicPartition};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
 use super::failover::until_healthy;
-use super::founding::cluster;
+use super::founding::{cluster, nodes};
 use super::secure_node::SecureNode;
 use super::until::{WAIT_MAX, until, until_it, until_json};
 use super::*;
 
 const STATUS: &[&str] = &["mirror", "status"];
+const ISOLATION: &str = "share.isolation.level";
 const ENFORCING: &[&str] = &[
     "-s",
     "acl.enforce=true",
@@ -99,6 +100,37 @@ impl Offsets {
             .block_on(self.client.commit(group, None, commits))
             .unwrap();
         assert!(outcomes[0].1.is_ok(), "{outcomes:?}");
+    }
+
+    /// Sets the start offset and the isolation level of the share group `queue`.
+    fn set_queue(&self, start: i64, isolation: &str) {
+        let starts = vec![(first("orders"), Offset(start))];
+        let outcomes = self
+            .runtime
+            .block_on(self.client.set_share_starts("queue", starts));
+        outcomes.unwrap().remove(0).1.unwrap();
+        let group = ConfigResource::Group("queue".to_owned());
+        let changes = [ConfigChange::Set(
+            ISOLATION.to_owned(),
+            isolation.to_owned(),
+        )];
+        self.runtime
+            .block_on(self.client.alter_configs(&group, &changes, false))
+            .unwrap();
+    }
+
+    fn queue(&self) -> (i64, String) {
+        let starts = self.runtime.block_on(self.client.share_starts("queue"));
+        let group = ConfigResource::Group("queue".to_owned());
+        let settings = self.runtime.block_on(self.client.describe_configs(&group));
+        let isolation = settings
+            .unwrap()
+            .into_iter()
+            .find(|entry| entry.name == ISOLATION);
+        (
+            starts.unwrap()[&first("orders")].0,
+            isolation.unwrap().value.unwrap(),
+        )
     }
 
     /// Each group here reads one partition.
@@ -261,4 +293,173 @@ fn a_wrong_address_password_or_acl_is_named() {
     );
     source.ok("acl allow mirror --operation read,describe-configs --topic orders");
     fails(&settings, 1, &["source", "AUTHORIZATION_FAILED"]);
+}
+
+/// Runs `promote` or `failback` against the source of [`service`]. Returns all that it prints.
+#[track_caller]
+fn switch(destination: &Broker, line: &str, expected_code: i32) -> String {
+    let file = destination.dir.path().join("source.properties");
+    let line = format!("mirror {line} --yes --source {}", file.display());
+    let (code, out, error) = destination.run(&line.split(' ').collect::<Vec<_>>(), "");
+    assert_eq!(code, expected_code, "{line}: {out}{error}");
+    out + &error
+}
+
+#[test]
+fn resets_deletions_and_settings_follow_in_both_directions() {
+    let (source, destination) = (Broker::start(), Broker::start());
+    let old = Offsets::of(&source.address);
+    let new = Offsets::of(&destination.address);
+    fill(&source.address, "orders", 10);
+    for group in ["reset", "deleted", "deleted-later"] {
+        old.set(group, "orders", 9);
+    }
+    old.set_queue(9, "read_uncommitted");
+    let mut mirror = service(&source.address, &destination, &[]);
+    for group in ["reset", "deleted", "queue"] {
+        assert!(is_safe(&destination, group, "equal"));
+    }
+    assert!(mirror.stop());
+    old.set("reset", "orders", 4);
+    old.set_queue(4, "read_committed");
+    ok(&source.address, "group delete deleted");
+    let _mirror = service(&source.address, &destination, &[]);
+    switch(&destination, "promote orders --reverse", 0);
+    assert_eq!(new.get("reset").unwrap().0, Offset(4));
+    assert_eq!(new.get("deleted"), None);
+    assert_eq!(new.queue(), (4, "read_committed".to_owned()));
+
+    new.set("reset", "orders", 2);
+    new.set_queue(2, "read_uncommitted");
+    ok(&destination.address, "group delete deleted-later");
+    switch(&destination, "failback orders", 0);
+    assert_eq!(old.get("reset").unwrap().0, Offset(2));
+    assert_eq!(old.get("deleted-later"), None);
+    assert_eq!(old.queue(), (2, "read_uncommitted".to_owned()));
+}
+
+#[test]
+fn each_topic_of_a_group_moves_on_its_own_and_a_seek_at_the_destination_stays() {
+    let (source, destination) = (Broker::start(), Broker::start());
+    let old = Offsets::of(&source.address);
+    let new = Offsets::of(&destination.address);
+    for topic in ["orders", "emptied"] {
+        fill(&source.address, topic, 10);
+        old.set("waves", topic, 3);
+    }
+    old.set("sought", "orders", 5);
+    let _mirror = service(&source.address, &destination, &[]);
+    new.reaches("sought", 5);
+    new.set("sought", "orders", 1);
+    let mut consume = Command::new(BINARY);
+    consume.args([
+        "consume",
+        "emptied",
+        "-g",
+        "waves",
+        "-b",
+        &destination.address,
+    ]);
+    let _member = Process::from(consume.stdout(Stdio::null()).spawn().unwrap());
+    assert!(!is_safe(
+        &destination,
+        "waves",
+        "members at the destination"
+    ));
+    old.set("waves", "orders", 8);
+    old.set("sought", "orders", 8);
+    let said = switch(&destination, "promote orders", 1);
+    assert!(
+        said.contains("'sought': clients have committed in both"),
+        "{said}"
+    );
+    switch(&destination, "promote orders --accept groups", 0);
+    assert_eq!(new.get("sought").unwrap().0, Offset(1));
+    let waves = new.runtime.block_on(new.client.committed("waves")).unwrap();
+    assert_eq!(waves[&first("orders")], Offset(8));
+}
+
+#[test]
+fn a_group_below_the_log_start_of_the_mirror_is_not_safe() {
+    let (source, destination) = (Broker::start(), Broker::start());
+    fill(&source.address, "orders", 10);
+    Offsets::of(&source.address).set("slow", "orders", 2);
+    let _mirror = service(&source.address, &destination, &[]);
+    Offsets::of(&destination.address).reaches("slow", 2);
+    ok(&destination.address, "topic trim orders -o 6 -p 0");
+    let said = switch(&destination, "promote orders --accept partitions", 1);
+    assert!(
+        said.contains("'slow': it would skip offsets 2 to 5"),
+        "{said}"
+    );
+    assert!(!is_safe(&destination, "slow", "would skip"));
+}
+
+#[test]
+fn a_forbidden_group_is_a_warning_and_keeps_its_offsets() {
+    let (source, destination) = (SecureNode::start(&[]), Broker::start());
+    source.ok("topic create orders -p 1");
+    source.create_user("mirror");
+    source.ok("acl allow mirror --operation all --topic orders --cluster --transactional-id *");
+    source.ok("acl allow mirror --operation describe --group ours");
+    for group in ["ours", "foreign"] {
+        source.ok(&format!("group seek {group} --to start -t orders"));
+    }
+    let file = source.path("mirror.java");
+    let login = [("CORELOG_MIRROR_SOURCE", file.to_str().unwrap())];
+    let _mirror = service(&source.address, &destination, &login);
+    assert!(is_safe(&destination, "ours", "equal"));
+    source.ok("acl revoke mirror --operation describe --group ours");
+    fs::copy(&file, destination.dir.path().join("source.properties")).unwrap();
+    let said = switch(&destination, "promote orders", 0);
+    for group in ["ours", "foreign"] {
+        assert!(
+            said.contains(&format!("'{group}': it can't be read")),
+            "{said}"
+        );
+    }
+    assert!(Offsets::of(&destination.address).get("ours").is_some());
+}
+
+#[test]
+fn a_group_whose_coordinator_is_offline_blocks_a_promotion() {
+    let (mut nodes, join) = nodes(3);
+    for node in &mut nodes {
+        let single = "broker.offsets.topic.replication.factor=1";
+        node.start(&[
+            "-s",
+            single,
+            "--join",
+            &join,
+            "--listen-peers",
+            &node.name(),
+        ]);
+    }
+    nodes.iter().for_each(|node| node.is_ready());
+    let brokers = nodes
+        .iter()
+        .map(|node| node.kafka())
+        .collect::<Vec<_>>()
+        .join(",");
+    let destination = Broker::start();
+    let old = Offsets::of(&brokers);
+    fill(&brokers, "orders", 10);
+    old.set("g", "orders", 3);
+    let _mirror = service(&brokers, &destination, &[]);
+    assert!(is_safe(&destination, "g", "equal"));
+    let id = old
+        .runtime
+        .block_on(old.client.group_coordinator("g"))
+        .unwrap();
+    let coordinator = nodes
+        .iter_mut()
+        .find(|node| node.identity().1 == i64::from(id.0));
+    coordinator.unwrap().kill();
+    assert!(!is_safe(&destination, "g", "can't be read at the source"));
+    let said = switch(&destination, "promote orders", 1);
+    assert!(
+        said.contains("'g': it can't be read at the source"),
+        "{said}"
+    );
+    assert!(Offsets::of(&destination.address).get("g").is_some());
 }

@@ -35,6 +35,8 @@ mod holds_test;
 #[cfg(test)]
 mod migration_test;
 #[cfg(test)]
+mod mirror_test;
+#[cfg(test)]
 mod offsets_test;
 #[cfg(test)]
 mod portrait;

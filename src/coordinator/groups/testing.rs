@@ -23,7 +23,11 @@ pub(super) enum Logged {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct TestTopics(pub(super) BTreeMap<String, (TopicId, u32)>);
+pub(super) struct TestTopics(
+    pub(super) BTreeMap<String, (TopicId, u32)>,
+    /// The role of all topics.
+    pub(super) Option<TopicRole>,
+);
 
 impl Topics for TestTopics {
     fn named(&self, name: &str) -> Option<(TopicId, u32)> {
@@ -34,6 +38,10 @@ impl Topics for TestTopics {
         let mut all = self.0.iter();
         let (name, (_, count)) = all.find(|(_, (known, _))| *known == id)?;
         Some((name, *count))
+    }
+
+    fn role(&self, _topic: TopicId) -> Option<TopicRole> {
+        self.1
     }
 
     fn each(&self, take: &mut dyn FnMut(&str, TopicId, u32)) {

@@ -158,10 +158,13 @@ impl GroupComparison {
                 let open = Arc::clone(&open);
                 tasks.spawn(async move {
                     group.decide(&round, &open);
-                    if round.mode == Mode::CarryOver {
-                        let done = timeout_at(until, group.deliver(&round, &open, until)).await;
-                        group.failure = GroupFailure::of(done, "updated", &round.sides.to);
-                    }
+                    let done = match round.mode {
+                        Mode::Compare => timeout_at(until, group.check_deletion(&round)).await,
+                        Mode::CarryOver => {
+                            timeout_at(until, group.deliver(&round, &open, until)).await
+                        }
+                    };
+                    group.failure = GroupFailure::of(done, "updated", &round.sides.to);
                     group
                 });
             }
@@ -239,7 +242,7 @@ fn obstacle(group: &Group, findings: &[Finding], round: &RoundContext) -> Option
 fn unknown_authors(groups: &[&Group]) -> Option<Difference> {
     groups.iter().any(|group| group.notes.is_none()).then(|| {
         let message = "the destination stores no authors of offsets below feature level 7, so a group that was reset or deleted may keep a higher offset";
-        Difference::new(DifferenceKind::Groups, Severity::Warning, message).with_remedy("Upgrade the destination, and finalize the upgrade.")
+        Difference::new(DifferenceKind::Groups, Severity::Warning, message).with_remedy("Upgrade the destination, and run 'corelog cluster upgrade finalize' there.")
     })
 }
 

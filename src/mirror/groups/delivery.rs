@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::context::RoundContext;
 use super::ends::Open;
-use super::group::Group;
+use super::group::{Group, is_forbidden};
 use super::note::OffsetNote;
 use super::rule::{OffsetState, OffsetWrite};
 use super::view::GroupKind;
@@ -84,6 +84,27 @@ impl Group {
             }
         }
         self.store_notes(round).await.map(drop)
+    }
+
+    /// Finds out before the fence whether the ACLs allow a due deletion, by one of no partitions.
+    pub(super) async fn check_deletion(&self, round: &RoundContext) -> Result<(), ClientError> {
+        let is_due = self
+            .decisions
+            .values()
+            .any(|one| one.write == Some(OffsetWrite::Delete));
+        if !is_due || self.receiver.authors.is_some() {
+            return Ok(());
+        }
+        match round
+            .sides
+            .to
+            .client
+            .delete_offsets(&self.id, Vec::new())
+            .await
+        {
+            Err(error) if is_forbidden(&error) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     fn due_writes(&self, round: &RoundContext) -> Writes {

@@ -164,8 +164,13 @@ fn of_state(
     } else {
         "lower"
     };
+    let delete = if group.kind == GroupKind::Share {
+        "delete"
+    } else {
+        "offset-delete"
+    };
     let choose = format!(
-        "It keeps its offsets at the {to}. If those of the {from} are right, set them at the {to} with 'corelog group seek', or delete them there."
+        "It keeps its offsets at the {to}. If those of the {from} are right, run 'corelog group {delete}' at the {to}: the mirror then follows the {from} again."
     );
     let (severity, why, remedy) = match state {
         OffsetState::Equal => return None,

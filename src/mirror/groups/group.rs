@@ -324,7 +324,7 @@ impl Group {
     }
 }
 
-fn is_forbidden(error: &ClientError) -> bool {
+pub(super) fn is_forbidden(error: &ClientError) -> bool {
     matches!(
         error.code(),
         Some(

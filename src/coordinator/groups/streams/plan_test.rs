@@ -31,7 +31,10 @@ fn check(
     let topics = there.iter().zip(1..);
     let topics =
         topics.map(|((name, count), id)| ((*name).to_owned(), (TopicId([id; 16]), *count)));
-    let plan = Plan::of(&Topology { epoch: 0, parts }, &TestTopics(topics.collect()));
+    let plan = Plan::of(
+        &Topology { epoch: 0, parts },
+        &TestTopics(topics.collect(), None),
+    );
     let missing = plan.missing.iter().map(|t| (t.name.as_str(), t.partitions));
     let missing: Vec<_> = missing.collect();
     let found = match &plan.flaw {
