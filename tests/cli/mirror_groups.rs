@@ -425,15 +425,11 @@ fn a_forbidden_group_is_a_warning_and_keeps_its_offsets() {
 fn a_group_whose_coordinator_is_offline_blocks_a_promotion() {
     let (mut nodes, join) = nodes(3);
     for node in &mut nodes {
-        let single = "broker.offsets.topic.replication.factor=1";
-        node.start(&[
-            "-s",
-            single,
-            "--join",
-            &join,
-            "--listen-peers",
-            &node.name(),
-        ]);
+        let name = node.name();
+        let mut arguments = vec!["--join", &join, "--listen-peers", &name];
+        arguments.extend(["-s", "broker.default.replication.factor=1"]);
+        arguments.extend(["-s", "broker.offsets.topic.replication.factor=1"]);
+        node.start(&arguments);
     }
     nodes.iter().for_each(|node| node.is_ready());
     let brokers = nodes
@@ -443,6 +439,8 @@ fn a_group_whose_coordinator_is_offline_blocks_a_promotion() {
         .join(",");
     let destination = Broker::start();
     let old = Offsets::of(&brokers);
+    until_healthy(&brokers);
+    ok(&brokers, "topic create orders -p 1 -r 3");
     fill(&brokers, "orders", 10);
     old.set("g", "orders", 3);
     let _mirror = service(&brokers, &destination, &[]);

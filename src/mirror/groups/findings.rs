@@ -94,7 +94,7 @@ pub(super) fn of_group(group: &Group, round: &RoundContext, lost: &LostRanges) -
         if group.is_committing(&round.topics) {
             let why = format!("it has just committed at the {from}");
             found.push(Finding::new(
-                Severity::Pending,
+                Severity::Blocking,
                 why,
                 "Stop its consumers there.".to_owned(),
             ));
@@ -174,6 +174,8 @@ fn of_state(
     );
     let (severity, why, remedy) = match state {
         OffsetState::Equal => return None,
+        // The failure is the finding. If that is accepted, nothing is left to wait for.
+        OffsetState::Pending if group.failure.is_some() => return None,
         OffsetState::Moved
             if group
                 .receiver

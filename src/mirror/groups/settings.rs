@@ -104,21 +104,24 @@ async fn align(group: &Group, mismatches: Vec<Mismatch>, round: &RoundContext) -
     let states = || group.decisions.values().map(|decision| decision.state);
     let has_moved = states().next().is_some() && states().all(|state| state == OffsetState::Moved);
     // Settings have no author, and they apply to all topics of the group.
-    if has_moved || group.uses_receiver(round) {
+    let is_in_use = has_moved || group.uses_receiver(round);
+    if is_in_use || round.translates_offsets {
         let severity = if has_moved {
             Severity::Warning
         } else {
             Severity::Blocking
         };
-        let remedy = "The group is in use there, so the mirror leaves its settings alone. Make them equal with kafka-configs.sh.";
+        let remedy = if is_in_use {
+            "The group is in use there, so make its settings equal with kafka-configs.sh."
+        } else {
+            "Set it there with kafka-configs.sh: --new-offsets carries no settings of groups."
+        };
         return mismatches
             .iter()
             .map(|one| Finding::new(severity, lacks(one), remedy.to_owned()))
             .collect();
     }
-    // A switch may have overtaken this round if all of the group's partitions are closed.
-    let is_closed = states().next().is_some() && states().all(|state| state == OffsetState::Closed);
-    let validate_only = round.mode == Mode::Compare || is_closed;
+    let validate_only = round.mode == Mode::Compare || !is_current(group, round).await;
     let resource = ConfigResource::Group(group.id.clone());
     let changes: Vec<_> = mismatches.iter().map(|one| one.change.clone()).collect();
     let together = to
@@ -148,6 +151,14 @@ async fn align(group: &Group, mismatches: Vec<Mismatch>, round: &RoundContext) -
         }
     }
     found
+}
+
+/// Whether the group's topics still go to the receiver. After a switch, its settings are the newer.
+async fn is_current(group: &Group, round: &RoundContext) -> bool {
+    round.sides.roles().await.is_ok_and(|now| {
+        let mut topics = group.topics.intersection(&round.topics);
+        topics.all(|topic| now.flowing(topic).is_some() && round.roles.agree(&now, topic))
+    })
 }
 
 fn refused(mismatch: &Mismatch, error: &ClientError, side: &Side) -> Finding {
