@@ -326,6 +326,37 @@ fn a_record_that_the_source_has_aborted_goes_back() {
 }
 
 #[test]
+fn new_offsets_keep_metadata_and_spare_a_group_that_stayed_at_the_source() {
+    let at = TopicPartition::new("t", PartitionIndex(0));
+    let entry = |offset| (Offset(offset), "state".to_owned());
+    let commit = |broker: &Broker, group: &str, offset| {
+        with_client(broker, async |client| {
+            client
+                .commit(group, None, vec![(at.clone(), entry(offset))])
+                .await
+                .unwrap();
+        });
+    };
+    let committed = |broker: &Broker, group: &str| {
+        with_client(broker, async |client| client.commits(group).await.unwrap()).remove(&at)
+    };
+    let a = source();
+    let b = Broker::start();
+    commit(&a, "stays", 0);
+    let link = Link::between(&a, &b);
+    let _mirror = link.mirror();
+    await_records(&b, "0:a");
+    eventually(|| committed(&b, "stays").is_some());
+    fail_over(&b);
+    commit(&a, "stays", 1);
+    write(&b, "b");
+    commit(&b, "moves", 2);
+    link.switch("failback t --new-offsets");
+    assert_eq!(committed(&a, "stays"), Some(entry(1)));
+    assert_eq!(committed(&a, "moves"), Some(entry(2)));
+}
+
+#[test]
 fn a_record_that_the_source_has_lost_goes_back() {
     let older = scratch();
     let (mut a, b) = (source(), Broker::start());

@@ -47,6 +47,8 @@ impl Offset {
             return OffsetAuthor::Unknown;
         };
         match stamp.committer {
+            // A failback needs to know that no client has committed since the topic was a mirror.
+            Committer::Mirror if role.role == Role::Fenced => OffsetAuthor::Mirror,
             _ if stamp.generation < role.generation => OffsetAuthor::EarlierRole,
             Committer::Client => OffsetAuthor::Client,
             Committer::Mirror => OffsetAuthor::Mirror,

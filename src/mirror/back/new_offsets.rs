@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use corelog_base::Offset;
 use corelog_client::{
-    Client, Error as ClientError, ListedGroup, MirroredTopic, TopicFilter, TopicPartition,
+    Client, Commit, Error as ClientError, ListedGroup, MirroredTopic, TopicFilter, TopicPartition,
 };
-use corelog_wire::kafka::ErrorCode;
+use corelog_wire::kafka::{ErrorCode, OffsetAuthor};
 use tokio::time::{Instant, sleep};
 
 use super::follower::promotion_offset;
@@ -24,7 +24,14 @@ const COMPARED_OFFSETS_MAX: i64 = 100_000;
 /// The step of the search for records that the source has lost.
 const LOOK_BACK_OFFSETS: i64 = 1000;
 
-type Offsets = BTreeMap<TopicPartition, Offset>;
+type Offsets = BTreeMap<TopicPartition, GroupOffset>;
+
+/// A group's offset in one partition of the destination.
+struct GroupOffset {
+    commit: Commit,
+    /// It only repeats an earlier commit at the source, so it must not replace the present one.
+    is_mirrored: bool,
+}
 
 /// Appends the committed records that the source lacks, and gives each group the new offset of its next record. The topic
 /// must be fenced, without `reverse` and without open transactions. A repeated call may append the records again.
@@ -71,7 +78,7 @@ pub async fn copy_with_new_offsets(
         let from = shared_end(sides, &at, promoted..source_end.min(standing.end)).await?;
         let committed = groups
             .iter()
-            .filter_map(|(_, offsets)| offsets.get(&at).copied());
+            .filter_map(|(_, offsets)| Some(offsets.get(&at)?.commit.0));
         let mut translation = Translation::new(committed, from..source_end);
         append(
             sides,
@@ -85,7 +92,9 @@ pub async fn copy_with_new_offsets(
             .iter_mut()
             .filter_map(|(_, offsets)| offsets.get_mut(&at))
         {
-            *offset = translation.of(*offset);
+            // The source has lost the records from `from` on, so its own offset there is wrong.
+            offset.is_mirrored &= offset.commit.0 <= from;
+            offset.commit.0 = translation.of(offset.commit.0);
         }
     }
     check_source().await?;
@@ -277,20 +286,46 @@ async fn read_groups(
 ) -> Result<Vec<(ListedGroup, Offsets)>, ClientError> {
     let mut groups = Vec::new();
     for group in client.list_groups().await? {
-        let offsets = match is_share(&group) {
-            true => client.share_starts(&group.id).await,
-            false => client.committed(&group.id).await,
-        };
-        let mut offsets = match offsets {
-            Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => continue,
-            offsets => offsets?,
-        };
-        offsets.retain(|at, _| at.topic == topic);
-        if !offsets.is_empty() {
-            groups.push((group, offsets));
+        let mut commits = read_commits(client, &group).await?;
+        commits.retain(|at, _| at.topic == topic);
+        if commits.is_empty() {
+            continue;
         }
+        let authored = client
+            .authored_offsets(&group.id)
+            .await?
+            .unwrap_or_default();
+        let offsets = commits.into_iter().map(|(at, commit)| {
+            let is_mirrored = matches!(authored.offsets.get(&at), Some((_, OffsetAuthor::Mirror)));
+            (
+                at,
+                GroupOffset {
+                    commit,
+                    is_mirrored,
+                },
+            )
+        });
+        groups.push((group, offsets.collect()));
     }
     Ok(groups)
+}
+
+async fn read_commits(
+    client: &Client,
+    group: &ListedGroup,
+) -> Result<BTreeMap<TopicPartition, Commit>, ClientError> {
+    let commits = if is_share(group) {
+        client
+            .share_offsets(&group.id, None)
+            .await
+            .map(|found| found.commits)
+    } else {
+        client.commits(&group.id).await
+    };
+    match commits {
+        Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(BTreeMap::new()),
+        commits => commits,
+    }
 }
 
 async fn write_group(
@@ -305,10 +340,28 @@ async fn write_group(
         );
         return Ok(());
     }
-    let offsets = offsets.into_iter().collect();
-    let outcomes = match is_share(group) {
-        true => client.set_share_starts(&group.id, offsets).await?,
-        false => client.commit_offsets(&group.id, None, offsets).await?,
+    let present = read_commits(client, group).await?;
+    let mut commits = Vec::new();
+    for (at, offset) in offsets {
+        match present.get(&at) {
+            Some(_) if offset.is_mirrored => continue,
+            Some((old, _)) if *old > offset.commit.0 => tracing::warn!(
+                "group '{}' goes back from offset {old} to {} of {at} at the source",
+                group.id,
+                offset.commit.0
+            ),
+            _ => {}
+        }
+        commits.push((at, offset.commit));
+    }
+    if commits.is_empty() {
+        return Ok(());
+    }
+    let outcomes = if is_share(group) {
+        let starts = commits.into_iter().map(|(at, (start, _))| (at, start));
+        client.set_share_starts(&group.id, starts.collect()).await?
+    } else {
+        client.commit(&group.id, None, commits).await?
     };
     outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
 }
