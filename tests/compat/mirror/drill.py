@@ -140,7 +140,8 @@ class Drill(Scenario):
     def start_counter(self, side, name, output):
         """Without local state, so that it has to restore its counts from the changelog."""
         arguments = [side.bootstrap, INPUT, output, name, tempfile.mkdtemp(dir=self.options.folder), "rocksdb"]
-        with side.consumers():
+        # Other steps of the gate share the CPUs.
+        with side.consumers({"num.stream.threads": 1, "producer.transaction.timeout.ms": 60_000}):
             self.counters.append(groups.Member(java("compat.WordCount", *arguments, jars=STREAMS)))
 
     def run_applications(self, side):

@@ -25,11 +25,11 @@ public final class WordCount {
     config.put("commit.interval.ms", "200");
     config.put("repartition.purge.interval.ms", "1000");
     config.put("statestore.cache.max.bytes", "0");
-    config.put("num.stream.threads", "2");
+    config.putIfAbsent("num.stream.threads", "2");
     config.put("consumer.auto.offset.reset", "earliest");
     config.put("consumer.session.timeout.ms", "10000");
     config.put("consumer.heartbeat.interval.ms", "1000");
-    config.put("producer.transaction.timeout.ms", "10000");
+    config.putIfAbsent("producer.transaction.timeout.ms", "10000");
     config.put("default.key.serde", Serdes.String().getClass());
     config.put("default.value.serde", Serdes.String().getClass());
     if (args.length > 6) {
