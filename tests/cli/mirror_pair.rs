@@ -1,7 +1,7 @@
 //! Which topics belong to a pair of clusters, and which settings they have after a switch.
 
 use super::mirror_setup::{Mirror, Pair, ok, records};
-use super::until::{until_it, until_json};
+use super::until::{WAIT_MAX, until_it, until_json};
 use super::*;
 
 fn words(line: &str) -> Vec<&str> {
@@ -195,6 +195,34 @@ fn a_new_topic_of_the_new_primary_blocks_the_failback_until_it_has_a_mirror() {
     pair.until_equal("two");
     command(&pair, "failback t*", 0);
     assert_eq!(records(&pair.source, "two"), ["0/0 a"]);
+}
+
+#[test]
+fn a_topic_that_gets_its_mirror_during_a_switch_is_named() {
+    let (pair, _mirror) = mirrored();
+    let out = tempfile::NamedTempFile::new().unwrap();
+    let until_printed = |expected: &str| {
+        let deadline = Instant::now() + WAIT_MAX;
+        while !fs::read_to_string(out.path()).unwrap().contains(expected) {
+            assert!(Instant::now() < deadline, "{expected}");
+            poll_pause();
+        }
+    };
+    // Without a fence, the command waits 5 s after its plan.
+    let child = Command::new(BINARY)
+        .args(words(
+            "mirror promote t* --yes --no-fence --accept topics --timeout 600s",
+        ))
+        .args(["--source", &pair.file, "-b", &pair.destination.address])
+        .stdout(out.reopen().unwrap())
+        .spawn();
+    let promotion = Process::from(child.unwrap());
+    until_printed("will become writable");
+    promotion.signal("STOP");
+    must(&pair.source, "topic create two -p 1");
+    pair.until_equal("two");
+    promotion.signal("CONT");
+    until_printed("topic 'two' is newer than the plan");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use corelog_client::{Metadata, MirroredTopic, TopicFilter};
 use super::unpaired::{Listing, Listings, Unpaired};
 use crate::cluster::Cluster;
 use crate::difference::{Scope, SwitchDirection};
-use crate::{Difference, DifferenceKind, Error, Selection, Severity, Sides};
+use crate::{Difference, DifferenceKind, Error, Note, Selection, Severity, Sides, Step};
 
 /// The topics of both clusters, as they were just read.
 pub(super) struct Inventory {
@@ -23,7 +23,7 @@ pub(super) struct Inventory {
 pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Error> {
     let sides = scope.sides;
     let is_switch = scope.switch.is_some();
-    if scope.direction == SwitchDirection::ToSource && scope.topics.is_empty() {
+    if !is_switch && scope.direction == SwitchDirection::ToSource && scope.topics.is_empty() {
         return Ok(Vec::new());
     }
     let mut found = Vec::new();
@@ -33,6 +33,11 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
         found.extend(of_pair.is_none().then(unknown_patterns));
     }
     let inventory = Inventory::read(sides).await?;
+    if is_switch {
+        for topic in inventory.destination_mirrors.values() {
+            found.extend(missed_by_plan(scope, topic));
+        }
+    }
     let is_known = |name: &str| {
         scope.selection.matches(name) || of_pair.as_ref().is_some_and(|all| all.matches(name))
     };
@@ -112,6 +117,27 @@ pub(crate) fn belongs_to(topic: &str, group: &str) -> bool {
     let is_of_foreign_key_join =
         rest.ends_with("-topic") && rest.to_ascii_lowercase().contains("-subscription-");
     rest.ends_with("-changelog") || rest.ends_with("-repartition") || is_of_foreign_key_join
+}
+
+/// The difference for a selected topic that got its present role only after the switch's plan.
+fn missed_by_plan(scope: &Scope<'_>, topic: &MirroredTopic) -> Option<Difference> {
+    let name = &topic.name;
+    let old_role = match scope.direction {
+        SwitchDirection::ToDestination => Role::Mirror,
+        SwitchDirection::ToSource => Role::Writable,
+    };
+    let is_missed = topic.target.role == old_role
+&& scope.topics.binary_search_by(|planned| planned.name.cmp(name)).is_err()
+&& scope.selection.matches(name)
+// The topics of an interrupted switch join the scope behind the fence.
+&& Note::of(&topic.target).is_ok_and(|note| note.step == Step::None);
+    is_missed.then(|| {
+        let message =
+            format!("topic '{name}' is newer than the plan, so this switch leaves it out");
+        Difference::new(DifferenceKind::Topics, Severity::Blocking, message)
+            .with_topic(name)
+            .with_remedy("Run the command again.")
+    })
 }
 
 /// The group with the longest id to which the topic belongs.
