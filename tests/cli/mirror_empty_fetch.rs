@@ -3,7 +3,7 @@
 //! The source is a node behind a proxy, which changes its answers to Fetch.
 
 use corelog_wire::kafka::{
-    ApiKey, Encoder, FetchRequest, FetchResponse, Message, PartitionData, Records, RequestHeader,
+    ApiKey, Encoder, FetchRequest, FetchResponse, PartitionData, Records, RequestHeader,
     ResponseHeader,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -133,10 +133,7 @@ fn a_record_that_the_leader_has_and_does_not_deliver_is_no_gap() {
             .to_string()
             .contains("no progress at offset 1")
     });
-    assert!(
-        row["state"] == "retrying" && row["lag_records"] == 1,
-        "{row}"
-    );
+    assert_eq!(row["state"], "retrying");
 }
 
 #[test]

@@ -360,16 +360,17 @@ fn a_pause_beyond_the_retention_of_tombstones_stops() {
     pair.until_equal("t");
     drop(mirror);
     delete_key(&pair.source);
-    let mirror = pair.mirror(ALL);
-    until_state(&pair, "stopped", "raise delete.retention.ms");
-    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
-
     // A longer retention doesn't bring the tombstone back.
-    drop(mirror);
     command(
         &pair.source,
         "topic alter t --set delete.retention.ms=86400000",
     );
+    let mirror = pair.mirror(ALL);
+    until_state(&pair, "stopped", "raise delete.retention.ms");
+    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
+
+    // By now, both clusters have the longer retention.
+    drop(mirror);
     pair.mirror(ALL).until_it_says("is stopped");
     assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
 }
@@ -512,11 +513,11 @@ fn a_topic_that_a_lost_acl_hides_is_not_taken_for_deleted() {
             "acl revoke mirror --operation read,describe-configs --topic {topic}"
         ));
     }
-    for topic in ["t", "promoted"] {
+    for (topic, state) in [("t", "retrying"), ("promoted", "idle")] {
         let row = pair.until_status(topic, |row| {
             row["message"].to_string().contains("lacks Read")
         });
-        assert_eq!(row["state"], "retrying");
+        assert_eq!(row["state"], state);
     }
 }
 

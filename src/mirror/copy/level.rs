@@ -35,3 +35,53 @@ impl LevelTime {
         }
     }
 }
+
+/// The source's `delete.retention.ms` over time. A raised value brings no tombstone back, so the
+/// shorter one counts until the log has been level after the change.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct TombstoneRetention {
+    current: Option<Duration>,
+    /// The shortest earlier value, and the time of the last change.
+    earlier: Option<(Duration, Instant)>,
+}
+
+impl TombstoneRetention {
+    pub(super) fn set(&mut self, value: Option<Duration>, level: LevelTime, now: Instant) {
+        if value != self.current {
+            self.earlier = self.shortest_since(level).map(|shortest| (shortest, now));
+            self.current = value;
+        }
+    }
+
+    /// The shortest value since the log was last level.
+    pub(super) fn shortest_since(&self, level: LevelTime) -> Option<Duration> {
+        let earlier = self
+            .earlier
+            .filter(|(_, changed)| level < LevelTime::At(*changed));
+        earlier
+            .map(|(value, _)| value)
+            .into_iter()
+            .chain(self.current)
+            .min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_raised_retention_counts_once_the_log_was_level_again() {
+        let [short, long] = [1, 60].map(Duration::from_secs);
+        let start = Instant::now();
+        let level = LevelTime::At(start);
+        let mut retention = TombstoneRetention::default();
+        retention.set(Some(short), level, start);
+        retention.set(Some(long), level, start + short);
+        assert_eq!(retention.shortest_since(level), Some(short));
+        assert_eq!(
+            retention.shortest_since(LevelTime::At(start + long)),
+            Some(long)
+        );
+    }
+}

@@ -52,6 +52,12 @@ impl Partition {
         let (mut jobs, mut stops) = (self.jobs.clone(), Stops::default());
         loop {
             let job = jobs.borrow_and_update().clone();
+            if let Some(Ok(facts)) = &job.topic.facts {
+                let value = facts.compaction.delete_retention;
+                self.tracker
+                    .lock()
+                    .set_delete_retention(value, Instant::now());
+            }
             tokio::select! {
                 biased;
                 changed = jobs.changed() => if changed.is_err() { return },
@@ -229,10 +235,13 @@ impl Partition {
             if report == last && now - sent < REPEAT {
                 continue;
             }
+            let end = self.tracker.lock().end;
             let (own, echo) = self.send(&job, &report);
             (last, sent) = (report, now);
             if let Some(own) = own {
                 match timeout(REPEAT, own.answer()).await {
+                    // The log went back, as to a backup. An idle session wouldn't notice that.
+                    Ok(Ok(ends)) if ends.end < end => self.tracker.lock().claim = Claim::Open,
                     // Retention moves the start of an idle log.
                     Ok(Ok(ends)) => self.tracker.lock().log_start = ends.log_start,
                     Ok(Err(Halt::Standby)) => self.tracker.lock().claim = Claim::Standby,

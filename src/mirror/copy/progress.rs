@@ -10,7 +10,7 @@ use corelog_client::{MirrorEnds, RawFetched};
 use tokio::time::Instant;
 
 use super::fetcher::FetchLane;
-use super::level::LevelTime;
+use super::level::{LevelTime, TombstoneRetention};
 use crate::rules::reported_stop;
 
 const STARTING: &str = "the mirror process is starting";
@@ -88,6 +88,7 @@ pub(super) struct Progress {
     seen: Option<Instant>,
     marks: VecDeque<Mark>,
     level: LevelTime,
+    tombstone_retention: TombstoneRetention,
     stall: Option<Stall>,
     pub(super) lane: FetchLane,
     empty_tail: Option<EmptyTail>,
@@ -136,6 +137,7 @@ impl Progress {
     fn inherit(&mut self, standing: &MirrorStanding, now: Instant) {
         *self = Self {
             claim: self.claim,
+            tombstone_retention: self.tombstone_retention,
             failure_count: self.failure_count,
             trouble: self.trouble.take(),
             ..Self::default()
@@ -174,6 +176,15 @@ impl Progress {
 
     pub(super) fn raise_level(&mut self, level: LevelTime) {
         self.level = self.level.max(level);
+    }
+
+    pub(super) fn set_delete_retention(&mut self, value: Option<Duration>, now: Instant) {
+        self.tombstone_retention.set(value, self.level, now);
+    }
+
+    /// The source's shortest `delete.retention.ms` since the log was last level.
+    pub(super) fn shortest_delete_retention(&self) -> Option<Duration> {
+        self.tombstone_retention.shortest_since(self.level)
     }
 
     /// The time since the log was last level. Where that is unknown, the lag stands in for it.

@@ -288,6 +288,7 @@ impl Session<'_> {
                 progress.raise_level(LevelTime::At(requested));
             }
             self.position.lag = progress.level_age(Instant::now());
+            self.position.compaction.delete_retention = progress.shortest_delete_retention();
         }
         // The rare calls are boxed, because each partition's task has the size of its largest state.
         if rules::is_overtaken(end, raw) {

@@ -139,6 +139,15 @@ impl<'a> SettingsRound<'a> {
             compaction: rules::compaction(&theirs.values),
             remark: String::new(),
         };
+        // The source may have raised its value while no process ran. The mirror has the old one.
+        let mut last_seen = ours.values.clone();
+        for (key, setting) in ours.of_source.iter().flatten() {
+            last_seen.insert(key.clone(), setting.value.clone());
+        }
+        if let Some(followed) = rules::compaction(&last_seen).delete_retention {
+            let kept = &mut facts.compaction.delete_retention;
+            *kept = kept.map(|kept| kept.min(followed));
+        }
         if self.is_back {
             theirs.take_safeguards();
         }
