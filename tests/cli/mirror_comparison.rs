@@ -165,9 +165,32 @@ fn a_way_back_needs_each_partition_of_the_source() {
     await_records(&b, "0:a");
     drop(mirror);
     ok(&b, &["mirror", "failover", "t"], "");
-    let grow = ["topic", "alter", "t", "--partitions", "2"];
+    let grow = ["topic", "add-partitions", "t", "--num", "1"];
     ok(&a, &grow, "");
     link.refuses("promote t --reverse", "only the source has this partition");
     ok(&b, &grow, "");
     link.switch("promote t --reverse");
+}
+
+#[test]
+fn a_plan_names_a_missing_user_and_a_consumer_without_membership() {
+    let (a, b) = (source(), Broker::start());
+    ok(&a, &["user", "create", "billing"], "");
+    let link = Link::between(&a, &b);
+    let _mirror = link.mirror();
+    link.await_ready("promote t");
+    assert!(link.call("promote t --dry-run").1.contains("billing"));
+    eventually(|| ok(&b, &["mirror", "failover", "t", "--dry-run"], "").contains("billing"));
+    let mut offset = 0;
+    commit(&a, "assigned", offset);
+    let (_, out, error) = std::thread::scope(|scope| {
+        let plan = scope.spawn(|| link.call("promote t --dry-run --accept groups"));
+        eventually(|| {
+            offset += 1;
+            commit(&a, "assigned", offset);
+            plan.is_finished()
+        });
+        plan.join().unwrap()
+    });
+    assert!(out.contains("has just committed"), "{out}{error}");
 }

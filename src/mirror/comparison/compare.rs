@@ -127,6 +127,13 @@ impl Stage {
 }
 
 impl Findings {
+    /// Whether a group reads one of the topics.
+    pub(crate) fn has_groups(&self) -> bool {
+        self.groups
+            .as_ref()
+            .is_some_and(|found| !found.groups.is_empty())
+    }
+
     /// All differences, for a caller that must not act on a part of them.
     ///
     /// # Errors

@@ -28,7 +28,9 @@ impl LogPair<'_> {
     /// is the id of the new primary, or of the old one if the new one is Kafka.
     pub(super) fn differences(&self, reporting_cluster: &str) -> Vec<Difference> {
         let mut found = Vec::from_iter(self.unready(reporting_cluster));
-        found.extend(self.unequal_starts());
+        found.extend(self.undeleted());
+        found.extend(self.deleted_early());
+        found.extend(self.skipped());
         found.extend(self.unequal_ends());
         found.extend(self.unknown_level());
         for standing in [&self.old.standing, &self.new.standing]
@@ -91,26 +93,48 @@ impl LogPair<'_> {
         Some(difference.transient())
     }
 
-    fn unequal_starts(&self) -> Option<Difference> {
+    /// The records that a switch makes readable again.
+    pub(super) fn undeleted(&self) -> Option<Difference> {
         let (old_side, new_side) = self.direction.side_names();
-        if let Some(range) = offsets(self.new.start, self.old.start.min(self.new.end)) {
-            let message =
-                format!("the {new_side} still has {range}, which the {old_side} has deleted");
-            let remedy = "If no client may read them, use 'corelog topic trim' after the switch.";
-            return Some(
-                self.difference(Severity::Warning, &message)
-                    .with_remedy(remedy),
-            );
-        }
+        let range = offsets(self.new.start, self.old.start.min(self.new.end))?;
+        let message = format!(
+            "the {new_side} still has records within {range}, which the {old_side} has deleted"
+        );
+        let remedy = "If no client may read them, use 'corelog topic trim' after the switch.";
+        Some(
+            self.difference(Severity::Warning, &message)
+                .with_remedy(remedy),
+        )
+    }
+
+    fn skipped(&self) -> Option<Difference> {
+        let (old_side, _) = self.direction.side_names();
+        let (report, _) = self.reported()?.report.as_ref()?;
+        let count = Some(report.skipped_offsets).filter(|count| *count > 0)?;
+        let message =
+            format!("the {old_side} has deleted {count} offsets before they were mirrored");
+        let remedy = "No cluster has their records, and consumers pass over the gap.";
+        Some(
+            self.difference(Severity::Warning, &message)
+                .with_remedy(remedy),
+        )
+    }
+
+    /// The records that only the old primary still has.
+    fn deleted_early(&self) -> Option<Difference> {
+        let (old_side, new_side) = self.direction.side_names();
         let range = offsets(self.old.start, self.new.start)?;
-        // The source has deleted records of its own, which the standby has kept as a safeguard.
-        let promotion = self
-            .old
-            .standing
-            .as_ref()
-            .and_then(|old| old.promotion_offset);
-        let is_safeguard =
-            self.direction == SwitchDirection::ToSource && Some(self.new.start) <= promotion;
+        // The new primary took writes up to this offset once. Its standby of that time has kept
+        // what it deleted, as a safeguard.
+        let own_end = match self.direction {
+            SwitchDirection::ToDestination => self.new.standing.as_ref().map(|new| new.role_offset),
+            SwitchDirection::ToSource => self
+                .old
+                .standing
+                .as_ref()
+                .and_then(|old| old.promotion_offset),
+        };
+        let is_safeguard = Some(self.new.start) <= own_end;
         let severity = if is_safeguard {
             Severity::Warning
         } else {
@@ -118,7 +142,8 @@ impl LogPair<'_> {
         };
         let message = format!("the {new_side} has deleted {range}, which the {old_side} still has");
         Some(self.difference(severity, &message).with_remedy(format!(
-            "Let the consumers that need these records read them at the {old_side} first."
+            "Let the consumers that need these records read them at the {old_side} first. \
+             'corelog topic trim' there then ends the difference."
         )))
     }
 

@@ -156,3 +156,17 @@ fn a_last_gap_must_hide_no_record() {
     assert_eq!(mismatch(&gap, &original), None);
     assert_eq!(mismatch(&gap, &gap), None);
 }
+
+#[test]
+fn skipped_offsets_and_the_deletions_of_a_former_primary_are_warnings() {
+    let mut mirror = corelog([3, 9, 9]);
+    let standing = mirror.standing.as_mut().unwrap();
+    standing.role_offset = Offset(5);
+    standing.report.as_mut().unwrap().0.skipped_offsets = 1;
+    check(
+        ToDestination,
+        &kafka([0, 9, 9]),
+        &mirror,
+        &[Warning, Warning],
+    );
+}

@@ -160,7 +160,9 @@ fn pair_logs<'a>(
         };
         match answered(scope, at, old.get(at), new.get(at)) {
             Err(silent) => alike.push(*silent),
-            Ok(_) if scope.has_new_offsets() => {}
+            Ok((old, new)) if scope.has_new_offsets() => {
+                alike.extend(old.zip(new).and_then(|logs| pair(logs).undeleted()));
+            }
             Ok((old, new)) if is_promoted => {
                 found.extend(old.and_then(|old| irreversible(scope, at, old, new)));
                 pairs.promoted.extend(old.zip(new).map(pair));
@@ -224,7 +226,7 @@ fn irreversible(
         let message = "only the source has this partition, so the way back cannot cover it";
         return Some(
             Difference::of_partition(at, Severity::Fatal, message).with_remedy(format!(
-                "Add it at the destination with 'corelog topic alter {} --partitions N'.",
+                "Add it at the destination with 'corelog topic add-partitions {} --num N'.",
                 at.topic
             )),
         );

@@ -116,9 +116,6 @@ async fn missing_users(
 ) -> Result<Vec<Difference>, Error> {
     let (old, new) = snapshot.primaries();
     let principals = applications::principals(snapshot);
-    if principals.is_empty() || new.listed().is_none() {
-        return Ok(Vec::new());
-    }
     let mut users = Vec::new();
     for (client, side) in [
         (scope.old_primary(), old.side),
@@ -134,7 +131,10 @@ async fn missing_users(
         }
     }
     let missing = users[0].difference(&users[1]);
-    let missing = missing.filter(|user| principals.contains(format!("User:{user}").as_str()));
+    // Without ACLs for these topics, any user may be one of their applications.
+    let missing = missing.filter(|user| {
+        principals.is_empty() || principals.contains(format!("User:{user}").as_str())
+    });
     let warning = |user| {
         finding(
             Severity::Warning,

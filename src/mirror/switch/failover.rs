@@ -160,12 +160,17 @@ fn name_differences(status: Status, lines: &mut Vec<Line>) -> Vec<Difference> {
         topic: reported.difference.topic.clone().unwrap_or_default(),
         text: format!("{}: {}", reported.when(), reported.difference),
     }));
-    lines.extend(
-        status
-            .warnings
-            .iter()
-            .map(|warning| Line::general(format!("warning: {warning}"))),
-    );
+    for (prefix, texts) in [
+        ("only the source has the user ", &status.missing_users),
+        ("only the source has the ACL ", &status.missing_acls),
+        ("", &status.warnings),
+    ] {
+        lines.extend(
+            texts
+                .iter()
+                .map(|text| Line::general(format!("warning: {prefix}{text}"))),
+        );
+    }
     status
         .differences
         .into_iter()

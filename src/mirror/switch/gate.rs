@@ -16,6 +16,8 @@ use crate::{Difference, DifferenceKind, Error, Kind, Selection, Severity, Sides,
 
 /// A new leader or role has no report at first, and an open transaction may be about to end.
 const TRANSIENT_WAIT_MAX: Duration = Duration::from_secs(15);
+/// A consumer that assigns its own partitions shows only by its commits, by default every 5 s.
+const COMMIT_WATCH: Duration = Duration::from_secs(6);
 const COMPARE_EVERY: Duration = Duration::from_millis(500);
 
 /// What a command has chosen and accepted.
@@ -51,10 +53,18 @@ impl Gate<'_> {
         let here = Cluster::destination(&self.sides.destination);
         let mut comparison = Comparison::new(Stage::BeforeFence);
         let mut deadline = None;
+        let mut has_watched = false;
         loop {
-            let mut found = comparison.compare(&scope).await.complete()?;
+            let findings = comparison.compare(&scope).await;
+            let must_watch = findings.has_groups() && !has_watched;
+            let mut found = findings.complete()?;
             if !found.iter().any(|one| self.is_stopped_by(one)) {
-                return Ok(found);
+                if !must_watch {
+                    return Ok(found);
+                }
+                has_watched = true;
+                sleep(COMMIT_WATCH).await;
+                continue;
             }
             // The same command may have gone on in another process, and then no report comes. The
             // comparison behind the fence decides on all but the permissions.
