@@ -4,13 +4,20 @@
 //! This is a crate of its own because of the build time. Generic and `async` code is compiled in the crate that uses it,
 //! and test builds optimise `workload`. So what a workload calls here returns a [`Task`], and is compiled here.
 
+mod admin;
 mod calls;
+mod client_process;
+mod cluster_view;
 mod commands;
 mod connection;
 mod messages;
+mod mirror;
 mod node;
+mod sockets;
 mod terminal;
 
+pub use admin::{Admin, AdminRequest};
+pub use cluster_view::{ClusterView, GroupOffsets, PartitionView, TopicView};
 pub use commands::command;
 pub use connection::{Answer, Call, Connection, Task};
 pub use corelog_client::{Finding, NewTopic, NodeWish, Prospect};
@@ -22,5 +29,6 @@ pub use messages::{
     Acknowledgement, Acks, Fetch, FetchPart, Fetched, Leader, Metadata, Partition, Produce,
     Producer, Refusal, ShareFetch, ShareMember, Transactional,
 };
+pub use mirror::{MirrorCommands, Switch, SwitchOutput};
 pub use node::{DIR, SimNode, Stage, on};
 pub use terminal::{Command, Terminal};

@@ -121,7 +121,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         "simkafka",
         &[
             "tls", "auth", "metrics", "sim", "base", "rt", "wire", "broker", "front", "client",
-            "log", "node", "admin",
+            "log", "node", "admin", "mirror", "record",
         ],
     ),
     (

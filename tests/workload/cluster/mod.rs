@@ -25,6 +25,7 @@ mod run;
 mod settings;
 mod short_lived;
 mod steady;
+mod switch;
 mod tail;
 mod testbed;
 mod topics;
@@ -42,6 +43,7 @@ pub use permits::{Cleanup, Delusion, WaitEnds, compaction_without_a_replica, per
 pub use repair::{Repair, Repaired, repair};
 pub use run::{Changed, Report, Setting, run};
 pub use steady::Felt;
+pub use switch::{SwitchCounts, SwitchReport, switches};
 pub use tail::tail;
 pub use testbed::Harm;
 pub use unguarded::{Ending, Feeders, Mirrored, Survived, mirrored, unguarded, unguarded_plan};

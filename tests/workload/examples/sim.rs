@@ -13,7 +13,7 @@ use corelog_workload::{cluster, compact, log, seeds};
 static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
 
 /// They run under faults, and a checker judges what clients saw.
-const CHECKED: [&str; 13] = [
+const CHECKED: [&str; 14] = [
     "log",
     "moved",
     "compact",
@@ -27,6 +27,7 @@ const CHECKED: [&str; 13] = [
     "degraded",
     "unguarded",
     "mirror",
+    "switch",
 ];
 /// They give figures, of which the tests say how large they may be.
 const MEASURED: [&str; 9] = [
@@ -170,6 +171,15 @@ fn run(name: &str, seed: u64, add: &dyn Fn((u32, u32, u64))) -> String {
             let (report, mirrored) = cluster::mirrored(seed, cluster::Feeders::Careful);
             add((report.power_losses, report.kills, report.acknowledged));
             format!("{report:?}, {mirrored:?}")
+        }
+        "switch" => {
+            let report = cluster::switches(seed);
+            add((
+                report.harm.power_losses,
+                report.harm.kills,
+                report.acknowledged,
+            ));
+            format!("{report:?}")
         }
         "degraded" => {
             let report = cluster::degraded(seed, corelog_fuzz::held_bytes);

@@ -8,6 +8,7 @@ mod permits;
 mod planted;
 mod room;
 mod seeds;
+mod switch;
 mod tail;
 mod unguarded;
 

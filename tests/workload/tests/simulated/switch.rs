@@ -1,0 +1,25 @@
+//! A few seeds of switches between two clusters. The example `sim` runs many more.
+
+use corelog_workload::cluster::{SwitchCounts, switches};
+use corelog_workload::seeds;
+
+#[test]
+fn a_switch_changes_only_what_it_names() {
+    let (reports, failures) = seeds("switch", 0..20, 1, switches);
+    assert_eq!(failures, []);
+    let occurs = |count: fn(SwitchCounts) -> u32| {
+        reports.iter().any(|(_, report)| count(report.commands) > 0)
+    };
+    assert!(occurs(|counts| counts.promotions), "{reports:?}");
+    assert!(occurs(|counts| counts.failbacks), "{reports:?}");
+    assert!(occurs(|counts| counts.failovers), "{reports:?}");
+    assert!(occurs(|counts| counts.killed), "{reports:?}");
+}
+
+/// `tests/simkafka/client_process.rs` says what this requires of the mirror's code.
+#[test]
+fn a_seed_replays() {
+    for seed in 0..3 {
+        assert_eq!(switches(seed), switches(seed));
+    }
+}
