@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{Pauses, entropy};
+use corelog_base::Pauses;
 
 use crate::{Client, Error, Trouble};
 
@@ -20,7 +20,7 @@ impl Backoff {
 
     pub(crate) fn lasting(client: &Client, time: Duration) -> Self {
         let options = client.options();
-        let pauses = Pauses::new(options.backoff_min, options.backoff_max, entropy());
+        let pauses = Pauses::new(options.backoff_min, options.backoff_max, client.backoff_seed());
         Self {
             tries: corelog_connect::Backoff::new(pauses, time),
             trouble: client.trouble().clone(),

@@ -126,6 +126,10 @@ impl Client {
         &self.shared.options
     }
 
+    pub(crate) fn backoff_seed(&self) -> u64 {
+        self.shared.network.backoff_seed()
+    }
+
     pub fn security(&self) -> &Security {
         &self.shared.security
     }

@@ -11,6 +11,11 @@ use tokio::net::TcpStream;
 pub trait Network: Debug + Send + Sync {
     /// `address` is `HOST:PORT`. The caller limits the time.
     fn connect<'a>(&'a self, address: &'a str) -> Connecting<'a>;
+
+    /// A seed for the random pauses between tries. The simulator repeats its seeds in a replay.
+    fn backoff_seed(&self) -> u64 {
+        corelog_base::entropy()
+    }
 }
 
 pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;

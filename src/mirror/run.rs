@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::copy::{Direction, Engine, Jobs, Side, Topics, View};
+use crate::wait::all;
 use crate::{Error, Selection, Sides, back, comparison};
 
 #[derive(Clone, Debug)]
@@ -63,16 +64,22 @@ pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
         directions.push((back, [destination, source]));
     }
     let mut tasks = JoinSet::new();
+    let mut jobs = Vec::new();
     for (direction, clusters) in directions {
         let engine = Engine::new(clusters, holder, options.rate, options.follow_deletes);
         let topics = Topics::new(engine, direction, options.replicas);
-        tasks.spawn(Jobs::new(&topics).follow());
+        jobs.push(Jobs::new(&topics));
         tasks.spawn(topics.follow());
     }
     let (lists, topics) = watch::channel(Arc::new(forward.topics()));
     tasks.spawn(View::follow(source_views));
     tasks.spawn(View::follow(destination_views));
-    tasks.spawn(list_topics(forward, lists));
+    // These share a task, because tokio wakes the tasks that watch one view in random order. The
+    // simulator could not replay that.
+    tasks.spawn(async {
+        let following = all(jobs.into_iter().map(Jobs::follow));
+        tokio::try_join!(following, list_topics(forward, lists)).map(drop)
+    });
     tasks.spawn(comparison::follow(
         sides.clone(),
         topics.clone(),
