@@ -20,7 +20,11 @@ impl Backoff {
 
     pub(crate) fn lasting(client: &Client, time: Duration) -> Self {
         let options = client.options();
-        let pauses = Pauses::new(options.backoff_min, options.backoff_max, client.backoff_seed());
+        let pauses = Pauses::new(
+            options.backoff_min,
+            options.backoff_max,
+            client.backoff_seed(),
+        );
         Self {
             tries: corelog_connect::Backoff::new(pauses, time),
             trouble: client.trouble().clone(),

@@ -74,9 +74,8 @@ impl MirrorCommands {
         output: Shared<SwitchOutput>,
     ) -> Task<Result<(), String>> {
         self.process(rt, async move |commands, dialer| {
-            let _ = &accept; //BASE
             let print = |plan: Plan| {
-                //NEW output.with(|output| output.differences.extend(plan.differences.clone()));
+                output.with(|output| output.differences.extend(plan.differences.clone()));
                 plan
             };
             let patterns = &commands.patterns;
@@ -88,7 +87,7 @@ impl MirrorCommands {
                         no_fence: false,
                         principal: None,
                         timeout: SWITCH_TIMEOUT,
-                        //NEW accept,
+                        accept,
                     };
                     command.run(print(command.plan(patterns).await?)).await?
                 }
@@ -97,7 +96,7 @@ impl MirrorCommands {
                         sides: commands.sides(&dialer).await?,
                         new_offsets: false,
                         timeout: SWITCH_TIMEOUT,
-                        //NEW accept,
+                        accept,
                     };
                     command.run(print(command.plan(patterns).await?)).await?
                 }

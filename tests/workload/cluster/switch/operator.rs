@@ -40,7 +40,13 @@ impl Operator {
     /// A promotion or a failback.
     pub(super) async fn switch(&mut self, switch: Switch) {
         self.check("before the switch", |_| false).await;
-        let output = self.insist(switch).await;
+        let mut output = self.insist(switch).await;
+        // Only a source that was lost may have deleted records that the ledger still expects.
+        if self.counts.failovers == 0 {
+            output
+                .differences
+                .retain(|difference| !is_about_log_start(&difference.message));
+        }
         let old = self.scene.pair.primary;
         match old {
             Side::Source => self.counts.promotions += 1,
@@ -199,7 +205,7 @@ impl Operator {
             let Err(refusal) = &outcome else { break };
             bed.tell(format!("{switch:?} fails: {refusal}"));
             self.counts.refused += 1;
-            if attempt > 0 && self.remedy(refusal, &mut accept).await {
+            if self.remedy(refusal, &mut accept).await {
                 deadline = bed.rt.now() + SWITCHES_WITHIN;
             } else if bed.rt.now() > deadline {
                 break;
@@ -262,43 +268,63 @@ impl Operator {
         })
     }
 
-    /// Removes or accepts an obstacle that the refusal names. False if the refusal has no reason.
+    /// Removes or accepts the obstacles that a refusal names. False if it has no valid reason.
     async fn remedy(&mut self, refusal: &str, accept: &mut Vec<DifferenceKind>) -> bool {
+        let mut has_reason = false;
+        // These lines only report the state of each topic.
+        let is_cause =
+            |line: &&str| !line.contains("has the role") && !line.contains("is writable here");
+        for line in refusal.lines().filter(is_cause) {
+            has_reason |=
+                self.remedy_past(line, accept).await || self.remedy_obstacle(line, accept).await;
+        }
+        has_reason
+    }
+
+    /// Handles a line about what an earlier switch has left.
+    async fn remedy_past(&mut self, line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
         let Scene { pair, ledger, .. } = &mut self.scene;
-        let Some(standby) = pair.standby() else {
+        // The standby was a primary, and may have deleted records that its mirror has kept.
+        if is_about_log_start(line) && self.counts.promotions + self.counts.failovers > 0 {
+            return accept_offer(line, accept);
+        }
+        let follows_failover = self.counts.failovers > 0 && pair.standby() == Some(Side::Source);
+        let Some(name) = TOPICS
+            .into_iter()
+            .find(|name| follows_failover && line.contains(name))
+        else {
             return false;
         };
-        let is_stranded = |name: &&str| {
-            refusal
-                .lines()
-                .any(|line| line.contains(name) && line.contains("stranded"))
-        };
-        if let Some(name) = TOPICS
-            .into_iter()
-            .find(is_stranded)
-            .filter(|_| self.counts.failovers > 0 && standby == Side::Source)
+        if line.contains("stranded") {
+            pair.send(Side::Source, AdminRequest::DeleteTopic(name))
+                .await;
+        } else if line.contains("only the source has this partition")
+            && ledger.topics.contains_key(name)
         {
-            pair.send(standby, AdminRequest::DeleteTopic(name)).await;
+            self.scene.add_partition(name).await;
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Handles a line about an obstacle of the ledger. A topic is given up in both clusters.
+    async fn remedy_obstacle(&mut self, line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
+        let Scene { pair, ledger, .. } = &mut self.scene;
+        let mut names = GROUPS.into_iter().chain(TOPICS);
+        let named = names.find(|name| ledger.obstacles.contains(name) && line.contains(name));
+        // A partition that retries or has no report must recover by itself.
+        let named = named.filter(|name| {
+            !ledger.topics.contains_key(name)
+                || !(line.contains("'retrying'") || line.contains("no mirror process"))
+        });
+        let Some((name, standby)) = named.zip(pair.standby()) else {
+            return false;
+        };
+        if pair.bed.chance(500) && accept_offer(line, accept) {
             return true;
         }
-        let named = Vec::from_iter(
-            ledger
-                .obstacles
-                .iter()
-                .copied()
-                .filter(|name| refusal.contains(name)),
-        );
-        let Some(name) = pair.bed.pick(&named) else {
-            return false;
-        };
-        let kind = if GROUPS.contains(&name) {
-            DifferenceKind::Groups
-        } else {
-            DifferenceKind::Topics
-        };
-        if refusal.contains("--accept") && !accept.contains(&kind) && pair.bed.chance(500) {
-            accept.push(kind);
-        } else if kind == DifferenceKind::Groups {
+        if GROUPS.contains(&name) {
             ledger
                 .standby_offsets
                 .retain(|(group, _), _| *group != name);
@@ -312,4 +338,22 @@ impl Operator {
         }
         true
     }
+}
+
+/// Adds the value of `--accept` that a line offers. False if it offers no new one.
+fn accept_offer(line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
+    let kinds = [
+        DifferenceKind::Topics,
+        DifferenceKind::Partitions,
+        DifferenceKind::Groups,
+    ];
+    let offered = kinds
+        .into_iter()
+        .find(|kind| !accept.contains(kind) && line.contains(&format!("--accept {}", kind.name())));
+    accept.extend(offered);
+    offered.is_some()
+}
+
+fn is_about_log_start(message: &str) -> bool {
+    message.contains("has deleted offsets") || message.contains("below the log start")
 }

@@ -56,7 +56,7 @@ impl Side {
 impl Pair {
     pub(super) fn draw(sim: &Sim) -> Self {
         let mut random = sim.fork_random();
-        let counts = match random.below(20) {
+        let counts = match random.below(30) {
             0 => [3, 3],
             1 => [3, 1],
             2 => [1, 3],

@@ -56,7 +56,7 @@ async fn switch_repeatedly(operator: &mut Operator) {
     operator.scene.populate().await;
     operator.scene.pair.start_mirror();
     bed.sleep_ms(bed.below(6000)).await;
-    for switches_left in (0..2 + bed.below(3)).rev() {
+    for switches_left in (0..bed.one_of([2, 2, 2, 3, 3, 4])).rev() {
         operator.scene.take_steps(bed.below(10)).await;
         if bed.chance(250) {
             operator.scene.lift_retention().await;

@@ -102,13 +102,10 @@ impl Scene {
     /// Takes steps with pauses before them, so the last step comes just before what follows.
     pub(super) async fn take_steps(&mut self, count: u64) {
         let bed = self.pair.bed.clone();
-        let mut had_outage = false;
         for _ in 0..count {
             bed.rt.sleep(bed.any_time(4000)).await;
             let step = bed.pick(&self.steps).expect("each seed writes");
-            if step != Step::Outage || !std::mem::replace(&mut had_outage, true) {
-                self.take(step).await;
-            }
+            self.take(step).await;
         }
     }
 
@@ -128,6 +125,17 @@ impl Scene {
     /// Lets the first topic keep its records for ever.
     pub(super) async fn lift_retention(&mut self) {
         self.alter(TOPICS[0], ("retention.ms", "-1")).await;
+    }
+
+    /// Gives a topic its second partition, unless it has two.
+    pub(super) async fn add_partition(&mut self, topic: &'static str) {
+        self.ledger
+            .topic(topic)
+            .partitions
+            .resize_with(2, Default::default);
+        self.pair
+            .send(self.pair.primary, AdminRequest::SetPartitionCount(topic, 2))
+            .await;
     }
 
     /// The producer of the open transaction crashes.
@@ -189,12 +197,7 @@ impl Scene {
                     .send(primary, AdminRequest::DeleteRecords(at, before))
                     .await;
             }
-            Step::AddPartition if self.ledger.topic(topic).partitions.len() == 1 => {
-                self.ledger.topic(topic).partitions.push(Default::default());
-                self.pair
-                    .send(primary, AdminRequest::SetPartitionCount(topic, 2))
-                    .await;
-            }
+            Step::AddPartition => self.add_partition(topic).await,
             Step::CreateTopic if self.ledger.topics.len() < TOPIC_COUNT_MAX => {
                 self.create_any().await
             }
@@ -212,15 +215,17 @@ impl Scene {
             }
             Step::Outage => Box::pin(self.outage()).await,
             Step::HarmNode => self.harm_node(),
-            Step::DeleteRecords | Step::AddPartition | Step::CreateTopic | Step::DeleteTopic => {}
+            Step::DeleteRecords | Step::CreateTopic | Step::DeleteTopic => {}
         }
     }
 
+    /// A seed has at most one, because it takes the simulator long.
     async fn outage(&mut self) {
+        self.steps.retain(|step| *step != Step::Outage);
         self.pair.kill_mirror();
         for _ in 0..3 {
             let step = self.pair.bed.pick(&self.steps).expect("each seed writes");
-            if !matches!(step, Step::Outage | Step::RestartMirror) {
+            if step != Step::RestartMirror {
                 self.take(step).await;
             }
         }
