@@ -461,3 +461,31 @@ fn a_group_whose_coordinator_is_offline_blocks_a_promotion() {
     );
     assert!(Offsets::of(&destination.address).get("g").is_some());
 }
+
+#[test]
+fn commits_that_a_failover_has_left_behind_are_named_before_they_are_replaced() {
+    let (source, destination) = (Broker::start(), Broker::start());
+    let old = Offsets::of(&source.address);
+    fill(&source.address, "orders", 10);
+    old.set("further", "orders", 1);
+    old.set("idle", "orders", 1);
+    let mut mirror = service(&source.address, &destination, &[]);
+    assert!(is_safe(&destination, "further", "equal") && is_safe(&destination, "idle", "equal"));
+    assert!(mirror.stop());
+    old.set("further", "orders", 9);
+    old.set("new", "orders", 7);
+    ok(&destination.address, "mirror failover orders --yes");
+    Offsets::of(&destination.address).set("idle", "orders", 0);
+    let said = switch(&destination, "promote orders --reverse", 1);
+    assert!(said.contains("'new': its commit at the source"), "{said}");
+    for line in [
+        "failback orders --new-offsets --dry-run",
+        "promote orders --reverse --accept groups",
+    ] {
+        let said = switch(&destination, line, 0);
+        assert!(
+            said.contains("'further': its commit") && !said.contains("'idle'"),
+            "{said}"
+        );
+    }
+}

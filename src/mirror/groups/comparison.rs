@@ -15,6 +15,7 @@ use super::group::{FailureCause, GROUP_WAIT_MAX, Group, GroupFailure};
 use super::listing::list_groups;
 use super::settings;
 use super::side::partitions_of;
+use super::stranded::stranded_commit;
 use super::view::GroupKind;
 use crate::difference::Scope;
 use crate::{Difference, DifferenceKind, Error, Severity};
@@ -183,6 +184,9 @@ impl GroupComparison {
         let mut of_settings = settings::reconcile(&read, round).await?;
         for group in self.groups.values() {
             let mut findings = findings::of_group(group, round, &lost);
+            if group.failure.is_none() {
+                findings.extend(stranded_commit(group, round));
+            }
             findings.extend(of_settings.remove(&group.id).unwrap_or_default());
             if group.is_concerned(round) {
                 found.groups.push(ComparedGroup {

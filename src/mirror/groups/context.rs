@@ -42,7 +42,7 @@ impl RoundContext {
     pub(super) async fn of(scope: &Scope<'_>, mode: Mode) -> Result<Option<Self>, Error> {
         let is_forward = scope.direction == SwitchDirection::ToDestination;
         let flags = scope.switch.unwrap_or_default();
-        let reverses = is_forward && flags.reverse && mode == Mode::CarryOver;
+        let reverses = is_forward && flags.reverse;
         let mut topics = BTreeSet::new();
         let mut reversed_topics = BTreeSet::new();
         let mut ids = BTreeMap::new();

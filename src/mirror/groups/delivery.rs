@@ -159,15 +159,20 @@ impl Group {
             .commits
             .iter()
             .filter(|(at, _)| round.reversed_topics.contains(&at.topic));
-        let reversed = reversed.map(|(at, (offset, _))| {
-            (
-                at,
-                Some(OffsetNote {
-                    sent: Some(offset.0),
-                    ..OffsetNote::default()
-                }),
-            )
-        });
+        let reversed: Vec<_> = reversed
+            .map(|(at, (offset, _))| {
+                let stored = notes
+                    .get(at)
+                    .and_then(|note| OffsetNote::decode(note, round.direction));
+                (
+                    at,
+                    Some(OffsetNote {
+                        reversed: Some(offset.0),
+                        ..stored.unwrap_or_default()
+                    }),
+                )
+            })
+            .collect();
         let changes = decided.chain(reversed).filter_map(|(at, note)| {
             let topic = *round.ids.get(&at.topic)?;
             let note = note.map_or_else(Vec::new, |note| note.encode(round.direction));

@@ -44,7 +44,7 @@ impl Finding {
         }
     }
 
-    fn at(mut self, at: &TopicPartition) -> Self {
+    pub(super) fn at(mut self, at: &TopicPartition) -> Self {
         self.topic = Some(at.topic.clone());
         self
     }

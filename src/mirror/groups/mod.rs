@@ -16,6 +16,7 @@ mod note;
 mod rule;
 mod settings;
 mod side;
+mod stranded;
 mod view;
 
 pub(crate) use comparison::{GroupComparison, GroupFindings};

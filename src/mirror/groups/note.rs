@@ -17,6 +17,9 @@ pub(super) struct OffsetNote {
     pub is_back: bool,
     /// The sender's offset.
     pub sent: Option<i64>,
+    /// The source's offset when `promote --reverse` began the way back of a writable topic.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reversed: Option<i64>,
     /// The receiver's last offset that the mirror may replace.
     pub held: Option<i64>,
     /// The offset of a write that may have arrived. It is noted before the write.
@@ -50,7 +53,7 @@ impl OffsetNote {
         Some(Self {
             is_back,
             sent: note.pending.or(note.held),
-            held: note.sent,
+            held: note.reversed.or(note.sent),
             is_earlier: true,
             ..Self::default()
         })

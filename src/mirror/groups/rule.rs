@@ -219,6 +219,7 @@ impl OffsetPair<'_> {
         note.is_earlier = author == OffsetAuthor::EarlierRole;
         note.is_unknown = author == OffsetAuthor::Unknown;
         note.sent = sent;
+        note.reversed = None;
         match author {
             OffsetAuthor::Mirror | OffsetAuthor::EarlierRole => {
                 note.held = held;
