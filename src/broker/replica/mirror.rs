@@ -5,7 +5,7 @@ use corelog_base::{MirrorHold, MirrorReport, MirrorStanding, Monotonic, Role};
 use corelog_partition::ControlSections;
 
 use super::cx::{Cx, Outside};
-use super::mirror_facts::{FactsTracker, age, last_level, latest_facts, note_report};
+use super::mirror_facts::{FactsTracker, checked_age, last_level, latest_facts, note_report};
 use super::replica::{Replica, check_leads};
 use super::role::target;
 use crate::api::{MirrorEnds, MirrorHolder, MirrorPart};
@@ -124,7 +124,9 @@ impl Replica {
             report: report.map(|(report, at)| (report, now.since(at))),
             detail: detail.map(|(detail, at)| (detail, now.since(at))),
             last_level: last_level(self, wall),
-            promotion_age: latest_facts(self).promoted_at.map(|time| age(time, wall)),
+            promotion_age: latest_facts(self)
+                .promoted_at
+                .and_then(|time| checked_age(time, wall)),
             hold: feed.and_then(|feed| feed.hold),
         }
     }

@@ -27,6 +27,8 @@ const LEVEL_STEP_MIN: Duration = Duration::from_secs(5);
 const LEVEL_STEP_DEFAULT: Duration = Duration::from_secs(6 * 3600);
 /// An entry that has not committed is proposed again after this.
 const COMMIT_WAIT: Duration = Duration::from_secs(10);
+/// The clocks of two leaders may differ by so much.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
 
 /// A partition's facts during one leadership and one role.
 pub(super) struct FactsTracker {
@@ -94,7 +96,7 @@ impl FactsTracker {
         };
         let is_level_due = match (stored.level, latest.level) {
             (LevelTime::At(old), LevelTime::At(new)) => {
-                age(old, new) >= self.level_step.max(step_min)
+                age(old, new) >= self.level_step.max(step_min) || new < old
             }
             (old, new) => old != new,
         };
@@ -102,6 +104,7 @@ impl FactsTracker {
             old != new && (old.is_none() || new < old || waited >= STORE_EVERY)
         };
         is_level_due
+            || stored.promoted_at != latest.promoted_at
             || stored.stalled_since != latest.stalled_since
             || is_due(stored.source_start, latest.source_start)
             || is_due(stored.way_back_end, latest.way_back_end)
@@ -149,7 +152,7 @@ pub(super) fn last_level(replica: &Replica, now: TimestampMs) -> LastLevel {
     match latest_facts(replica).level {
         LevelTime::Unknown => LastLevel::Unknown,
         LevelTime::Never => LastLevel::Never,
-        LevelTime::At(time) => LastLevel::Ago(age(time, now)),
+        LevelTime::At(time) => checked_age(time, now).map_or(LastLevel::Never, LastLevel::Ago),
     }
 }
 
@@ -166,7 +169,11 @@ pub(super) fn note_report(
     let now = cx.outside.now();
     if replica.partition.role().role == Role::Mirror {
         let level_age = level_age(&replica.partition, report, progress);
+        let is_void = last_level(replica, cx.outside.wall()) == LastLevel::Never;
         let tracker = tracker_mut(replica, now);
+        if is_void {
+            tracker.latest.level = LevelTime::Never;
+        }
         if let Some(age) = level_age {
             let level = LevelTime::At(time_before(cx.outside.wall(), age));
             tracker.latest.level = tracker.latest.level.max(level);
@@ -212,6 +219,11 @@ pub(super) fn store_if_due(replica: &mut Replica, cx: &mut Cx<'_>) {
 /// The time from `then` to `now`, or zero if the clock has gone back.
 pub(super) fn age(then: TimestampMs, now: TimestampMs) -> Duration {
     Duration::from_millis(u64::try_from(now.0.saturating_sub(then.0)).unwrap_or(0))
+}
+
+/// The age of a stored time. None if a clock that was ahead has stamped it, so it proves nothing.
+pub(super) fn checked_age(then: TimestampMs, now: TimestampMs) -> Option<Duration> {
+    (age(now, then) <= CLOCK_SKEW_MAX).then(|| age(then, now))
 }
 
 pub(super) fn time_before(now: TimestampMs, age: Duration) -> TimestampMs {

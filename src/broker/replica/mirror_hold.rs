@@ -13,7 +13,7 @@ use corelog_base::{HoldState, MirrorHold, Offset, Role, TimestampMs};
 
 use super::cx::Cx;
 use super::mirror_facts::{
-    age, latest_facts, store_if_due, stores_facts, time_before, tracker, tracker_mut,
+    age, checked_age, latest_facts, store_if_due, stores_facts, time_before, tracker, tracker_mut,
 };
 use super::replica::Replica;
 use super::role::target;
@@ -71,7 +71,9 @@ pub(super) fn purge_start(replica: &Replica, now: TimestampMs, cx: &Cx<'_>) -> O
             .is_some_and(|end| end < start)
             && tracker.time_without_progress(cx.outside.now()) >= REPORT_SETTLES
     });
-    if is_overtaken {
+    // The way back cannot pass corrupt records, and a trim is the operator's way to give them up.
+    let corrupt = replica.upkeep.corrupt_above(start);
+    if is_overtaken || corrupt.is_some_and(|range| range.start < hidden_below) {
         return Some(hidden_below);
     }
     Some(limit_to_way_back(replica, hidden_below, now, cx)).filter(|limit| *limit > start)
@@ -133,6 +135,9 @@ fn update_facts(replica: &mut Replica, cx: &Cx<'_>) {
             .get_or_insert(time_before(cx.outside.wall(), stall));
     }
     let facts = &mut tracker.latest;
+    for time in [&mut facts.promoted_at, &mut facts.stalled_since] {
+        time.take_if(|time| checked_age(*time, cx.outside.wall()).is_none());
+    }
     facts.way_back_end.take_if(|_| !has_way_back);
     facts
         .released_upto

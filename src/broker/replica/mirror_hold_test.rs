@@ -15,6 +15,7 @@ use super::super::{News, Outside, Reader, Share, follow_target};
 use super::*;
 use crate::api::{Isolation, MirrorHolder, MirrorPart, Source};
 use crate::items::FetchItem;
+use crate::job::Part;
 use crate::visits::ItemId;
 
 const SOURCE: TopicId = TopicId([9; 16]);
@@ -161,7 +162,8 @@ fn delete_records(bench: &mut Bench, before: i64) {
     assert!(matches!(bench.commit()[..], [News::Trimmed(_, Ok(start))] if start.0 == before));
 }
 
-fn can_read(bench: &Bench, source: Source, offset: i64) -> bool {
+/// The log start in the answer to a fetch. None if the fetch is refused.
+fn fetched_start(bench: &Bench, source: Source, offset: i64) -> Option<i64> {
     let reader = Reader {
         replica: &bench.replica,
         node: NODE,
@@ -179,7 +181,10 @@ fn can_read(bench: &Bench, source: Source, offset: i64) -> bool {
         bytes_max: 1,
         is_first: true,
     };
-    reader.fetch(&item, share).is_ok()
+    match reader.fetch(&item, share) {
+        Ok(Part::Done(Ok(fetched))) => Some(fetched.log_start.0),
+        _ => None,
+    }
 }
 
 #[test]
@@ -241,9 +246,10 @@ fn deleted_records_stay_for_the_way_back_alone() {
     restart(&mut bench, 20);
     assert_eq!(start(&mut bench), 10);
     assert_eq!(standing(&bench).log_start, Offset(15));
-    assert!(!can_read(&bench, Source::Leader, 14));
-    assert!(can_read(&bench, Source::Leader, 15));
-    assert!(can_read(&bench, Source::WayBack, 10));
+    assert_eq!(fetched_start(&bench, Source::Leader, 14), None);
+    assert_eq!(fetched_start(&bench, Source::Leader, 15), Some(15));
+    let starts = [9, 10, 12, 20].map(|offset| fetched_start(&bench, Source::WayBack, offset));
+    assert_eq!(starts, [None, Some(10), Some(12), Some(15)]);
     report_way_back(&mut bench, CopyState::Running, 17);
     assert_eq!(start(&mut bench), 15);
 
@@ -329,4 +335,31 @@ fn below_level_7_nothing_is_stored_or_held() {
     let checkpoint = bench.replica.partition.producers().checkpoint();
     // The role's section of 34 bytes is the last.
     assert!(checkpoint[checkpoint.len() - 34..].starts_with(&[1, 29, 0, 0, 0]));
+}
+
+#[test]
+fn a_level_from_a_clock_that_was_ahead_proves_nothing_and_is_replaced() {
+    let mut bench = mirror(7);
+    bench.core.elapsed.set(720 * HOUR);
+    report_source(&mut bench, source_log(0, 10));
+    bench.core.elapsed.set(HOUR);
+    restart(&mut bench, 10);
+    assert_eq!(standing(&bench).last_level, LastLevel::Never);
+    report_source(&mut bench, source_log(0, 10));
+    restart(&mut bench, 10);
+    start_after(&mut bench, HOUR);
+    assert_eq!(standing(&bench).last_level, LastLevel::Ago(HOUR));
+}
+
+#[test]
+fn a_trim_gives_up_corrupt_records_that_have_not_gone_back() {
+    let mut bench = promoted(7);
+    bench
+        .replica
+        .upkeep
+        .report_corruption("t-0", &(Offset(12)..Offset(14)));
+    delete_records(&mut bench, 12);
+    assert_eq!(start(&mut bench), 10);
+    delete_records(&mut bench, 14);
+    assert_eq!(start(&mut bench), 14);
 }

@@ -48,7 +48,10 @@ impl Reader<'_> {
         self.may_read(item.leader_epoch, follows)?;
         let partition = &self.replica.partition;
         let start = match share.source {
-            Source::WayBack => partition.log_start(),
+            // A standby that follows deletions trims its log as soon as it has passed the records.
+            Source::WayBack => item
+                .offset
+                .clamp(partition.log_start(), partition.visible_start()),
             Source::Leader | Source::AnyCopy => partition.visible_start(),
         };
         let end = partition.high_watermark();

@@ -59,6 +59,7 @@ pub(crate) static SHARED: &[Shared] = &[
         keeps: Keeps::Larger,
     },
     one("min.insync.replicas", Keeps::Larger),
+    one("mirror.hold.ms", Keeps::Larger),
     one("offsets.retention.minutes", Keeps::Larger),
     one("offsets.topic.replication.factor", Keeps::Larger),
     one("producer.id.expiration.ms", Keeps::Larger),
