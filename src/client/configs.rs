@@ -17,6 +17,8 @@ use crate::{Client, Error, Kind, Reply};
 
 /// Kafka's number of a topic's configuration.
 const TOPIC: i8 = 2;
+/// Kafka's number of a group's configuration.
+pub(crate) const GROUP: i8 = 32;
 /// So many topics are asked for at a time.
 const TOPICS_MAX: usize = 1_000;
 
@@ -27,6 +29,7 @@ type Values = BTreeMap<String, String>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConfigResource {
     Topic(String),
+    Group(String),
     Broker(NodeId),
     /// The log levels of a running broker.
     BrokerLogger(NodeId),
@@ -37,6 +40,7 @@ impl ConfigResource {
     fn parts(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (TOPIC, name.clone()),
+            Self::Group(name) => (GROUP, name.clone()),
             Self::Broker(node) => (4, node.to_string()),
             Self::BrokerLogger(node) => (8, node.to_string()),
         }
@@ -54,7 +58,7 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
-    fn of(config: &DescribeConfigsResourceResult<'_>) -> Self {
+    pub(crate) fn of(config: &DescribeConfigsResourceResult<'_>) -> Self {
         Self {
             name: config.name.to_string(),
             value: config.value.map(str::to_string),
@@ -171,6 +175,52 @@ impl Client {
         Ok(found)
     }
 
+    /// Sets values on many topics. Each topic has its own outcome: it takes all of its values, or none.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked.
+    pub async fn set_topics_settings(
+        &self,
+        topics: &[(&str, &Values)],
+        validate_only: bool,
+    ) -> Result<BTreeMap<String, Result<(), Error>>, Error> {
+        let mut outcomes = BTreeMap::new();
+        // Kafka's controller takes 10,000 records per request, and writes one per value.
+        for topics in topics.chunks(TOPICS_MAX / 4) {
+            let mut resources = Vec::new();
+            for (topic, values) in topics {
+                let configs = values
+                    .iter()
+                    .map(|(name, value)| IncrementalAlterableConfig {
+                        name,
+                        config_operation: 0,
+                        value: Some(value.as_str()),
+                    });
+                resources.push(IncrementalAlterConfigsResource {
+                    resource_type: TOPIC,
+                    resource_name: topic,
+                    configs: configs.collect(),
+                });
+            }
+            let request = IncrementalAlterConfigsRequest {
+                resources: resources.into(),
+                validate_only,
+            };
+            let reply = self
+                .answered(|| self.call_controller(&request, Duration::ZERO))
+                .await?;
+            let response: IncrementalAlterConfigsResponse<'_> = reply.read()?;
+            for result in response.responses.iter() {
+                let name = result.resource_name;
+                let outcome = check(result.error_code, result.error_message, || {
+                    format!("change the configuration of '{name}'")
+                });
+                outcomes.insert(name.to_owned(), outcome);
+            }
+        }
+        Ok(outcomes)
+    }
+
     /// A broker's own settings are known only to itself.
     async fn configs_of(
         &self,
@@ -178,7 +228,7 @@ impl Client {
         request: &DescribeConfigsRequest<'_>,
     ) -> Result<Reply, Error> {
         match resource {
-            ConfigResource::Topic(_) => self.call_any(request).await,
+            ConfigResource::Topic(_) | ConfigResource::Group(_) => self.call_any(request).await,
             ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
                 self.call_node(*node, ANY_VERSION, request, Duration::ZERO)
                     .await
@@ -209,7 +259,9 @@ impl Client {
         let mut backoff = Backoff::new(self);
         loop {
             let asked = match resource {
-                ConfigResource::Topic(_) => self.call_controller(&request, Duration::ZERO).await,
+                ConfigResource::Topic(_) | ConfigResource::Group(_) => {
+                    self.call_controller(&request, Duration::ZERO).await
+                }
                 ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
                     self.call_node(*node, ANY_VERSION, &request, Duration::ZERO)
                         .await

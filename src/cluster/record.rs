@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use corelog_base::{GroupId, Member, MirrorTarget, NodeId, PartitionIndex, TopicId};
+use corelog_base::{GroupId, Member, MirrorTarget, NodeId, PairChange, PartitionIndex, TopicId};
 
 use crate::ClusterId;
 use crate::policy::{Policy, PolicyChange};
@@ -69,6 +69,9 @@ pub enum Record {
     Policy(PolicyChange),
     /// The role that a topic's partitions shall take. From level 6 on.
     Mirror(TopicId, MirrorTarget),
+    /// A fact about a pair of clusters changes. From level 7 on. Of an update of settings, only the
+    /// topic and the source's settings count: the topic's own are in a record beside it.
+    Pair(PairChange),
 }
 
 /// The feature whose level says which records and peer messages the cluster may use.
@@ -79,7 +82,7 @@ pub const LEVEL_FEATURE: &str = "corelog.version";
 ///
 /// Level 1 had clusters of one node only. From level 3 on, nodes join and leave, and partitions move. Level 4 is the
 /// first that a cluster only reaches when somebody finalizes it. Level 5 came with version 0.2.0.
-pub const LEVEL: u16 = 6;
+pub const LEVEL: u16 = 7;
 
 /// From this level on, nodes join and leave, and partitions move.
 pub(crate) const LEVEL_OF_MOVES: u16 = 3;
@@ -107,6 +110,10 @@ pub const LEVEL_OF_ENFORCEMENT: u16 = 6;
 
 /// From this level on, topics may mirror those of another cluster.
 pub(crate) const LEVEL_OF_MIRRORS: u16 = 6;
+
+/// From this level on, a cluster stores what a switch between clusters needs: the authors of offsets,
+/// the progress of mirrors in both directions, and the topics of each pair of clusters.
+pub const LEVEL_OF_MIRROR_FACTS: u16 = 7;
 
 /// The levels in which this program can take part in a cluster of several nodes. A cluster is formed at the lowest
 /// one.
@@ -358,6 +365,8 @@ pub struct Snapshot {
     /// The topics that are pinned.
     pub pinned: Vec<TopicId>,
     pub mirrors: Vec<(TopicId, MirrorTarget)>,
+    /// The changes that make the facts about pairs of clusters.
+    pub pairs: Vec<PairChange>,
     pub brokers: BTreeMap<String, String>,
     pub broker: BTreeMap<NodeId, BTreeMap<String, String>>,
     /// By the ids of groups.

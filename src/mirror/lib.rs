@@ -5,20 +5,28 @@
 
 mod acls;
 pub mod back;
+mod cluster;
+mod comparison;
 mod copy;
+mod difference;
 mod error;
 pub mod groups;
 mod note;
+pub mod pair;
+mod permissions;
+mod record;
 pub mod rules;
 mod run;
 mod selection;
 mod sides;
 mod status;
 pub mod switch;
+mod wait;
 
+pub use difference::{Difference, DifferenceKind, Severity};
 pub use error::{Error, Kind};
 pub use note::{Note, Step};
 pub use run::{RunOptions, run};
 pub use selection::Selection;
 pub use sides::Sides;
-pub use status::{GroupStatus, Status, TopicStatus, status};
+pub use status::{GroupStatus, ReportedDifference, Status, TopicStatus, status};

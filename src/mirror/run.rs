@@ -9,7 +9,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::copy::{Direction, Engine, Jobs, Side, Topics, View};
-use crate::{Error, Selection, Sides, back, groups};
+use crate::wait::all;
+use crate::{Error, Selection, Sides, back, comparison};
 
 #[derive(Clone, Debug)]
 pub struct RunOptions {
@@ -57,23 +58,34 @@ pub async fn run(sides: Sides, options: RunOptions) -> Result<(), Error> {
         let back = Direction {
             from: to,
             to: from,
-            selection: options.topics,
+            selection: options.topics.clone(),
             is_back: true,
         };
         directions.push((back, [destination, source]));
     }
     let mut tasks = JoinSet::new();
+    let mut jobs = Vec::new();
     for (direction, clusters) in directions {
         let engine = Engine::new(clusters, holder, options.rate, options.follow_deletes);
         let topics = Topics::new(engine, direction, options.replicas);
-        tasks.spawn(Jobs::new(&topics).follow());
+        jobs.push(Jobs::new(&topics));
         tasks.spawn(topics.follow());
     }
     let (lists, topics) = watch::channel(Arc::new(forward.topics()));
     tasks.spawn(View::follow(source_views));
     tasks.spawn(View::follow(destination_views));
-    tasks.spawn(list_topics(forward, lists));
-    tasks.spawn(groups::follow(sides.clone(), topics.clone(), options.acls));
+    // These share a task, because tokio wakes the tasks that watch one view in random order. The
+    // simulator could not replay that.
+    tasks.spawn(async {
+        let following = all(jobs.into_iter().map(Jobs::follow));
+        tokio::try_join!(following, list_topics(forward, lists)).map(drop)
+    });
+    tasks.spawn(comparison::follow(
+        sides.clone(),
+        topics.clone(),
+        options.topics,
+        options.acls,
+    ));
     tasks.spawn(back::follow(sides, topics, holder));
     while let Some(ended) = tasks.join_next().await {
         ended.unwrap_or_else(|error| resume_unwind(error.into_panic()))?;

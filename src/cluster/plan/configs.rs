@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{CollectTree, NodeId, Unit};
 
+use super::pairs::note_chosen_settings;
 use super::pins::unpin;
 use crate::config::{
     Access, BALANCE, CORDONED, ConfigType, Contradiction, DEAD_LETTER_TOPIC, Definition, Layers,
     broker_definition, find_group_definition, find_topic_definition, group_definitions, nearest,
 };
-use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, Record};
+use crate::record::{
+    ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SAFETY_RULES, Record,
+};
 use crate::{Durability, Error, Image, Kind, broker_definitions, topic_definitions};
 
 /// What configurations belong to.
@@ -136,13 +139,18 @@ pub fn plan_configs(
         keep_on_disk(name, &mut wanted)?;
     }
     let contradictions = contradictions(image, &target, &wanted);
-    let unpinned = match target.scope {
-        ConfigScope::Topic(id) => image.topic(id).and_then(|t| unpin(t, changes, replace)),
-        _ => None,
-    };
+    let mut beside = Vec::new();
+    if let ConfigScope::Topic(id) = target.scope
+        && let Some(topic) = image.topic(id)
+    {
+        beside.extend(unpin(topic, changes, replace));
+        // A request that replaces all settings also repeats those that nobody has chosen.
+        let named = if replace { &[] } else { changes };
+        beside.extend(note_chosen_settings(topic, &wanted, named));
+    }
     let changes = difference(target.current, wanted);
     if changes.is_empty() {
-        return Ok(unpinned.into_iter().collect());
+        return Ok(beside);
     }
     refuse(contradictions, &changes)?;
     for (name, value) in &changes {
@@ -152,7 +160,7 @@ pub fn plan_configs(
         scope: target.scope,
         changes,
     });
-    Ok([changed].into_iter().chain(unpinned).collect())
+    Ok([changed].into_iter().chain(beside).collect())
 }
 
 /// A partition's role stands in its log, so that log must lose nothing. The topic never inherits its durability.
@@ -180,6 +188,11 @@ fn check_use(image: &Image, scope: &ConfigScope, name: &str, value: &str) -> Res
         DEAD_LETTER_TOPIC | CORDONED if image.level() < LEVEL_OF_SAFETY_RULES => {
             let why =
                 format!("needs feature level {LEVEL_OF_SAFETY_RULES}: finalize the upgrade first");
+            (Kind::InvalidConfig, why)
+        }
+        "mirror.hold.ms" if image.level() < LEVEL_OF_MIRROR_FACTS => {
+            let why =
+                format!("needs feature level {LEVEL_OF_MIRROR_FACTS}: finalize the upgrade first");
             (Kind::InvalidConfig, why)
         }
         DEAD_LETTER_TOPIC if value.starts_with("__") => {

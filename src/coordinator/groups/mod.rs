@@ -9,6 +9,8 @@ mod classic;
 mod consumer;
 mod cx;
 mod group;
+mod mirror_notes;
+mod mirror_requests;
 mod offset_requests;
 mod offsets;
 mod progress;
@@ -33,6 +35,8 @@ mod holds_test;
 #[cfg(test)]
 mod migration_test;
 #[cfg(test)]
+mod mirror_test;
+#[cfg(test)]
 mod offsets_test;
 #[cfg(test)]
 mod portrait;
@@ -50,6 +54,7 @@ mod streams_test;
 mod testing;
 
 pub use crate::api::groups::*;
+pub use crate::api::mirror::*;
 pub use state::Groups;
 pub use streams::{
     Copartitioned, DescribedStreams, DescribedStreamsMember, Endpoint, EndpointPartitions,

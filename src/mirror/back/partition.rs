@@ -2,16 +2,20 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use corelog_base::{CopyState, MirrorReport, Offset};
+use corelog_base::{CopyState, MirrorCause, MirrorReport, Offset};
 use corelog_client::{MirrorAppend, MirrorEnds, MirroredTopic, TopicPartition};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::hold::Hold;
+use crate::Error;
 
 /// Beyond so many, the newest takes in later ends, which overstates the lag.
 const SEEN_ENDS_MAX: usize = 32;
+/// A partition that is behind and has written nothing for so long is not reported as running.
+const STALL_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Partition {
     pub at: TopicPartition,
@@ -36,6 +40,8 @@ struct State {
     /// The ends of corelog that have not gone back, and when each was first seen.
     seen: VecDeque<(Offset, Instant)>,
     report: MirrorReport,
+    /// When Kafka's end last moved.
+    advanced_at: Instant,
 }
 
 impl Partition {
@@ -46,6 +52,7 @@ impl Partition {
             promotion_offset: None,
             seen: VecDeque::new(),
             report: MirrorReport::default(),
+            advanced_at: Instant::now(),
         };
         state.doubt();
         Self {
@@ -97,6 +104,14 @@ impl Partition {
             report.lag = since.elapsed();
             report.lag_records = end.0.abs_diff(written.0);
         }
+        if report.state == CopyState::Running
+            && report.lag.min(state.advanced_at.elapsed()) >= STALL_MAX
+        {
+            report.state = CopyState::Retrying;
+            report.cause = MirrorCause::NoProgress;
+            report.message =
+                "no record goes back: a transaction is open, or Kafka is slow".to_owned();
+        }
         MirrorAppend {
             topic: state.topic.id,
             partition: self.at.partition,
@@ -104,6 +119,7 @@ impl Partition {
             source: state.topic.target.source,
             batches: Vec::new(),
             log_start: None,
+            progress: None,
             report: Some(report),
             detail: None,
         }
@@ -114,10 +130,14 @@ impl Partition {
         let mut state = self.state();
         let before = state.held.take().map(|(hold, _)| hold);
         let Some(ends) = ends else {
-            state.doubt();
+            state.forget_end();
             return;
         };
-        state.held = Some((Hold::renewed(before, sent, sent.elapsed()), ends));
+        let hold = Hold::renewed(before, sent, sent.elapsed());
+        if hold.exclusive_since(Instant::now()).is_none() {
+            state.forget_end();
+        }
+        state.held = Some((hold, ends));
         let is_full = state.seen.len() == SEEN_ENDS_MAX;
         match state.seen.back_mut() {
             Some((last, _)) if is_full || *last >= ends.end => *last = ends.end,
@@ -127,7 +147,11 @@ impl Partition {
     }
 
     pub(super) fn set_equal(&self, end: Offset) {
-        self.state().report = MirrorReport {
+        let mut state = self.state();
+        if state.report.source_end != Some(end) {
+            state.advanced_at = Instant::now();
+        }
+        state.report = MirrorReport {
             source_end: Some(end),
             ..MirrorReport::default()
         };
@@ -137,20 +161,33 @@ impl Partition {
         self.state().doubt();
     }
 
-    pub(super) fn set_trouble(&self, trouble: CopyState, message: String) {
+    /// Reports a failure, and logs it if it is new. `cluster_id` is corelog's.
+    pub(super) fn set_trouble(
+        &self,
+        trouble: CopyState,
+        cause: MirrorCause,
+        error: &Error,
+        cluster_id: &str,
+    ) {
         let mut state = self.state();
+        state.report.state = trouble;
+        state.report.cause = cause;
+        let message = error.to_string();
         if state.report.message != message {
-            tracing::warn!(
-                "the way back of {} is {}: {message}",
-                self.at,
-                trouble.name()
-            );
+            state.report.message = message;
+            let text = state.report.explain(state.topic.target.role, cluster_id);
+            tracing::warn!("the way back of {} is {}: {text}", self.at, trouble.name());
         }
-        (state.report.state, state.report.message) = (trouble, message);
     }
 }
 
 impl State {
+    /// Stops reporting Kafka's end, which another process may have moved.
+    fn forget_end(&mut self) {
+        self.report.source_end = None;
+        self.doubt();
+    }
+
     /// Only logs that were found equal are reported as running. An earlier error says more, so it stays.
     fn doubt(&mut self) {
         if self.report.state == CopyState::Running {

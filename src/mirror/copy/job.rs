@@ -7,6 +7,7 @@ use corelog_base::{LeaderEpoch, Offset, TopicId};
 use corelog_client::{MirrorAppend, TopicPartition, Wanted};
 
 use super::link::Halt;
+use crate::rules::Compaction;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Job {
@@ -24,6 +25,8 @@ pub(super) struct TopicJob {
     pub(super) duty: Duty,
     /// On the way back, the promoted topic gets the reports too. This is its generation.
     pub(super) promoted_generation: Option<u32>,
+    /// The topic that the records come from has a role, so it may have been promoted.
+    pub(super) source_has_role: bool,
     /// None until the source's settings were asked for.
     pub(super) facts: Option<Result<Facts, Halt>>,
 }
@@ -40,8 +43,7 @@ pub(super) enum Duty {
 /// What follows from a topic's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Facts {
-    /// None unless the source compacts the topic.
-    pub(super) delete_retention: Option<Duration>,
+    pub(super) compaction: Compaction,
     /// What the mirror doesn't follow, for people.
     pub(super) remark: String,
 }
@@ -63,6 +65,7 @@ impl Job {
             source: self.topic.source,
             batches: Vec::new(),
             log_start: None,
+            progress: None,
             report: None,
             detail: None,
         }
@@ -75,6 +78,29 @@ impl Job {
             from,
             epoch: leader.epoch,
         }
+    }
+
+    /// Whether the records go from a promoted topic to its former source.
+    pub(super) fn is_way_back(&self) -> bool {
+        self.topic.promoted_generation.is_some()
+    }
+
+    /// The word for the cluster that the records come from. On the way back, both clusters show
+    /// the reports, and "source" would mean another cluster at each.
+    pub(super) fn sender(&self) -> &'static str {
+        if self.is_way_back() {
+            "primary"
+        } else {
+            "source"
+        }
+    }
+
+    /// The source's `delete.retention.ms`, if it is known to compact the topic.
+    pub(super) fn delete_retention(&self) -> Option<Duration> {
+        let compaction = self.topic.facts.as_ref()?.as_ref().ok()?.compaction;
+        compaction
+            .delete_retention
+            .filter(|_| compaction.is_enabled)
     }
 
     pub(super) fn remark(&self) -> &str {

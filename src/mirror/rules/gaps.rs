@@ -4,16 +4,29 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, TimestampMs};
+use corelog_base::{LeaderEpoch, Offset, ProducerEpoch};
 use corelog_client::{PartitionProducer, RawFetched};
 use corelog_record::{EndMarker, batches, filler, stamp};
 
-use super::history::lacks_records;
+use super::history::{first_header, lacks_records};
 use super::stop::Stop;
 
 const FILLER_OFFSETS_MAX: u32 = 1 << 31;
 /// The fillers for so many offsets take 4 MB.
 const PLAN_OFFSETS_MAX: i64 = 1 << 47;
+/// A filler is a batch header without records.
+const FILLER_BYTES: usize = 61;
+/// A request needs at most so many bytes for itself and one partition, beside the batches.
+pub(crate) const PART_OVERHEAD_BYTES: usize = 1 << 10;
+
+/// The settings by which the source removes a topic's tombstones.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Compaction {
+    /// `cleanup.policy` includes `compact` now. It may have done so earlier.
+    pub is_enabled: bool,
+    /// `delete.retention.ms`, if the source reports it.
+    pub delete_retention: Option<Duration>,
+}
 
 /// Where the mirror of one partition stands.
 #[derive(Clone, Default, Debug)]
@@ -23,13 +36,10 @@ pub struct Position {
     pub end: Offset,
     /// The mirror's producers at `end`. They are needed only if the source's log starts beyond it.
     pub producers: Vec<PartitionProducer>,
-    /// For how long the source may have had the offset `end`.
+    /// The time since the mirror last had all records of the source. `Duration::MAX` if it never had.
     pub lag: Duration,
-    /// The source's `delete.retention.ms`. None unless it compacts the topic.
-    pub delete_retention: Option<Duration>,
+    pub compaction: Compaction,
     pub follow_deletes: bool,
-    /// The timestamp of abort markers.
-    pub now: TimestampMs,
 }
 
 /// One append.
@@ -100,10 +110,49 @@ pub fn plan(at: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
 /// Why the partition must stop.
 pub fn plan_last_gap(at: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
     let mut plan = plan(at, fetched)?;
-    if fetched.batches.is_empty() && at.delete_retention.is_some() {
+    if fetched.batches.is_empty() && at.compaction.is_enabled {
         plan.fill(at, fetched, fetched.high_watermark)?;
     }
     Ok(plan)
+}
+
+/// Whether the source has deleted the batch that follows the mirror's `end`. A log that starts
+/// within that batch still delivers all of it.
+pub(crate) fn is_overtaken(end: Offset, fetched: &RawFetched) -> bool {
+    fetched.log_start > end
+        && first_header(&fetched.batches)
+            .is_none_or(|first| first.base_offset > end || first.is_filler())
+}
+
+/// Drops the last batches of an answer, so that those from `end` on fit into one request.
+///
+/// # Errors
+/// `BatchTooLarge` if the first of them doesn't fit.
+pub(crate) fn cut_to_fit(
+    fetched: &mut RawFetched,
+    end: Offset,
+    request_bytes_max: usize,
+) -> Result<(), Stop> {
+    let mut kept_bytes = 0;
+    let mut request_bytes = PART_OVERHEAD_BYTES;
+    for (header, batch) in batches(&fetched.batches).flatten() {
+        if header.next_offset() > end {
+            let is_first = request_bytes == PART_OVERHEAD_BYTES;
+            request_bytes += FILLER_BYTES + batch.len();
+            if request_bytes > request_bytes_max && is_first {
+                return Err(Stop::BatchTooLarge {
+                    offset: header.base_offset,
+                    request_bytes,
+                });
+            }
+            if request_bytes > request_bytes_max {
+                break;
+            }
+        }
+        kept_bytes += batch.len();
+    }
+    fetched.batches.truncate(kept_bytes);
+    Ok(())
 }
 
 impl Position {
@@ -114,7 +163,10 @@ impl Position {
     /// A missing tombstone or marker only harms records that the mirror has, and keeps.
     fn check_tombstones(&self, fetched: &RawFetched) -> Result<(), Stop> {
         let is_trimmed = self.follow_deletes && fetched.log_start >= self.end;
-        let is_late = self.delete_retention.is_some_and(|kept| self.lag > kept);
+        let is_late = self
+            .compaction
+            .delete_retention
+            .is_some_and(|kept| self.lag > kept);
         match is_late && self.log_start < self.end && !is_trimmed {
             true => Err(Stop::Tombstones(self.end)),
             false => Ok(()),
@@ -143,12 +195,15 @@ impl Plan {
                 "the gap before it is too large".to_owned(),
             ));
         }
-        at.check_tombstones(fetched)?;
+        // A gap above the log start shows compaction, even if the policy has changed since.
+        if at.compaction.is_enabled || upto > fetched.log_start {
+            at.check_tombstones(fetched)?;
+        }
         if self.end == at.end && fetched.log_start > at.end && !at.is_new() {
             self.skipped = Some(at.end..upto.min(fetched.log_start));
             self.abort_open_transactions(at);
             if self.end > upto {
-                return Err(Stop::OpenTransactions(at.end));
+                return Err(Stop::OpenTransactions(at.end..self.end));
             }
         }
         let mut fillers = BytesMut::new();
@@ -170,7 +225,11 @@ impl Plan {
                 committed: false,
                 coordinator_epoch: open.coordinator_epoch.max(0),
             };
-            let mut batch = marker.batch(open.producer, ProducerEpoch(open.epoch), at.now);
+            let mut batch = marker.batch(
+                open.producer,
+                ProducerEpoch(open.epoch),
+                open.last_timestamp,
+            );
             stamp(&mut batch, self.end, LeaderEpoch::UNKNOWN);
             self.push(batch.freeze());
             self.end = self.end.plus(1);

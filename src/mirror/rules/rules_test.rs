@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use corelog_base::{LeaderEpoch, MirrorStanding, Offset, ProducerId, TimestampMs};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, batches, filler, verify};
 
+use super::settings::changes;
 use super::*;
 
 fn batch(base: i64, count: usize) -> BytesMut {
@@ -33,7 +34,10 @@ fn at(end: i64) -> Position {
 
 fn compacted(end: i64, lag_seconds: u64) -> Position {
     Position {
-        delete_retention: Some(Duration::from_secs(10)),
+        compaction: Compaction {
+            is_enabled: true,
+            delete_retention: Some(Duration::from_secs(10)),
+        },
         lag: Duration::from_secs(lag_seconds),
         ..at(end)
     }
@@ -131,7 +135,30 @@ fn overtaken_transactions_are_aborted_within_the_gap() {
     check(&open, &answer(4..5, &[batch(3, 2)]), "r2");
     assert_eq!(
         plan(&open, &answer(4..4, &[])),
-        Err(Stop::OpenTransactions(Offset(3)))
+        Err(Stop::OpenTransactions(Offset(3)..Offset(5)))
+    );
+}
+
+#[test]
+fn a_purge_within_the_next_batch_has_not_overtaken_the_mirror() {
+    assert!(!is_overtaken(Offset(3), &answer(4..5, &[batch(3, 2)])));
+    assert!(is_overtaken(Offset(3), &answer(4..5, &[batch(4, 1)])));
+    assert!(is_overtaken(Offset(3), &answer(4..4, &[])));
+}
+
+#[test]
+fn a_request_takes_the_new_batches_that_fit() {
+    let whole = answer(
+        0..2002,
+        &[batch(0, 1000), batch(1000, 2), batch(1002, 1000)],
+    );
+    let mut fetched = whole.clone();
+    cut_to_fit(&mut fetched, Offset(1000), 2000).unwrap();
+    check(&at(1000), &fetched, "r2");
+    let stop = cut_to_fit(&mut whole.clone(), Offset(1002), 2000).unwrap_err();
+    assert!(
+        stop.to_string().contains("the batch at offset 1002"),
+        "{stop}"
     );
 }
 
@@ -143,6 +170,17 @@ fn a_compacted_gap_after_a_long_lag_stops() {
     check(&compacted(5, 11), &gap, "r1");
     assert_eq!(
         plan(&compacted(2, 11), &gap),
+        Err(Stop::Tombstones(Offset(2)))
+    );
+}
+
+#[test]
+fn a_gap_in_a_topic_that_is_no_longer_compacted_stops_unless_retention_made_it() {
+    let mut late = compacted(2, 11);
+    late.compaction.is_enabled = false;
+    check(&late, &answer(5..6, &[batch(5, 1)]), "f3 r1");
+    assert_eq!(
+        plan(&late, &answer(0..6, &[batch(5, 1)])),
         Err(Stop::Tombstones(Offset(2)))
     );
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use corelog_base::{CopyState, MirrorReport, MirrorStanding, MirrorTarget, Offset, Role, TopicId};
-use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, MirroredTopic};
+use corelog_client::MirroredTopic;
 
-use super::record::Record;
 use super::rules::*;
+use crate::comparison::divergence;
+use crate::record::Record;
 use crate::{Note, Step};
 
 fn record(role: Role, step: Step) -> Record {
@@ -30,54 +31,6 @@ fn record(role: Role, step: Step) -> Record {
         target,
     })
     .unwrap()
-}
-
-fn allow(topic: &str, principal: &str) -> Acl {
-    Acl {
-        permission: AclPermission::Allow,
-        ..denial(topic, principal)
-    }
-}
-
-fn fence(recorded: &[&str], acls: &[Acl]) -> Option<String> {
-    let mut record = record(Role::Mirror, Step::None);
-    record.note.fence = recorded.iter().map(|name| name.to_string()).collect();
-    record.note.has_fence = !recorded.is_empty();
-    let fence = fence_of(&record, &acls.iter().cloned().collect(), Some("mirror"));
-    Some(fence.ok()?.join(" "))
-}
-
-#[test]
-fn the_fence_denies_each_writer_but_the_mirror() {
-    let acls = [
-        allow("orders", "mirror"),
-        allow("ord", "other"),
-        Acl {
-            operation: AclOperation::Read,
-            ..allow("orders", "reader")
-        },
-        allow("orders", "a"),
-        allow("*", "a"),
-        Acl {
-            operation: AclOperation::All,
-            ..allow("*", "b")
-        },
-        Acl {
-            pattern: AclPattern::Prefixed,
-            ..allow("ord", "c")
-        },
-    ];
-    assert_eq!(fence(&[], &acls).unwrap(), "a b c");
-    assert_eq!(fence(&[], &acls[..3]), None);
-    assert_eq!(fence(&[], &[]), None);
-}
-
-#[test]
-fn the_fence_owns_only_the_denials_that_it_has_recorded() {
-    let acls = [allow("*", "a"), allow("*", "b"), denial("orders", "a")];
-    assert_eq!(fence(&[], &acls).unwrap(), "b");
-    assert_eq!(fence(&["a"], &acls).unwrap(), "a b");
-    assert_eq!(fence(&["gone"], &[]).unwrap(), "gone");
 }
 
 #[test]
@@ -126,23 +79,6 @@ fn reported(state: CopyState, lag_seconds: u64, age_seconds: u64) -> MirrorStand
         end: Offset(7),
         report: Some((report, Duration::from_secs(age_seconds))),
         ..MirrorStanding::default()
-    }
-}
-
-#[test]
-fn only_a_fresh_report_of_a_small_lag_counts() {
-    let mut ready = reported(CopyState::Running, 5, 1);
-    assert_eq!(unready(&ready), None);
-    assert!(unconfirmed(&ready).is_some());
-    ready.end = Offset(9);
-    assert_eq!(unconfirmed(&ready), None);
-    for standing in [
-        MirrorStanding::default(),
-        reported(CopyState::Running, 6, 1),
-        reported(CopyState::Running, 0, 30),
-        reported(CopyState::Stopped, 0, 1),
-    ] {
-        assert!(unready(&standing).is_some(), "{standing:?}");
     }
 }
 

@@ -119,6 +119,8 @@ cases! {
     0.. => [topic(Read, t.name)], { FetchRequest topics: fetched(t) }
     0.. => [cluster(ClusterAction), topic(Read, t.name)],
         { FetchRequest replica_id: 1, replica_state: of! { ReplicaState replica_id: 1 }, topics: fetched(t) }
+    0.. => [cluster(ClusterAction), topic(Read, t.name)],
+        { FetchRequest replica_id: -20_000, replica_state: of! { ReplicaState replica_id: -20_000 }, topics: fetched(t) }
     0.. => [topic(Describe, t.name)],
         { ListOffsetsRequest topics: one! { ListOffsetsTopic name: t.name, partitions: one! { ListOffsetsPartition timestamp: -1 } } }
     0.. => [topic(Describe, t.name)], { MetadataRequest topics: Some(one! { MetadataRequestTopic name: Some(t.name) }) }
@@ -257,4 +259,7 @@ cases! {
     0.. => [group(Read, "streaming")], { StreamsGroupTopologyDescriptionUpdateRequest group_id: "streaming" }
     0.. => [cluster(ClusterAction), topic(Write, t.name)], { MirrorAppendRequest holder: 1, parts: one! { MirrorAppendPart topic_id: t.id } }
     0.. => [cluster(Describe), topic(Describe, t.name)], { AlterMirrorRequest partitions: one! { MirrorPartition topic: t.name } }
+    0.. => [cluster(ClusterAction), group(Read, "offsets"), topic(Read, t.name)], { MirrorOffsetsRequest group_id: "offsets",
+        commits: one! { MirrorOffsetsCommit topic_id: t.id } }
+    0.. => [cluster(Describe), topic(DescribeConfigs, t.name)], { MirrorPairRequest topics: vec![t.name].into() }
 }
