@@ -31,7 +31,7 @@ class Takeover(Scenario):
     def steps(self):
         there = [self.start_clusters, self.fill_kafka, self.start_mirror, self.read_odd_logs, self.kill_on_the_way_there, self.compare]
         back = [self.promote, self.kill_on_the_way_back, self.fail_back, self.write_to_kafka, self.compare, self.check_groups]
-        return [*there, *back, self.fail_back_with_new_offsets]
+        return [*there, *back, self.fail_back_with_new_offsets, self.unfence_without_corelog]
 
     def fill_kafka(self):
         # At corelog, the application has only the ACLs that the mirror brings.
@@ -142,6 +142,16 @@ class Takeover(Scenario):
         left = [record.value for record in found if record.offset >= position]
         logs.assert_equal(f"the records from the group's new offset {position} on", [record.value for record in unread], left)
         until("the fence to go", lambda: "deny" not in self.kafka.administer("acl", "list").lower())
+
+    def unfence_without_corelog(self):
+        self.mirror.switch("promote", ORDERS, STATE)
+        assert "deny" in self.kafka.administer("acl", "list").lower(), "the promotion has set no fence"
+        for node in self.corelog.servers:
+            node.kill()
+        self.mirror.switch("unfence", ORDERS, STATE)
+        self.load.start(self.kafka)
+        self.load.advance()
+        self.load.stop()
 
     def kill_in_turn(self, leading, following, victims):
         """Kills the mirror, and then the groups' coordinator of each side in `victims`. The mirror must catch up each time."""
