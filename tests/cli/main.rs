@@ -25,6 +25,7 @@ mod lost;
 mod lost_state;
 mod members;
 mod metrics;
+mod mirror_access;
 mod mirror_comparison;
 mod mirror_empty_fetch;
 mod mirror_groups;

@@ -61,6 +61,8 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) 
     let no_acls = AclIndex::default();
     let acls = match &source.acls {
         _ if source.is_corelog => return,
+        // This failback expects records that others have written to the source.
+        _ if snapshot.switch.is_some_and(|flags| flags.new_offsets) => return,
         AclListing::Listed(acls) => acls,
         AclListing::NoAuthorizer => &no_acls,
         AclListing::Refused(_) => return,
@@ -110,6 +112,12 @@ fn denies_mirror(
             "the fence will deny Write to User:*, so only a super user can take records back";
         let remedy =
             "Allow Write to each producer by name instead, or stop them and add --no-fence.";
+        // Unlike the guess below, this holds for any principal, so accepting it can't help.
+        let severity = if severity == Severity::Blocking {
+            Severity::Fatal
+        } else {
+            severity
+        };
         return Some(finding(severity, message).with_remedy(remedy));
     }
     if source.acl_of_mirror(topic).is_some() {

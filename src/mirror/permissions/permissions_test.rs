@@ -167,10 +167,7 @@ fn a_fence_that_would_deny_the_mirror_is_refused() {
         check(&snapshot, &[(Blocking, "seems to be User:mirror, ")]);
     }
     let open = [MIRROR, APP, "allow * write topic orders"];
-    check(
-        &promotion(&open, &open),
-        &[(Blocking, "deny Write to User:*")],
-    );
+    check(&promotion(&open, &open), &[(Fatal, "deny Write to User:*")]);
 }
 
 #[test]

@@ -1,0 +1,219 @@
+//! The permissions of a switch, and the commands for when one of two clusters is lost.
+
+use super::failover::until_healthy;
+use super::founding::{Node, cluster};
+use super::mirror_setup::{Pair, ok, records};
+use super::secure_node::SecureNode;
+use super::until::{until, until_it, until_json};
+use super::*;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// Two clusters, of which the source has a record in the topic `t`.
+fn pair_with_a_record() -> Pair {
+    let pair = Pair::start();
+    until(&pair.source.address, &words("topic create t -p 1"));
+    ok(&pair.source, &words("produce t"), "a\n");
+    pair
+}
+
+/// The arguments of a subcommand of `mirror` that takes `--source`.
+fn with_source<'a>(line: &'a str, file: &'a str) -> Vec<&'a str> {
+    [vec!["mirror"], words(line), vec!["--source", file]].concat()
+}
+
+#[track_caller]
+fn switch(pair: &Pair, line: &str) {
+    let command = with_source(line, &pair.file);
+    until(
+        &pair.destination.address,
+        &[&command[..], &["--dry-run"]].concat(),
+    );
+    ok(
+        &pair.destination,
+        &[&command[..], &["--timeout", "120s"]].concat(),
+        "",
+    );
+}
+
+fn start_mirror(file: &str, destination: &Broker) -> Process {
+    let mut command = Command::new(BINARY);
+    command
+        .args(with_source("run --topics *", file))
+        .args(["-b", &destination.address]);
+    command.spawn().unwrap().into()
+}
+
+#[track_caller]
+fn await_values(address: &str, topic: &str, expected: &str) {
+    until_it(
+        address,
+        &["consume", topic, "-e", "-f", "%v"],
+        |(_, out, _)| out.trim() == expected,
+    );
+}
+
+#[test]
+fn a_way_back_ends_without_the_source_and_a_new_standby_takes_over() {
+    let mut old = pair_with_a_record();
+    let mirror = old.mirror(&["--topics", "t"]);
+    switch(&old, "promote t --reverse");
+    drop(mirror);
+    assert!(old.source.stop());
+    ok(&old.destination, &words("produce t"), "b\n");
+
+    let new = Pair::of(old.destination, Broker::start());
+    let _mirror = new.mirror(&["--topics", "t"]);
+    let promote = with_source("promote t --reverse --dry-run", &new.file);
+    until_it(&new.destination.address, &promote, |(code, _, error)| {
+        *code == 1 && error.contains("end-reverse")
+    });
+    for line in ["mirror end-reverse t --dry-run", "mirror end-reverse t"] {
+        let plan = ok(&new.source, &words(line), "");
+        assert!(plan.contains("may lack offsets 1 to 1"), "{plan}");
+    }
+    assert!(ok(&new.source, &words("mirror end-reverse t"), "").contains("has no way back"));
+    until_json(&new.source.address, &words("mirror status"), |status| {
+        status["topics"][0]["state"] == "idle"
+    });
+    switch(&new, "promote t --reverse");
+    ok(&new.destination, &words("produce t"), "c\n");
+    await_values(&new.source.address, "t", "abc");
+}
+
+#[test]
+fn records_that_went_back_are_not_stranded_once_the_way_back_has_ended() {
+    let pair = pair_with_a_record();
+    let mirror = pair.mirror(&["--topics", "t"]);
+    switch(&pair, "promote t --reverse");
+    ok(&pair.destination, &words("produce t"), "b\n");
+    await_values(&pair.source.address, "t", "ab");
+    ok(&pair.destination, &words("mirror end-reverse t"), "");
+    let (code, _, error) = pair
+        .destination
+        .run(&with_source("promote t --reverse", &pair.file), "");
+    assert!(
+        code == 1 && error.contains("was ended") && !error.contains("stranded"),
+        "{error}"
+    );
+    // By the time a new process has mirrored another topic, it has looked at this one too.
+    drop(mirror);
+    ok(&pair.source, &words("topic create u -p 1"), "");
+    let mirror = pair.mirror(&["--topics", "t,u"]);
+    pair.until_status("u", |row| row["state"] == "running");
+    assert!(
+        !mirror.log().contains("only at the source"),
+        "{}",
+        mirror.log()
+    );
+    ok(&pair.source, &words("topic delete t"), "");
+    switch(&pair, "promote t --reverse");
+    await_values(&pair.source.address, "t", "ab");
+}
+
+#[test]
+fn a_fence_is_lifted_while_the_destination_is_down() {
+    let mut pair = pair_with_a_record();
+    let mirror = pair.mirror(&["--topics", "t"]);
+    switch(&pair, "promote t");
+    drop(mirror);
+    ok(&pair.destination, &words("produce t"), "b\n");
+    assert!(pair.destination.stop());
+    for (line, expected, said) in [
+        ("unfence t typo", 1, "'typo' matches no topic"),
+        ("unfence t --dry-run", 0, "Nothing was changed"),
+        ("unfence t", 0, "its fence is lifted"),
+        ("unfence t", 0, "has no fence"),
+    ] {
+        let (code, out, error) = pair.destination.run(&with_source(line, &pair.file), "");
+        assert!(
+            code == expected && format!("{out}{error}").contains(said),
+            "{line}: {out}{error}"
+        );
+    }
+    ok(&pair.source, &words("produce t"), "x\n");
+    pair.destination.process = serve(pair.destination.dir.path(), &pair.destination.address, &[]);
+    switch(&pair, "failback t --new-offsets");
+    await_values(&pair.source.address, "t", "axb");
+}
+
+#[test]
+fn a_standby_follows_a_recovered_source_unless_that_has_lost_records() {
+    let (mut nodes, join, brokers) = cluster(3);
+    let standby = Broker::start();
+    let dir = scratch();
+    let file = format!("{}/source.properties", dir.path().display());
+    fs::write(&file, format!("bootstrap.servers={brokers}\n")).unwrap();
+    let produce =
+        |address: &str, topic, value| assert_eq!(run(address, &["produce", topic], value).0, 0);
+    let survivor = nodes[0].kafka();
+    for topic in ["kept", "cut"] {
+        until(&brokers, &["topic", "create", topic, "-p", "1"]);
+    }
+    until_healthy(&brokers);
+    produce(&brokers, "kept", "a\n");
+    produce(&brokers, "cut", "a\n");
+    let mirror = start_mirror(&file, &standby);
+    await_values(&standby.address, "kept", "a");
+    let others = Vec::from_iter(nodes[1..].iter().map(|node| node.identity().1.to_string()));
+    until_healthy(&brokers);
+    nodes[0].kill();
+    produce(&brokers, "cut", "b\n");
+    await_values(&standby.address, "cut", "ab");
+    drop(mirror);
+    nodes[1..].iter_mut().for_each(Node::kill);
+    let mut recover = Command::new(BINARY);
+    recover
+        .args(["log", "recover", "--lost", &others.join(",")])
+        .arg(nodes[0].data());
+    assert!(recover.output().unwrap().status.success());
+    nodes[0].join(&join);
+    await_values(&survivor, "kept", "a");
+
+    let refuses = |line, why| {
+        let (code, _, error) = standby.run(&with_source(line, &file), "");
+        assert!(code == 1 && error.contains(why), "{line}: {error}");
+    };
+    refuses("promote kept", "reattach");
+    refuses("reattach *", "the source has lost offsets 1 to 1");
+    produce(&survivor, "cut", "x\n");
+    refuses("reattach cut", "has records that the source lacks");
+    let reattach = with_source("reattach kept", &file);
+    ok(&standby, &reattach, "");
+    assert!(ok(&standby, &reattach, "").contains("attached already"));
+    let _mirror = start_mirror(&file, &standby);
+    produce(&survivor, "kept", "c\n");
+    await_values(&standby.address, "kept", "ac");
+    assert_eq!(records(&standby, "cut"), ["0/0 a", "0/1 b"]);
+}
+
+#[test]
+fn a_dry_run_names_the_permissions_that_a_switch_and_its_way_back_lack() {
+    let source = SecureNode::start(&[]);
+    let destination = Broker::start();
+    source.ok("topic create t -p 1");
+    source.create_user("mirror");
+    source.ok("acl allow mirror --operation read,describe-configs --topic t");
+    source.ok("acl allow mirror --operation describe --cluster");
+    let file = source.path("mirror.java").display().to_string();
+    let _mirror = start_mirror(&file, &destination);
+    until(
+        &destination.address,
+        &with_source("promote t --no-fence --dry-run", &file),
+    );
+    let promote = with_source("promote t --reverse", &file);
+    for (missing, acl) in [
+        ("Alter on the cluster", "alter --cluster"),
+        ("Write on the topic", "write --topic t"),
+        ("ClusterAction on the cluster", "cluster-action --cluster"),
+    ] {
+        let (code, out, error) = destination.run(&[&promote[..], &["--dry-run"]].concat(), "");
+        assert!(code == 1 && error.contains(missing), "{out}{error}");
+        source.ok(&format!("acl allow mirror --operation {acl}"));
+    }
+    ok(&destination, &promote, "");
+    ok(&destination, &words("produce t"), "back\n");
+    source.until("consume t -e", |(_, out, _)| out.contains("back"));
+}
