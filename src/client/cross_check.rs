@@ -10,7 +10,7 @@ use std::time::Duration;
 use corelog_base::{LeaderEpoch, NodeId, PartitionIndex};
 use tokio::time::{Instant, timeout_at};
 
-use crate::client::{ask, first_of};
+use crate::metadata_request::{ask, first_of};
 use crate::pool::Pool;
 use crate::{Broker, Client, Connection, Metadata, PartitionMetadata, TopicFilter};
 

@@ -33,6 +33,7 @@ mod health;
 mod lane;
 mod log_dirs;
 mod metadata;
+mod metadata_request;
 mod mirror;
 mod mirror_offsets;
 mod mirror_pair;

@@ -9,9 +9,9 @@ use corelog_record::{BatchHeader, batches};
 use corelog_wire::kafka::{ErrorCode, FetchResponse, PartitionData};
 
 use crate::backoff::Backoff;
-use crate::client::ask;
 use crate::error::check;
 use crate::fetch::{FetchLimits, Wanted, fetch_request};
+use crate::metadata_request::ask;
 use crate::routed::{LeaderCall, Outcome, ask_leaders, leader};
 use crate::{
     Client, Connection, Error, Isolation, Kind, Metadata, Reply, TopicFilter, TopicPartition,

@@ -34,6 +34,7 @@ mod mirror_pair;
 mod mirror_run;
 mod mirror_setup;
 mod mirror_switch;
+mod mirror_tombstones;
 mod moving;
 mod nearest;
 mod owners;

@@ -6,10 +6,10 @@ use super::failover::until_healthy;
 use super::founding::cluster;
 use super::mirror_setup::{Pair, offsets, ok, records};
 use super::secure_node::SecureNode;
-use super::until::{until, until_it, until_json};
+use super::until::{until, until_json};
 use super::*;
 
-const ALL: &[&str] = &["--topics", "*"];
+pub(super) const ALL: &[&str] = &["--topics", "*"];
 
 /// The source has the topic `t`, with one batch per input.
 fn pair_with(inputs: &[&str]) -> Pair {
@@ -33,12 +33,12 @@ fn trim(pair: &Pair, offset: &str) {
     );
 }
 
-fn restart(broker: &mut Broker) {
+pub(super) fn restart(broker: &mut Broker) {
     broker.process = serve(broker.dir.path(), &broker.address, &[]);
 }
 
 /// Copies the data directory of a node that has stopped.
-fn back_up(broker: &Broker) -> TempDir {
+pub(super) fn back_up(broker: &Broker) -> TempDir {
     let backup = scratch();
     let copied = Command::new("cp")
         .arg("-aT")
@@ -49,12 +49,12 @@ fn back_up(broker: &Broker) -> TempDir {
 }
 
 #[track_caller]
-fn command(broker: &Broker, line: &str) {
+pub(super) fn command(broker: &Broker, line: &str) {
     ok(broker, &Vec::from_iter(line.split(' ')), "");
 }
 
 #[track_caller]
-fn until_state(pair: &Pair, state: &str, says: &str) {
+pub(super) fn until_state(pair: &Pair, state: &str, says: &str) {
     pair.until_status("t", |row| {
         row["state"] == state && row["message"].to_string().contains(says)
     });
@@ -324,93 +324,6 @@ fn an_outage_is_waited_out_and_a_truncation_that_has_grown_back_stops() {
     mirror.process.signal("CONT");
     until_state(&pair, "stopped", "other records at offset 1");
     assert_eq!(records(&pair.destination, "t"), ["0/0 a", "0/1 b"]);
-}
-
-/// The source has the topic `t` with the key `gone`. Both nodes remove tombstones quickly.
-fn compacted_pair(delete_retention_ms: u32) -> Pair {
-    let start = || Broker::start_with(&["--set", "broker.log.cleaner.backoff.ms=100"]);
-    let pair = Pair::of(start(), start());
-    let create = format!(
-        "topic create t -p 1 -c cleanup.policy=compact -c max.compaction.lag.ms=100 \
-         -c segment.ms=100 -c delete.retention.ms={delete_retention_ms}"
-    );
-    command(&pair.source, &create);
-    ok(&pair.source, &["produce", "t", "-k", "gone"], "a\n");
-    pair
-}
-
-/// Deletes the key `gone`, and waits until compaction has removed its tombstone.
-fn delete_key(broker: &Broker) {
-    ok(broker, &["produce", "t", "-k", "gone", "-Z"], "\n");
-    until_it(
-        &broker.address,
-        &["consume", "t", "-e", "-f", "%k\\n"],
-        |(code, out, _)| {
-            // New records bring the cleaner back.
-            ok(broker, &["produce", "t", "-k", "stays"], "b\n");
-            *code == 0 && !out.contains("gone")
-        },
-    );
-}
-
-#[test]
-fn a_pause_beyond_the_retention_of_tombstones_stops() {
-    let pair = compacted_pair(100);
-    let mirror = pair.mirror(ALL);
-    pair.until_equal("t");
-    drop(mirror);
-    delete_key(&pair.source);
-    // A longer retention doesn't bring the tombstone back.
-    command(
-        &pair.source,
-        "topic alter t --set delete.retention.ms=86400000",
-    );
-    let mirror = pair.mirror(ALL);
-    until_state(&pair, "stopped", "raise delete.retention.ms");
-    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
-
-    // By now, both clusters have the longer retention.
-    drop(mirror);
-    pair.mirror(ALL).until_it_says("is stopped");
-    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
-}
-
-#[test]
-fn a_standby_that_was_restored_from_before_a_removed_tombstone_stops() {
-    let mut pair = compacted_pair(4000);
-    let _mirror = pair.mirror(ALL);
-    pair.until_equal("t");
-    assert!(pair.destination.stop());
-    let backup = back_up(&pair.destination);
-    restart(&mut pair.destination);
-    ok(&pair.source, &["produce", "t", "-k", "other"], "c\n");
-    pair.until_equal("t");
-    delete_key(&pair.source);
-    assert!(pair.destination.stop());
-    pair.destination.dir = backup;
-    restart(&mut pair.destination);
-    until_state(&pair, "stopped", "delete.retention.ms");
-}
-
-#[test]
-fn an_old_primary_that_returns_too_late_stops_and_the_new_one_keeps_its_topic() {
-    let pair = compacted_pair(1000);
-    let primary = &pair.destination;
-    let _mirror = pair.mirror(ALL);
-    pair.until_equal("t");
-    command(primary, "mirror failover t --yes");
-    delete_key(primary);
-    let promote = ["mirror", "promote", "t", "--source", &pair.file];
-    until(
-        &primary.address,
-        &[&promote[..], &["--reverse", "--yes"]].concat(),
-    );
-    until_state(&pair, "stopped", "Keep the topic at cluster");
-    let (_, health, _) = until_it(&primary.address, &["cluster", "health"], |(_, out, _)| {
-        out.contains("Keep the topic at cluster")
-    });
-    assert!(!health.contains("delete the mirrored topic"), "{health}");
-    assert_eq!(records(&pair.source, "t"), ["0/0 a"]);
 }
 
 #[test]

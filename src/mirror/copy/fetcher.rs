@@ -156,12 +156,8 @@ pub(super) async fn serve(
             && asked.iter().zip(&outcomes).any(
                 |((want, _), outcome)| matches!(outcome, Some(Ok(raw)) if is_unserved(want, raw)),
             );
-        let bytes: usize = outcomes
-            .iter()
-            .flatten()
-            .flatten()
-            .map(|raw| raw.batches.len())
-            .sum();
+        let fetched = outcomes.iter().flatten().flatten();
+        let bytes: usize = fetched.map(|raw| raw.batches.len()).sum();
         if bytes == 0 {
             asked = hand_out(&side, asked, outcomes, order[0], started, None);
             // A broker may answer at once although it has nothing.

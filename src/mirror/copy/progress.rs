@@ -351,7 +351,7 @@ impl Progress {
             Some(stall) if !stall.is_queued && now - stall.since > STALL_MAX => (
                 MirrorCause::NoProgress,
                 format!(
-                    "the mirror is behind, and makes no progress at offset {end}. A slow remote \
+                    "the mirror lags, and makes no progress at offset {end}. A slow remote \
                      tier, a quota or a low --rate can cause that"
                 ),
             ),

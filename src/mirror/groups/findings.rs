@@ -152,46 +152,18 @@ fn of_state(
     round: &RoundContext,
 ) -> Option<Finding> {
     let (from, to) = (round.sides.from.name, round.sides.to.name);
-    let offset = |view: &GroupView| view.offsets.commits.get(at).map(|(offset, _)| offset.0);
-    let text = |view| offset(view).map_or("no offset".to_owned(), |offset| offset.to_string());
-    let both = format!(
-        "{at} has {} at the {from} and {} at the {to}",
-        text(&group.sender),
-        text(&group.receiver)
-    );
-    let order = if offset(&group.receiver) > offset(&group.sender) {
-        "higher"
-    } else {
-        "lower"
-    };
-    let delete = if group.kind == GroupKind::Share {
-        "delete"
-    } else {
-        "offset-delete"
-    };
-    let choose = format!(
-        "It keeps its offsets at the {to}. If those of the {from} are right, run 'corelog group {delete}' at the {to}: the mirror then follows the {from} again."
-    );
+    let (both, order) = describe_offsets(group, at, round);
+    let choose = advise_choice(group, round);
+    let topic = &at.topic;
+    let has_readers = group.receiver.members.topics().any(|read| *read == *topic);
     let (severity, why, remedy) = match state {
         OffsetState::Equal => return None,
-        // The failure is the finding. If that is accepted, nothing is left to wait for.
-        OffsetState::Pending if group.failure.is_some() => return None,
-        OffsetState::Moved
-            if group
-                .receiver
-                .members
-                .topics()
-                .any(|topic| *topic == at.topic) =>
-        {
-            (
-                Severity::Warning,
-                format!(
-                    "it has moved: it has members at the {to} that read '{}'",
-                    at.topic
-                ),
-                "It keeps its offsets there.".to_owned(),
-            )
-        }
+        OffsetState::Pending => return of_pending_offset(group, at, round),
+        OffsetState::Moved if has_readers => (
+            Severity::Warning,
+            format!("it has moved: it has members at the {to} that read '{topic}'"),
+            "It keeps its offsets there.".to_owned(),
+        ),
         OffsetState::Moved => (
             Severity::Warning,
             format!("it has moved, and its offsets are {order} at the {to}: {both}"),
@@ -203,16 +175,6 @@ fn of_state(
                 "its offsets are {order} at the {to}, and their author is unknown: it has moved, or was reset at the {from}. {both}"
             ),
             choose,
-        ),
-        OffsetState::Pending if group.is_locked_by_members() => (
-            Severity::Blocking,
-            format!("the {to} takes no offsets while the group has members there: {both}"),
-            format!("Stop its consumers at the {to} until the offsets have arrived."),
-        ),
-        OffsetState::Pending => (
-            Severity::Pending,
-            format!("its offsets have not reached the {to} yet: {both}"),
-            "'corelog mirror run' and a planned switch carry them over.".to_owned(),
         ),
         OffsetState::Unstable => (
             Severity::Pending,
@@ -240,6 +202,65 @@ fn of_state(
         ),
     };
     Some(Finding::new(severity, why, remedy).at(at))
+}
+
+/// The finding for an offset that the mirror has yet to write.
+fn of_pending_offset(group: &Group, at: &TopicPartition, round: &RoundContext) -> Option<Finding> {
+    // The failure is the finding. If that is accepted, nothing is left to wait for.
+    if group.failure.is_some() {
+        return None;
+    }
+    let to = round.sides.to.name;
+    let (both, _) = describe_offsets(group, at, round);
+    let finding = if group.is_locked_by_members() {
+        Finding::new(
+            Severity::Blocking,
+            format!("the {to} takes no offsets while the group has members there: {both}"),
+            format!("Stop its consumers at the {to} until the offsets have arrived."),
+        )
+    } else {
+        Finding::new(
+            Severity::Pending,
+            format!("its offsets have not reached the {to} yet: {both}"),
+            "'corelog mirror run' and a planned switch carry them over.".to_owned(),
+        )
+    };
+    Some(finding.at(at))
+}
+
+/// Both offsets of a partition in words, and whether the receiver's is "higher" or "lower".
+fn describe_offsets(
+    group: &Group,
+    at: &TopicPartition,
+    round: &RoundContext,
+) -> (String, &'static str) {
+    let (from, to) = (round.sides.from.name, round.sides.to.name);
+    let offset = |view: &GroupView| view.offsets.commits.get(at).map(|(offset, _)| offset.0);
+    let text = |view| offset(view).map_or("no offset".to_owned(), |offset| offset.to_string());
+    let both = format!(
+        "{at} has {} at the {from} and {} at the {to}",
+        text(&group.sender),
+        text(&group.receiver)
+    );
+    let order = if offset(&group.receiver) > offset(&group.sender) {
+        "higher"
+    } else {
+        "lower"
+    };
+    (both, order)
+}
+
+/// The remedy for a group whose offsets the mirror leaves alone.
+fn advise_choice(group: &Group, round: &RoundContext) -> String {
+    let (from, to) = (round.sides.from.name, round.sides.to.name);
+    let delete = if group.kind == GroupKind::Share {
+        "delete"
+    } else {
+        "offset-delete"
+    };
+    format!(
+        "It keeps its offsets at the {to}. If those of the {from} are right, run 'corelog group {delete}' at the {to}: the mirror then follows the {from} again."
+    )
 }
 
 fn of_lost_records(group: &Group, round: &RoundContext, lost: &LostRanges) -> Option<Finding> {

@@ -131,9 +131,11 @@ async fn missing_users(
         }
     }
     let missing = users[0].difference(&users[1]);
-    // Without ACLs for these topics, any user may be one of their applications.
+    // Unless ACLs name the topics' users, any user may be one of their applications.
     let missing = missing.filter(|user| {
-        principals.is_empty() || principals.contains(format!("User:{user}").as_str())
+        principals.is_empty()
+            || principals.contains("User:*")
+            || principals.contains(format!("User:{user}").as_str())
     });
     let warning = |user| {
         finding(

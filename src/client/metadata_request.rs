@@ -1,0 +1,57 @@
+//! Requests metadata on one connection, and races such requests.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use corelog_wire::kafka::{MetadataRequest, MetadataRequestTopic};
+
+use crate::error::check;
+use crate::{Connection, Error, Metadata, TopicFilter};
+
+/// Waits for the first that is done, and takes it out.
+pub(crate) async fn first_of<F: Future>(tries: &mut Vec<Pin<Box<F>>>) -> F::Output {
+    poll_fn(|context| {
+        for at in 0..tries.len() {
+            if let Poll::Ready(done) = tries[at].as_mut().poll(context) {
+                drop(tries.swap_remove(at));
+                return Poll::Ready(done);
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+pub(crate) async fn ask(
+    connection: &Connection,
+    filter: TopicFilter<'_>,
+) -> Result<Metadata, Error> {
+    let names: Option<&[&str]> = match filter {
+        TopicFilter::None => Some(&[]),
+        TopicFilter::All => None,
+        TopicFilter::Named(names) | TopicFilter::OrCreate(names) => Some(names),
+    };
+    let request = MetadataRequest {
+        topics: names.map(|names| names.iter().map(|name| named(name)).collect()),
+        allow_auto_topic_creation: matches!(filter, TopicFilter::OrCreate(_)),
+        ..Default::default()
+    };
+    // From version 1 on an empty list means no topics, and null means all.
+    let reply = connection
+        .call(1..=i16::MAX, &request, Duration::ZERO)
+        .await?;
+    let response = reply.read::<corelog_wire::kafka::MetadataResponse<'_>>()?;
+    check(response.error_code, None, || {
+        format!("ask {} for metadata", connection.address())
+    })?;
+    Ok(Metadata::of(&response))
+}
+
+fn named(name: &str) -> MetadataRequestTopic<'_> {
+    MetadataRequestTopic {
+        name: Some(name),
+        ..Default::default()
+    }
+}
