@@ -5,7 +5,7 @@ use corelog_front::{ApiId, api_name};
 use super::KAFKA_APIS;
 
 /// Number, first and last version of what clients are told.
-const PROMISED: [(i16, i16, i16); 67] = [
+const PROMISED: [(i16, i16, i16); 68] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
