@@ -175,6 +175,12 @@ impl<'a> SettingsRound<'a> {
         let count = self.from.partition_count(&topic.name, topic.target.source);
         if let Some(count) = count.filter(|count| count.unsigned_abs() > topic.partitions) {
             let client = &self.engine.to.side.client;
+            // This round may have waited for a lost source, and a failover may have come meanwhile.
+            let is_mirror =
+                |now: &MirroredTopic| now.id == topic.id && now.target.role == Role::Mirror;
+            if !client.mirrored_topics().await?.iter().any(is_mirror) {
+                return Ok(());
+            }
             client.create_partitions(&topic.name, count, false).await?;
             tracing::info!("topic '{}' now has {count} partitions", topic.name);
         }
