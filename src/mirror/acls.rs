@@ -258,7 +258,12 @@ impl Listings {
         let mut moved = BTreeSet::new();
         for resource in topics.chain(groups) {
             for operation in [AclOperation::Read, AclOperation::Write] {
-                moved.extend(resource.grants(operation).map(|acl| acl.principal.clone()));
+                // A grant for all groups, or for all users, doesn't tell whose members these are.
+                let grants = resource.grants(operation).filter(|acl| {
+                    acl.resource != AclResource::Group
+                        || (acl.name != "*" && acl.principal != EVERYONE)
+                });
+                moved.extend(grants.map(|acl| acl.principal.clone()));
             }
         }
         moved

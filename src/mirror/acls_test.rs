@@ -129,3 +129,12 @@ fn a_moved_application_gets_no_deny_and_no_allow_that_the_deny_limits() {
     let plan = plan_after(&source, &app, Role::Writable, &[]);
     assert_eq!((plan.add, plan.withheld), (Vec::new(), added));
 }
+
+#[test]
+fn the_members_of_a_group_do_not_protect_a_user_that_may_read_all_groups() {
+    let revoked = acls("allow gone read topic t; allow gone read group *");
+    assert_eq!(
+        plan_after(&[], &revoked, Role::Mirror, &["g"]).remove,
+        revoked
+    );
+}

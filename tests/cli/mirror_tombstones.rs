@@ -34,7 +34,7 @@ fn delete_key(broker: &Broker) {
 
 #[test]
 fn a_pause_beyond_the_retention_of_tombstones_stops() {
-    let pair = compacted_pair(100);
+    let mut pair = compacted_pair(100);
     let mirror = pair.mirror(ALL);
     pair.until_equal("t");
     drop(mirror);
@@ -48,8 +48,10 @@ fn a_pause_beyond_the_retention_of_tombstones_stops() {
     until_state(&pair, "stopped", "raise delete.retention.ms");
     assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
 
-    // By now, both clusters have the longer retention.
+    // Neither the process nor the leader remembers the stop.
     drop(mirror);
+    assert!(pair.destination.stop());
+    restart(&mut pair.destination);
     pair.mirror(ALL).until_it_says("is stopped");
     assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
 }

@@ -26,7 +26,7 @@ pub(crate) struct Engine {
     pub(super) from: Brokers,
     pub(super) to: Brokers,
     pub(super) follow_deletes: bool,
-    started: Instant,
+    pub(super) started: Instant,
 }
 
 /// The links to one cluster. Each method takes the address of the partition's leader, so that a broker that hangs holds up

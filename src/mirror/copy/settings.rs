@@ -1,9 +1,10 @@
 //! Follows the settings and partition counts of the topics that one direction serves.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use corelog_base::Role;
-use corelog_client::{Error, MirroredTopic, TopicFilter};
+use corelog_base::{LastLevel, PartitionIndex, Role};
+use corelog_client::{Error, MirroredTopic, TopicFilter, TopicPartition};
 use corelog_wire::kafka::ErrorCode;
 
 use super::engine::{Engine, Side};
@@ -12,6 +13,9 @@ use super::view::View;
 use crate::pair::settings::{SettingsWrites, TopicSettings, read_values, read_with_source};
 use crate::rules::settings::{self as rules, Alignment};
 use crate::{Note, Step};
+
+/// A partition that keeps up reports its level every 3 s, with a lag of a few seconds at most.
+const LEVEL_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// An error, with the cluster that it came from.
 pub(super) type SideError<'a> = (&'a Side, Error);
@@ -42,6 +46,8 @@ impl<'a> SettingsRound<'a> {
         let mut ours = read_with_source(&to.client, &names)
             .await
             .map_err(|error| (to, error))?;
+        self.postpone_raised_delete_retentions(topics, &mut theirs, &ours)
+            .await;
         let mut all = BTreeMap::new();
         let mut due = Vec::new();
         for &topic in topics {
@@ -134,17 +140,58 @@ impl<'a> SettingsRound<'a> {
         Ok(())
     }
 
+    /// Hides a raised `delete.retention.ms` until the mirror has caught up. The followed value is the
+    /// only stored evidence of how early the source has removed tombstones.
+    async fn postpone_raised_delete_retentions(
+        &self,
+        topics: &[&MirroredTopic],
+        theirs: &mut BTreeMap<String, Result<TopicSettings, Error>>,
+        ours: &BTreeMap<String, Result<TopicSettings, Error>>,
+    ) {
+        let mut raised = BTreeMap::new();
+        let mut partitions = Vec::new();
+        for topic in topics {
+            if let Some(Ok(theirs)) = theirs.get(&topic.name)
+                && let Some(Ok(ours)) = ours.get(&topic.name)
+                && let Some(followed) = followed_delete_retention(ours)
+                && rules::compaction(&theirs.values).delete_retention > Some(followed)
+            {
+                raised.insert(&topic.name, followed);
+                let indexes =
+                    (0..topic.partitions).map(|index| PartitionIndex(index.cast_signed()));
+                partitions.extend(indexes.map(|index| TopicPartition::new(&topic.name, index)));
+            }
+        }
+        if partitions.is_empty() {
+            return;
+        }
+        let age_max = LEVEL_AGE_MAX.min(self.engine.started.elapsed());
+        let client = &self.engine.to.side.client;
+        for (at, standing) in client.mirror_standings(&partitions).await {
+            let has_caught_up = standing.is_ok_and(|standing| match standing.last_level {
+                LastLevel::Unknown => true,
+                LastLevel::Never => false,
+                LastLevel::Ago(age) => age < age_max,
+            });
+            if !has_caught_up
+                && let Some(followed) = raised.get(&at.topic)
+                && let Some(Ok(theirs)) = theirs.get_mut(&at.topic)
+            {
+                let value = followed.as_millis().to_string();
+                theirs
+                    .values
+                    .insert("delete.retention.ms".to_owned(), value);
+            }
+        }
+    }
+
     fn judge(&self, mut theirs: TopicSettings, ours: &TopicSettings) -> (Facts, Alignment) {
         let mut facts = Facts {
             compaction: rules::compaction(&theirs.values),
             remark: String::new(),
         };
         // The source may have raised its value while no process ran. The mirror has the old one.
-        let mut last_seen = ours.values.clone();
-        for (key, setting) in ours.of_source.iter().flatten() {
-            last_seen.insert(key.clone(), setting.value.clone());
-        }
-        if let Some(followed) = rules::compaction(&last_seen).delete_retention {
+        if let Some(followed) = followed_delete_retention(ours) {
             let kept = &mut facts.compaction.delete_retention;
             *kept = kept.map(|kept| kept.min(followed));
         }
@@ -207,6 +254,15 @@ impl<'a> SettingsRound<'a> {
         });
         Ok(recreated.map(|(topic, _)| topic.name.clone()).collect())
     }
+}
+
+/// The source's `delete.retention.ms`, as the mirror has last stored it.
+fn followed_delete_retention(ours: &TopicSettings) -> Option<Duration> {
+    let mut last_seen = ours.values.clone();
+    for (key, setting) in ours.of_source.iter().flatten() {
+        last_seen.insert(key.clone(), setting.value.clone());
+    }
+    rules::compaction(&last_seen).delete_retention
 }
 
 fn add_remark(facts: &mut Facts, remark: &str) {
