@@ -289,6 +289,9 @@ impl Operator {
             return accept_offer(line, accept);
         }
         let follows_failover = self.counts.failovers > 0 && pair.standby() == Some(Side::Source);
+        if follows_failover && line.contains("its commit at the source was not mirrored") {
+            return accept_offer(line, accept);
+        }
         let Some(name) = TOPICS
             .into_iter()
             .find(|name| follows_failover && line.contains(name))
