@@ -28,6 +28,11 @@ impl Anomaly {
             (Some(DifferenceKind::Groups), DifferenceKind::Groups) => {
                 difference.group.as_deref() == self.group
             }
+            (Some(DifferenceKind::Settings), DifferenceKind::Settings) => {
+                // The second word of the text is the setting's name.
+                let setting = self.text.split(' ').nth(1);
+                names_topic && setting.is_some_and(|name| difference.message.contains(name))
+            }
             (Some(kind), named) => kind == named && names_topic,
         }
     }
@@ -153,7 +158,8 @@ fn record_anomaly(
     );
     let owed = expected.records.range(expected.start..);
     for (offset, record) in owed.take_while(|(offset, _)| **offset < seen.last_stable) {
-        let is_expired = *offset < seen.start && Some(record.timestamp) <= topic.expired_until;
+        // Where retention has overtaken the mirror, expired records are missing above its log start.
+        let is_expired = Some(record.timestamp) <= topic.expired_until;
         let is_replaced = topic.was_compacted && last_by_key[&record.key] > *offset;
         match by_offset.get(offset) {
             Some(found) if *found != record => {

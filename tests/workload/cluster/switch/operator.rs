@@ -58,7 +58,10 @@ impl Operator {
         let is_accepted = |anomaly: &Anomaly| {
             let mut named = output.differences.iter();
             named.any(|difference| {
-                difference.severity == Severity::Blocking && anomaly.is_named_by(difference)
+                // A safeguard that a failover has kept is not copied back, and needs no flag.
+                let is_safeguard = difference.message.contains("from its time as a standby");
+                (difference.severity == Severity::Blocking || is_safeguard)
+                    && anomaly.is_named_by(difference)
             })
         };
         self.move_clients(switch, is_accepted).await;
