@@ -75,7 +75,12 @@ impl MirrorCommands {
     ) -> Task<Result<(), String>> {
         self.process(rt, async move |commands, dialer| {
             let print = |plan: Plan| {
-                output.with(|output| output.differences.extend(plan.differences.clone()));
+                output.with(|output| {
+                    output.differences.extend(plan.differences.clone());
+                    output
+                        .lines
+                        .extend(plan.lines.iter().map(ToString::to_string));
+                });
                 plan
             };
             let patterns = &commands.patterns;

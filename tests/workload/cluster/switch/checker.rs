@@ -37,7 +37,7 @@ impl Anomaly {
         }
     }
 
-    fn new(kind: Option<DifferenceKind>, topic: &str, text: String) -> Self {
+    pub(super) fn new(kind: Option<DifferenceKind>, topic: &str, text: String) -> Self {
         Self {
             kind,
             topic: topic.to_owned(),

@@ -75,9 +75,14 @@ impl Operator {
         self.scene.pair.lose_source();
         let output = self.insist(Switch::Failover).await;
         self.counts.failovers += 1;
+        // A restart of a leader loses the last comparison. The plan must then warn of that.
+        let is_unknown = self.scene.pair.has_faults_within(SWITCHES_WITHIN)
+            && output.lines.iter().any(|line| {
+                line.contains("no current and complete list") || line.contains("could not be read")
+            });
         let may_be_lost = |anomaly: &Anomaly| {
             let mut named = output.differences.iter();
-            !is_at_rest || named.any(|difference| anomaly.is_named_by(difference))
+            !is_at_rest || is_unknown || named.any(|difference| anomaly.is_named_by(difference))
         };
         self.move_clients(Switch::Failover, may_be_lost).await;
     }
@@ -118,7 +123,7 @@ impl Operator {
         pair.primary = pair.primary.other();
         let committed = mem::take(&mut ledger.standby_offsets);
         ledger.offsets.extend(committed.clone());
-        let view = self.check(&format!("after {switch:?}"), is_excused).await;
+        let view = self.check(&format!("after {switch:?}"), &is_excused).await;
         let bed = &self.scene.pair.bed;
         for (key, commit) in committed {
             if view.offsets.get(&key) != Some(&commit) {
@@ -132,8 +137,16 @@ impl Operator {
                 .partitions
                 .iter()
                 .any(|seen| seen.last_stable < seen.end);
-            if is_open && self.scene.ledger.topics.contains_key(name.as_str()) {
-                bed.fail(format!("transaction-open: in {name}, after {switch:?}"));
+            let ledger = &self.scene.ledger;
+            let open = Anomaly::new(
+                Some(DifferenceKind::Topics),
+                name,
+                "transaction-open".into(),
+            );
+            // A topic that is not mirrored has its own transactions.
+            let is_left_out = ledger.obstacles.contains(name.as_str()) && is_excused(&open);
+            if is_open && !is_left_out && ledger.topics.contains_key(name.as_str()) {
+                bed.fail(format!("{open}, after {switch:?}"));
             }
         }
     }
