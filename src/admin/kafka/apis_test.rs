@@ -5,7 +5,7 @@ use corelog_front::{ApiId, api_name};
 use super::KAFKA_APIS;
 
 /// Number, first and last version of what clients are told.
-const PROMISED: [(i16, i16, i16); 68] = [
+const PROMISED: [(i16, i16, i16); 69] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -74,6 +74,7 @@ const PROMISED: [(i16, i16, i16); 68] = [
     (20_000, 0, 0),
     (20_001, 0, 0),
     (20_002, 0, 0),
+    (20_003, 0, 0),
 ];
 
 #[test]

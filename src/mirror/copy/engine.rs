@@ -59,7 +59,7 @@ impl Side {
     pub(super) fn explain(&self, error: &Error) -> String {
         let remedy = match (error.code(), self.name) {
             (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), "source") => {
-                ". The mirror's user needs Read and DescribeConfigs on the topic, and for the way back Write"
+                ". The mirror's user needs Read and DescribeConfigs on the topic, and for the way back Write and AlterConfigs"
             }
             (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), _) => {
                 ". The mirror's user needs Create, Alter, AlterConfigs, Read and Write on the topic"

@@ -148,7 +148,8 @@ class Takeover(Scenario):
         assert "deny" in self.kafka.administer("acl", "list").lower(), "the promotion has set no fence"
         for node in self.corelog.servers:
             node.kill()
-        self.mirror.switch("unfence", ORDERS, STATE)
+        done = self.mirror.call("unfence", ORDERS, STATE, *self.mirror.source, "--yes")
+        assert done.returncode == 0, done.stderr
         self.load.start(self.kafka)
         self.load.advance()
         self.load.stop()
