@@ -60,7 +60,12 @@ impl Operator {
             named.any(|difference| {
                 // A safeguard that a failover has kept is not copied back, and needs no flag.
                 let is_safeguard = difference.message.contains("from its time as a standby");
-                (difference.severity == Severity::Blocking || is_safeguard)
+                // A client has created this topic at the standby. It outlives its namesake.
+                let is_standbys_own = anomaly.to_string().contains("topic-back")
+                    && difference
+                        .message
+                        .contains("is not mirrored: only the destination has it");
+                (difference.severity == Severity::Blocking || is_safeguard || is_standbys_own)
                     && anomaly.is_named_by(difference)
             })
         };
