@@ -120,6 +120,8 @@ def first_copy(source: Node, destination: Node, options: Namespace) -> Iterator[
             rates = f"{copied * SIZE / 1e6:,.0f} MB/s, {copied / produced:.2f} of a producer's {produced * SIZE / 1e6:,.0f} MB/s"
             yield f"| first copy of {records * SIZE / 1e6:,.0f} MB, with the start | {rates}; {mirror.peak_mib():.0f} MiB | 0.8 |"
         destination.topic("delete", "first", "produced")
+        # A deleted mirror stays deleted otherwise.
+        subprocess.run(destination.words("mirror", "include", "first", "--source", mirror.settings), capture_output=True, check=True)
 
 
 def steady_lag(source: Node, destination: Node, options: Namespace) -> Iterator[str]:
@@ -153,8 +155,8 @@ def fence(source: Node, destination: Node, options: Namespace) -> Iterator[str]:
         for chunk in chunks:
             source.topic("create", *chunk, "-p", str(partitions))
         # Each partition gets a last batch to compare.
-        for name, index in itertools.product(names, range(partitions)):
-            subprocess.run(source.words("produce", name, "-q", "-p", str(index)), input=b"x" * SIZE + b"\n", check=True)
+        lines = "".join(f"{name} {index} {'x' * SIZE}\n" for name, index in itertools.product(names, range(partitions)))
+        subprocess.run(source.words("produce", "-q", "-f", r"%t %p %v\n"), input=lines.encode(), check=True)
         with contextlib.closing(Mirror(source, destination, f"{prefix}*")) as mirror:
             seconds = mirror.promote(topic_count, flag) - rest
         yield f"| `promote {flag}`, {topic_count:,} x {partitions:,} partitions | {seconds:.1f} s beyond {rest} s of rest | 10 s |"
