@@ -102,11 +102,13 @@ fn both_switches_carry_the_last_settings_over_and_end_the_safeguards() {
 fn a_safeguard_outlasts_a_failover_and_never_goes_back() {
     let (pair, _mirror) = mirrored();
     must(&pair.source, "topic alter t -s retention.ms=1800000");
-    until_said(
-        &pair.destination,
-        "mirror failover t --dry-run",
-        "A failover takes the one",
-    );
+    // The difference is known from the metadata and from the comparison, in either order.
+    for expected in ["A planned switch sets", "A failover takes the value"] {
+        until_said(&pair.destination, "mirror failover t --dry-run", expected);
+    }
+    // This change follows only after the mirror has stored the source's retention.
+    must(&pair.source, "topic alter t -s max.message.bytes=1500000");
+    until_setting(&pair.destination, "max.message.bytes=1500000");
     must(&pair.destination, "mirror failover t");
     until_said(&pair.destination, "mirror status", "still '3600000'");
     command(&pair, "promote t --reverse", 0);

@@ -11,6 +11,8 @@ use crate::difference::{Scope, SwitchDirection};
 use crate::rules::settings::{self as rules, Alignment, SETTINGS, Settings};
 use crate::{Difference, DifferenceKind, Error, Kind, Severity};
 
+const FAILOVER_KEEPS_MORE: &str = "A failover takes the value that keeps more.";
+
 /// An outcome per topic, by name.
 pub(crate) type PerTopic<T> = BTreeMap<String, Result<T, ClientError>>;
 
@@ -130,9 +132,9 @@ pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Differ
                 continue;
             };
             found.push(if record.target.role == Role::Mirror {
-                unequal(name, &key, [source, &kept], Severity::Warning).with_remedy(
-                    "A promotion sets the source's value. A failover takes the one that keeps more.",
-                )
+                unequal(name, &key, [source, &kept], Severity::Warning).with_remedy(format!(
+                    "A promotion sets the source's value. {FAILOVER_KEEPS_MORE}"
+                ))
             } else {
                 let mut difference = kept_safeguard(name, &key, &kept);
                 difference.remedy += &format!(" The source had '{source}'.");
@@ -312,6 +314,8 @@ impl Compared {
             .of_source
             .as_ref()
             .and_then(|stored| stored.get(key));
+        let is_overridden = stored.is_some_and(|stored| stored.is_overridden);
+        let keeps_less = rules::keeps_less(key, wanted, present);
         let mut severity = Severity::Pending;
         let mut remedy = format!("A planned switch sets '{wanted}' at the {new_side}.");
         if let Some(error) = refusal {
@@ -320,15 +324,19 @@ impl Compared {
                 "The {new_side} refuses the topic's new settings: {error}. Make them equal \
                  yourself, or check that the mirror's user has AlterConfigs on the topic."
             );
-        } else if rules::keeps_less(key, wanted, present) {
+        } else if keeps_less {
             remedy += &format!(
                 " That may delete records which only the {new_side} has. To keep them, first set \
                  '{present}' at the {old_side}."
             );
             // An operator has asked for these records, so only an operator gives them up.
-            if stored.is_some_and(|stored| stored.is_overridden) {
+            if is_overridden {
                 severity = Severity::Blocking;
             }
+        }
+        // The plan of a failover shows this difference in place of the stored one.
+        if direction == SwitchDirection::ToDestination && (keeps_less || is_overridden) {
+            remedy += &format!(" {FAILOVER_KEEPS_MORE}");
         }
         unequal(&self.name, key, values, severity).with_remedy(remedy)
     }
