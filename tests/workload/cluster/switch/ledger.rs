@@ -25,6 +25,9 @@ pub(super) struct Ledger {
     pub obstacles: BTreeSet<&'static str>,
     /// Topics that a switch has left behind, or that the operator has given up. Nobody uses them.
     pub strays: BTreeSet<&'static str>,
+    /// Names that each cluster has given to a topic of its own. When the destination deletes its
+    /// topic, the source's gets a mirror, as the remedy of that difference promises.
+    pub namesakes: BTreeSet<&'static str>,
 }
 
 #[derive(Default)]

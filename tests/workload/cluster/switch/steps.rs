@@ -205,6 +205,9 @@ impl Scene {
                 self.abandon_transaction();
                 self.ledger.remove_topic(topic);
                 self.ledger.obstacles.insert(topic);
+                if self.ledger.namesakes.remove(topic) && primary == Side::Destination {
+                    self.ledger.strays.insert(topic);
+                }
                 self.pair
                     .send(primary, AdminRequest::DeleteTopic(topic))
                     .await;
@@ -313,6 +316,7 @@ impl Scene {
             self.ledger.obstacles.insert(name);
         } else if bed.chance(250) {
             self.ledger.obstacles.insert(name);
+            self.ledger.namesakes.insert(name);
             self.pair
                 .send(
                     Side::Destination,
