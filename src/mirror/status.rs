@@ -341,21 +341,37 @@ fn summary(views: &[View], cluster_id: &str) -> Status {
         status.extra_acls.extend(detail.extra_acls);
         status.warnings.extend(detail.warnings);
     }
-    if let Some((first, others)) = unchecked.split_first() {
-        let more = match others.len() {
-            0 => String::new(),
-            count => format!(" and {count} more"),
-        };
-        status.warnings.insert(format!(
-            "there is no current and complete list of the groups and differences of topic '{first}'{more}"
-        ));
-    }
+    status.warnings.extend(unchecked_warning(views, &unchecked));
     for (group, verdicts) in groups {
         if verdicts.iter().any(|(view, _)| view.is_shown) {
             status.groups.push(judged(group, &verdicts, &unchecked));
         }
     }
     status
+}
+
+/// The warning about the topics without a current comparison. It names only a shown topic.
+fn unchecked_warning(views: &[View], unchecked: &[&str]) -> Option<String> {
+    let unchecked: BTreeSet<&str> = unchecked.iter().copied().collect();
+    let mut shown = views
+        .iter()
+        .filter(|view| view.is_shown && unchecked.contains(view.topic.name.as_str()));
+    let Some(first) = shown.next() else {
+        // Only a few topics carry the findings that concern all.
+        let text = "there is no current and complete list for some topics outside the selection, \
+                    so differences that concern all topics, such as missing users, may be unknown";
+        return (!unchecked.is_empty()).then(|| text.to_owned());
+    };
+    let more = match shown.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Some(format!(
+        "there is no current and complete list of the groups and differences of topic '{}'{more}. \
+         It is unknown whether records, offsets, settings or permissions differ beyond what is \
+         shown. A restart or a new leader loses the last comparison of 'corelog mirror run'",
+        first.topic.name
+    ))
 }
 
 /// Joins the verdicts of a group's topics, which may be from several processes.

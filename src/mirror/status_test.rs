@@ -141,3 +141,18 @@ fn a_promoted_topic_whose_source_refuses_says_so() {
     standing.report.as_mut().unwrap().0.state = CopyState::Retrying;
     assert!(view.row("b").message.contains("would go unnoticed"));
 }
+
+#[test]
+fn a_lost_comparison_is_called_unknown_and_names_only_a_shown_topic() {
+    let views = ["other", "t"].map(|name| {
+        let mut view = view(None, 1);
+        view.topic.name = name.into();
+        view.is_shown = name == "t";
+        view.partitions[0].as_mut().unwrap().detail = None;
+        view
+    });
+    let warning = summary(&views, "b").warnings.pop_first().unwrap();
+    assert!(warning.contains("topic 't'. It is unknown"), "{warning}");
+    let warning = summary(&views[..1], "b").warnings.pop_first().unwrap();
+    assert!(!warning.contains("'other'"), "{warning}");
+}
