@@ -73,6 +73,7 @@ fn a_way_back_ends_without_the_source_and_a_new_standby_takes_over() {
     for line in ["mirror end-reverse t --dry-run", "mirror end-reverse t"] {
         let plan = ok(&new.source, &words(line), "");
         assert!(plan.contains("may lack offsets 1 to 1"), "{plan}");
+        assert!(plan.contains("the source was not checked"), "{plan}");
     }
     assert!(ok(&new.source, &words("mirror end-reverse t"), "").contains("has no way back"));
     until_json(&new.source.address, &words("mirror status"), |status| {

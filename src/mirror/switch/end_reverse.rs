@@ -41,6 +41,10 @@ impl EndReverse {
                     "its records will no longer go back to the cluster {}. That can't be undone, and later writes there are not reported as stranded",
                     record.note.source_cluster
                 )));
+                lines.push(Line::of(
+                    record,
+                    "the source was not checked. It may have lost records, or the topic, since 'corelog mirror run' last reported",
+                ));
                 for at in record.partitions() {
                     let standing = standings.get(&at).and_then(|found| found.as_ref().ok());
                     let text = unreturned(standing)
