@@ -194,3 +194,44 @@ fn a_plan_names_a_missing_user_and_a_consumer_without_membership() {
     });
     assert!(out.contains("has just committed"), "{out}{error}");
 }
+
+#[test]
+fn new_offsets_name_tombstones_that_may_have_expired() {
+    const RETURN: &str = "deleted keys may return";
+    const PLAN: &str = "failback t --new-offsets --dry-run";
+    let (a, b) = (source(), Broker::start());
+    let link = Link::between(&a, &b);
+    let _mirror = link.mirror();
+    await_records(&b, "0:a");
+    ok(&b, &["mirror", "failover", "t"], "");
+    write(&b, "b");
+    let set = |setting: &str| ok(&b, &["topic", "alter", "t", "--set", setting], "");
+    set("cleanup.policy=compact");
+    eventually(|| {
+        let (code, out, _) = link.call(PLAN);
+        code == 0 && !out.contains(RETURN)
+    });
+    set("delete.retention.ms=1");
+    eventually(|| {
+        let (code, _, error) = link.call(PLAN);
+        code == 1 && error.contains(RETURN) && error.contains("--accept partitions")
+    });
+}
+
+#[test]
+fn new_offsets_name_returned_records_that_the_source_has_deleted() {
+    let (a, b) = (source(), Broker::start());
+    let link = Link::between(&a, &b);
+    let mirror = link.mirror();
+    link.switch("promote t --reverse");
+    write(&b, "b\nc");
+    await_records(&a, "0:a 1:b 2:c");
+    drop(mirror);
+    trim_mirror(&a, 2);
+    await_records(&a, "2:c");
+    ok(&a, &["mirror", "failover", "t"], "");
+    link.refuses(
+        "failback t --new-offsets --dry-run",
+        "the source has deleted offsets 0 to 1",
+    );
+}

@@ -16,6 +16,7 @@ mod partition;
 mod partition_test;
 mod partitions;
 mod publisher;
+mod tombstones;
 mod transactions;
 mod verdicts;
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use corelog_base::{CopyState, LastLevel, MirrorReport, MirrorStanding, Offset, Role};
+use corelog_base::{
+    CopyState, LastLevel, MirrorReport, MirrorStanding, MirrorTarget, Offset, Role,
+};
 use corelog_client::TopicPartition;
 
 use super::logs::Log;
@@ -97,14 +99,29 @@ impl LogPair<'_> {
     pub(super) fn undeleted(&self) -> Option<Difference> {
         let (old_side, new_side) = self.direction.side_names();
         let range = offsets(self.new.start, self.old.start.min(self.new.end))?;
+        // These offsets may hold only fillers and markers.
         let message = format!(
-            "the {new_side} still has records within {range}, which the {old_side} has deleted"
+            "the {new_side} may still have records within {range}, which the {old_side} has deleted"
         );
         let remedy = "If no client may read them, use 'corelog topic trim' after the switch.";
         Some(
             self.difference(Severity::Warning, &message)
                 .with_remedy(remedy),
         )
+    }
+
+    /// The records that the source has deleted, and that `failback --new-offsets` may pass over.
+    pub(super) fn not_sent_again(&self, target: &MirrorTarget) -> Option<Difference> {
+        let mut difference = self.deleted_early()?;
+        // Without a way back, the source's offsets after the promotion usually held other records.
+        if !target.reverse {
+            difference.severity = Severity::Warning;
+        }
+        // The usual remedy is a trim. Here that could delete records that have yet to go back.
+        Some(difference.with_remedy(
+            "Records that the source once had may not be sent again. Save what you need with \
+             'corelog consume' before you delete the topic at the destination.",
+        ))
     }
 
     fn skipped(&self) -> Option<Difference> {
@@ -123,7 +140,7 @@ impl LogPair<'_> {
     /// The records that only the old primary still has.
     fn deleted_early(&self) -> Option<Difference> {
         let (old_side, new_side) = self.direction.side_names();
-        let range = offsets(self.old.start, self.new.start)?;
+        let range = offsets(self.old.start, self.new.start.min(self.old.end))?;
         // The new primary took writes up to this offset once. Its standby of that time has kept
         // what it deleted, as a safeguard.
         let own_end = match self.direction {

@@ -9,7 +9,7 @@ use super::compare::Stage;
 use super::logs::{Log, LogReader, Logs};
 use super::partition::{LogPair, WAITS_FOR_RUN, divergence, offsets};
 use super::transactions::OpenTransactions;
-use super::{identity, last_batch};
+use super::{identity, last_batch, tombstones};
 use crate::cluster::{Cluster, Each};
 use crate::difference::{Scope, SwitchDirection};
 use crate::groups::partitions_of;
@@ -65,6 +65,10 @@ impl PartitionComparison {
         found.extend(condense(
             self.transactions.differences(scope, stage, &old).await?,
         ));
+        if scope.has_new_offsets() {
+            let expired = tombstones::differences(scope, &old).await?;
+            found.extend(condense(expired));
+        }
         let partitions = all_partitions(&topics, [&old, &new]);
         let Pairs { flowing, promoted } = pair_logs(scope, &partitions, [&old, &new], &mut found);
         found.extend(flowing_differences(scope, &flowing).await?);
@@ -161,7 +165,10 @@ fn pair_logs<'a>(
         match answered(scope, at, old.get(at), new.get(at)) {
             Err(silent) => alike.push(*silent),
             Ok((old, new)) if scope.has_new_offsets() => {
-                alike.extend(old.zip(new).and_then(|logs| pair(logs).undeleted()));
+                if let Some(logs) = old.zip(new).map(pair) {
+                    alike.extend(logs.undeleted());
+                    alike.extend(logs.not_sent_again(&topic.target));
+                }
             }
             Ok((old, new)) if is_promoted => {
                 found.extend(old.and_then(|old| irreversible(scope, at, old, new)));
