@@ -9,6 +9,7 @@ use corelog_client::{
 };
 use corelog_wire::kafka::ErrorCode;
 
+use crate::groups::{Side, list_groups};
 use crate::permissions::{AclIndex, EVERYONE};
 use crate::{Error, Note, Sides};
 
@@ -117,12 +118,20 @@ impl AclFollower {
         };
         let mut plan = self.plan(&listings);
         let mut moved = BTreeSet::new();
+        let mut gaps = Vec::new();
         if plan.restrictions().next().is_some() {
-            let mut groups = sides.destination.list_groups().await.map_err(failed)?;
+            let side = Side::new(&sides.destination, "destination");
+            let mut groups = list_groups(&side, &mut gaps).await?;
             groups.retain(|group| !["Empty", "Dead"].contains(&group.state.as_str()));
             moved = listings.moved_principals(groups.iter().map(|group| group.id.as_str()));
         }
         self.spare(&mut plan, &moved);
+        if let Some(gap) = gaps.first()
+            && plan.postpone(&listings.group_owners()) > 0
+        {
+            let warning = format!("--acls postpones restrictions for users of groups: {gap}");
+            access.warnings.push(warning);
+        }
         for principal in BTreeSet::from_iter(self.spared.iter().map(|acl| &acl.principal)) {
             access.warnings.push(format!(
                 "the source has restricted {principal}, but --acls doesn't follow that, because applications that have moved may need these ACLs. To restrict it at the destination too, use 'corelog acl'"
@@ -194,42 +203,53 @@ impl AclFollower {
     /// Takes the changes out of the plan that would lock out an application that has moved.
     /// Operators lock it out of the source, so that it can't go back by mistake.
     fn spare(&mut self, plan: &mut Plan, moved: &BTreeSet<String>) {
-        let is_spared = |acl: &&Acl| {
-            self.spared.contains(*acl)
-                || moved.contains(&acl.principal)
-                || (acl.principal == EVERYONE && !moved.is_empty())
-                // Any user may have moved, and needs its own groups and transactional ids.
-                || moved.contains(EVERYONE)
-        };
+        let is_spared = |acl: &&Acl| self.spared.contains(*acl) || may_concern(acl, moved);
         self.spared = plan.restrictions().filter(is_spared).cloned().collect();
-        // An allow without the deny that limits it would open more than the source does.
-        let denies = self
-            .spared
-            .iter()
-            .filter(|acl| acl.permission == AclPermission::Deny);
-        let limited = BTreeSet::from_iter(denies.map(|acl| (acl.resource, acl.principal.as_str())));
-        let is_limited = |acl: &Acl| {
-            limited.iter().any(|(resource, principal)| {
-                *resource == acl.resource
-                    && (*principal == acl.principal
-                        || [*principal, &acl.principal].contains(&EVERYONE))
-            })
-        };
-        let is_kept = |acl: &Acl, opening| {
-            self.spared.contains(acl) || (acl.permission == opening && is_limited(acl))
-        };
-        plan.withheld.extend(
-            plan.add
-                .extract_if(.., |acl| is_kept(acl, AclPermission::Allow)),
-        );
-        plan.extra.extend(
-            plan.remove
-                .extract_if(.., |acl| is_kept(acl, AclPermission::Deny)),
-        );
+        plan.withhold(&self.spared);
     }
 }
 
 impl Plan {
+    /// Takes out the restrictions that may concern these principals, for this round only.
+    /// Returns their number.
+    fn postpone(&mut self, principals: &BTreeSet<String>) -> usize {
+        let concerned = self
+            .restrictions()
+            .filter(|acl| may_concern(acl, principals));
+        let postponed: BTreeSet<Acl> = concerned.cloned().collect();
+        self.withhold(&postponed);
+        postponed.len()
+    }
+
+    /// Takes out these restrictions, and the changes that would open more without them than the
+    /// source has ever allowed.
+    fn withhold(&mut self, restrictions: &BTreeSet<Acl>) {
+        let scopes = BTreeSet::from_iter(
+            restrictions
+                .iter()
+                .map(|acl| (acl.permission, acl.resource, acl.principal.as_str())),
+        );
+        let overlaps = |acl: &Acl, wanted: AclPermission| {
+            scopes.iter().any(|(permission, resource, principal)| {
+                *permission == wanted
+                    && *resource == acl.resource
+                    && (*principal == acl.principal
+                        || [*principal, &acl.principal].contains(&EVERYONE))
+            })
+        };
+        // A new allow needs the deny that limits it.
+        self.withheld.extend(self.add.extract_if(.., |acl| {
+            restrictions.contains(&*acl)
+                || (acl.permission == AclPermission::Allow && overlaps(acl, AclPermission::Deny))
+        }));
+        // An old deny may limit an allow that stays, or stand in for a deny that is withheld.
+        self.extra.extend(self.remove.extract_if(.., |acl| {
+            restrictions.contains(&*acl)
+                || (acl.permission == AclPermission::Deny
+                    && (overlaps(acl, AclPermission::Allow) || overlaps(acl, AclPermission::Deny)))
+        }));
+    }
+
     /// The changes that take a permission away.
     fn restrictions(&self) -> impl Iterator<Item = &Acl> {
         let added = self
@@ -258,15 +278,19 @@ impl Listings {
         let mut moved = BTreeSet::new();
         for resource in topics.chain(groups) {
             for operation in [AclOperation::Read, AclOperation::Write] {
-                // A grant for all groups, or for all users, doesn't tell whose members these are.
-                let grants = resource.grants(operation).filter(|acl| {
-                    acl.resource != AclResource::Group
-                        || (acl.name != "*" && acl.principal != EVERYONE)
-                });
+                let grants = resource
+                    .grants(operation)
+                    .filter(|acl| acl.resource != AclResource::Group || names_group_owner(acl));
                 moved.extend(grants.map(|acl| acl.principal.clone()));
             }
         }
         moved
+    }
+
+    /// The principals that a group with members could show to have moved.
+    fn group_owners(&self) -> BTreeSet<String> {
+        let grants = self.destination.iter().filter(|acl| names_group_owner(acl));
+        grants.map(|acl| acl.principal.clone()).collect()
     }
 
     fn target(&self, acl: &Acl) -> Option<&MirrorTarget> {
@@ -319,6 +343,22 @@ impl Change {
         }
         Ok(refused)
     }
+}
+
+/// Whether a change of the ACL may affect one of these principals.
+fn may_concern(acl: &Acl, principals: &BTreeSet<String>) -> bool {
+    principals.contains(&acl.principal)
+        || (acl.principal == EVERYONE && !principals.is_empty())
+        // Any user may have moved, and needs its own groups and transactional ids.
+        || principals.contains(EVERYONE)
+}
+
+/// Whether the ACL tells whose members a group has. One for all groups or all users doesn't.
+fn names_group_owner(acl: &Acl) -> bool {
+    acl.resource == AclResource::Group
+        && acl.permission == AclPermission::Allow
+        && acl.name != "*"
+        && acl.principal != EVERYONE
 }
 
 fn names_one_topic(acl: &Acl) -> bool {

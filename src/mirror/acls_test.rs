@@ -138,3 +138,23 @@ fn the_members_of_a_group_do_not_protect_a_user_that_may_read_all_groups() {
         revoked
     );
 }
+
+#[test]
+fn an_allow_that_stays_keeps_the_deny_that_limits_it() {
+    let app = acls("allow app read topic t*; deny app read topic tsecret");
+    assert_eq!(plan_after(&[], &app, Role::Mirror, &[]).remove.len(), 2);
+    let plan = plan_after(&[], &app, Role::Writable, &[]);
+    assert_eq!((plan.remove.len(), plan.extra.len()), (0, 2));
+    let lifted = plan_after(&app[..1], &app, Role::Writable, &[]);
+    assert_eq!(lifted.remove, acls("deny app read topic tsecret"));
+}
+
+#[test]
+fn a_partial_list_of_groups_postpones_only_the_restrictions_of_their_owners() {
+    let app = acls("allow app write topic t*; allow app read group g");
+    let other = acls("allow other read topic u; allow other read group *");
+    let both = [app.clone(), other.clone()].concat();
+    let mut plan = plan_after(&[], &both, Role::Mirror, &[]);
+    assert_eq!(plan.postpone(&listings(&[], &both, 1).group_owners()), 2);
+    assert_eq!((plan.extra, plan.remove), (app, other));
+}

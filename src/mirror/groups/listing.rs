@@ -9,7 +9,7 @@ use crate::{Difference, DifferenceKind, Error, Severity};
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Returns the groups, and adds a difference to `gaps` for each reason why some may be missing.
-pub(super) async fn list_groups(
+pub(crate) async fn list_groups(
     side: &Side,
     gaps: &mut Vec<Difference>,
 ) -> Result<Vec<ListedGroup>, Error> {

@@ -20,4 +20,5 @@ mod stranded;
 mod view;
 
 pub(crate) use comparison::{GroupComparison, GroupFindings};
+pub(crate) use listing::list_groups;
 pub(crate) use side::{Side, leader_address, partitions_of};
