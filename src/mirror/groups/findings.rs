@@ -89,6 +89,12 @@ pub(super) fn of_group(group: &Group, round: &RoundContext, lost: &LostRanges) -
     let examples = examples.into_iter().rev();
     found.extend(examples.filter_map(|((state, _), at)| of_state(group, at, state, round)));
     found.extend(of_lost_records(group, round, lost));
+    if let Some(at) = find_lost_metadata(group) {
+        let to = round.sides.to.name;
+        let why =
+            format!("a client has committed its offset of {at} at the {to} with other metadata");
+        found.push(Finding::remark(why, advise_choice(group, round)).at(at));
+    }
     if readers == 0 {
         found.extend(of_acknowledgements(group, round));
         if group.is_committing(&round.topics) {
@@ -263,6 +269,16 @@ fn advise_choice(group: &Group, round: &RoundContext) -> String {
     )
 }
 
+/// The first partition whose offsets are equal, while the sender's metadata stays behind.
+fn find_lost_metadata(group: &Group) -> Option<&TopicPartition> {
+    group.decisions.iter().find_map(|(at, decision)| {
+        let (offset, metadata) = group.sender.offsets.commits.get(at)?;
+        let (held_offset, held_metadata) = group.receiver.offsets.commits.get(at)?;
+        let is_lost = offset == held_offset && !metadata.is_empty() && metadata != held_metadata;
+        (is_lost && decision.state == OffsetState::Equal).then_some(at)
+    })
+}
+
 fn of_lost_records(group: &Group, round: &RoundContext, lost: &LostRanges) -> Option<Finding> {
     let (from, to) = (round.sides.from.name, round.sides.to.name);
     group.decisions.iter().find_map(|(at, decision)| {
@@ -313,4 +329,32 @@ fn of_acknowledgements(group: &Group, round: &RoundContext) -> Option<Finding> {
         )
         .at(at),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::PartitionIndex;
+
+    use super::*;
+    use crate::groups::rule::Decision;
+
+    #[test]
+    fn other_metadata_at_an_equal_offset_is_named_unless_the_mirror_replaces_it() {
+        let at = TopicPartition::new("t", PartitionIndex(0));
+        for (held, state, is_named) in [
+            ("old", OffsetState::Equal, true),
+            ("new", OffsetState::Equal, false),
+            ("old", OffsetState::Pending, false),
+        ] {
+            let mut group = Group::new("g");
+            for (view, metadata) in [(&mut group.sender, "new"), (&mut group.receiver, held)] {
+                let commit = (Offset(5), metadata.to_owned());
+                view.offsets.commits.insert(at.clone(), commit);
+            }
+            group
+                .decisions
+                .insert(at.clone(), Decision::deferred(state));
+            assert_eq!(find_lost_metadata(&group), is_named.then_some(&at));
+        }
+    }
 }
