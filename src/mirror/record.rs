@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use corelog_base::{PartitionIndex, Role};
+use corelog_base::Role;
 use corelog_client::{MirroredTopic, TopicPartition};
 
+use crate::groups::partitions_of;
 use crate::{Error, Kind, Note, Step};
 
 #[derive(Clone)]
@@ -65,8 +66,7 @@ impl Record {
     }
 
     pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        let indexes = (0..self.topic.partitions).filter_map(|index| i32::try_from(index).ok());
-        indexes.map(|index| TopicPartition::new(self.name(), PartitionIndex(index)))
+        partitions_of(&self.topic).into_iter()
     }
 
     pub(crate) fn refusal(&self, why: impl Display) -> Error {

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{LastLevel, PartitionIndex, Role};
-use corelog_client::{Error, MirroredTopic, TopicFilter, TopicPartition};
+use corelog_base::{LastLevel, Role};
+use corelog_client::{Error, MirroredTopic, TopicFilter};
 use corelog_wire::kafka::ErrorCode;
 
 use super::engine::{Engine, Side};
 use super::job::Facts;
 use super::view::View;
+use crate::groups::partitions_of;
 use crate::pair::settings::{SettingsWrites, TopicSettings, read_values, read_with_source};
 use crate::rules::settings::{self as rules, Alignment};
 use crate::{Note, Step};
@@ -157,9 +158,7 @@ impl<'a> SettingsRound<'a> {
                 && rules::compaction(&theirs.values).delete_retention > Some(followed)
             {
                 raised.insert(&topic.name, followed);
-                let indexes =
-                    (0..topic.partitions).map(|index| PartitionIndex(index.cast_signed()));
-                partitions.extend(indexes.map(|index| TopicPartition::new(&topic.name, index)));
+                partitions.extend(partitions_of(topic));
             }
         }
         if partitions.is_empty() {
