@@ -7,6 +7,7 @@ use tokio::runtime::Runtime;
 
 use super::failover::until_healthy;
 use super::founding::{cluster, nodes};
+use super::mirror_switch::eventually;
 use super::secure_node::SecureNode;
 use super::until::{WAIT_MAX, until, until_it, until_json};
 use super::*;
@@ -182,6 +183,8 @@ fn offsets_follow_and_a_group_that_has_moved_is_not_set_back() {
     let starts = new.runtime.block_on(new.client.share_starts("queue"));
     assert_eq!(starts.unwrap()[&first("orders")], Offset(3));
 
+    // A member that leaves before its first commit leaves no group to compare.
+    eventually(|| old.get("busy").is_some());
     member.stop();
     new.set("moved", "orders", 8);
     old.set("moved", "orders", 2);
