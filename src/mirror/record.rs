@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use corelog_base::Role;
+use corelog_base::{PartitionIndex, Role};
 use corelog_client::{MirroredTopic, TopicPartition};
 
-use crate::groups::partitions_of;
 use crate::{Error, Kind, Note, Step};
 
 #[derive(Clone)]
@@ -97,4 +96,11 @@ pub(crate) fn those(records: &[Record], holds: impl Fn(&Record) -> bool) -> Vec<
 pub(crate) fn is_unchanged(before: &[Record], now: &[Record]) -> bool {
     let key = |record: &Record| (record.topic.target.revision, record.topic.partitions);
     before.iter().map(key).eq(now.iter().map(key))
+}
+
+pub(crate) fn partitions_of(topic: &MirroredTopic) -> Vec<TopicPartition> {
+    let indexes = (0..topic.partitions.cast_signed()).map(PartitionIndex);
+    indexes
+        .map(|index| TopicPartition::new(&topic.name, index))
+        .collect()
 }

@@ -9,7 +9,8 @@ use corelog_client::{Client, MirroredTopic};
 use serde::Serialize;
 
 use crate::comparison::{AgedDifference, Detail, Verdict};
-use crate::groups::{Side, partitions_of};
+use crate::groups::Side;
+use crate::record::partitions_of;
 use crate::{Difference, Error, Note, Selection, Step, pair};
 
 /// Why a group is safe to move.

@@ -19,7 +19,7 @@ use super::hold::LEASE;
 use super::kafka::reopened;
 use super::partition::Partition;
 use super::writer::{Turns, Writer};
-use crate::groups::partitions_of;
+use crate::record::partitions_of;
 use crate::{Error, Sides};
 
 /// The answers to reports also say which partitions have new records.

@@ -16,7 +16,7 @@ use super::kafka::{Leaders, add_partitions, at_kafka, wants_smaller};
 use super::piece::BATCH_BYTES_MAX;
 use super::position::REST;
 use super::reader::Reader;
-use crate::groups::partitions_of;
+use crate::record::partitions_of;
 use crate::{Error, Kind, Sides};
 
 /// So many offsets of each log are in memory for a comparison.

@@ -12,7 +12,7 @@ use super::transactions::OpenTransactions;
 use super::{identity, last_batch, tombstones};
 use crate::cluster::{Cluster, Each};
 use crate::difference::{Scope, SwitchDirection};
-use crate::groups::partitions_of;
+use crate::record::partitions_of;
 use crate::{Difference, Error, Severity};
 
 /// The memory of a series of comparisons of partitions.

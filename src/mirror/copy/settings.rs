@@ -10,8 +10,8 @@ use corelog_wire::kafka::ErrorCode;
 use super::engine::{Engine, Side};
 use super::job::Facts;
 use super::view::View;
-use crate::groups::partitions_of;
 use crate::pair::settings::{SettingsWrites, TopicSettings, read_values, read_with_source};
+use crate::record::partitions_of;
 use crate::rules::settings::{self as rules, Alignment};
 use crate::{Note, Step};
 

@@ -14,10 +14,10 @@ use super::findings::{self, Finding, LostRanges};
 use super::group::{FailureCause, GROUP_WAIT_MAX, Group, GroupFailure};
 use super::listing::list_groups;
 use super::settings;
-use super::side::partitions_of;
 use super::stranded::stranded_commit;
 use super::view::GroupKind;
 use crate::difference::Scope;
+use crate::record::partitions_of;
 use crate::{Difference, DifferenceKind, Error, Severity};
 
 const GROUPS_AT_ONCE: usize = 64;

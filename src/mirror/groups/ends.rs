@@ -8,8 +8,9 @@ use corelog_client::{MirroredTopic, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use super::history::Ends;
-use super::side::{Side, Targets, partitions_of};
+use super::side::{Side, Targets};
 use crate::Error;
+use crate::record::partitions_of;
 
 /// A partition with less lag keeps up. A round waits at most so long for such partitions.
 const LAG_MAX: Duration = Duration::from_secs(5);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{MirrorStanding, Offset, PartitionIndex};
+use corelog_base::{MirrorStanding, Offset};
 use corelog_client::{
     Client, Error as ClientError, Isolation, Kind as ClientKind, Metadata, MirroredTopic, OffsetAt,
     TopicFilter, TopicPartition,
@@ -128,11 +128,4 @@ pub(crate) fn leader_address(metadata: &Metadata, at: &TopicPartition) -> Option
         .partitions
         .get(&at.partition)?;
     Some(metadata.brokers.get(&partition.leader?)?.address())
-}
-
-pub(crate) fn partitions_of(topic: &MirroredTopic) -> Vec<TopicPartition> {
-    let indexes = (0..topic.partitions.cast_signed()).map(PartitionIndex);
-    indexes
-        .map(|index| TopicPartition::new(&topic.name, index))
-        .collect()
 }

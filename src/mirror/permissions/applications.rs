@@ -100,6 +100,11 @@ impl AclComparison<'_> {
                     findings.add_for_topic(topic, self.loss(grant, operation, "the topic", &after));
                 }
             }
+            for grant in after.grants(operation) {
+                if let Some(difference) = self.gain(grant, operation, [&before, &after]) {
+                    findings.add_for_topic(topic, difference);
+                }
+            }
             for deny in before.iter().filter(|acl| denies(acl, operation)) {
                 if after.allows(deny, operation) {
                     let message = format!(
@@ -163,6 +168,34 @@ impl AclComparison<'_> {
             && !is_mirror(self.snapshot, principal)
             && before.allows(grant, operation)
             && !after.allows(grant, operation)
+    }
+
+    /// Describes a permission that only the new primary grants, perhaps because the old primary
+    /// revoked it while the mirror process was down.
+    fn gain(
+        &self,
+        grant: &Acl,
+        operation: AclOperation,
+        [before, after]: [&ResourceAcls<'_>; 2],
+    ) -> Option<Difference> {
+        let principal = &grant.principal;
+        // Kafka may allow everyone where no ACL is found. A deny has a finding of its own.
+        let may_allow_everyone = !self.old.is_corelog && before.is_empty();
+        let was_granted = (before.grants(operation))
+            .any(|acl| acl.principal == *principal || acl.principal == EVERYONE);
+        if self.old.listed().is_none()
+            || may_allow_everyone
+            || was_granted
+            || !after.allows(grant, operation)
+            || is_mirror(self.snapshot, principal)
+            || is_administrator(self.after, grant)
+        {
+            return None;
+        }
+        let side = self.new.side;
+        let message = format!("only the {side} allows {operation:?} to {principal}");
+        let remedy = format!("If that is not meant, run 'corelog acl revoke' against the {side}.");
+        Some(finding(Severity::Warning, message).with_remedy(remedy))
     }
 
     /// Describes a lost permission. It blocks only if the new primary knows the principal: an

@@ -269,3 +269,12 @@ fn the_fence_owns_only_the_denials_that_it_has_recorded() {
     assert_eq!(fence(&["a"], listed).unwrap(), "a b");
     assert_eq!(fence(&["gone", "mirror"], "").unwrap(), "gone");
 }
+
+#[test]
+fn a_permission_that_only_the_new_primary_grants_is_named() {
+    let revoked = "allow former read topic orders";
+    check(
+        &promotion(&[MIRROR, APP], &[MIRROR, APP, revoked]),
+        &[(Warning, "only the destination allows Read to User:former")],
+    );
+}
