@@ -200,7 +200,10 @@ fn each_permission_that_an_application_would_lose_is_named() {
         );
     }
     let wider = APP.replace("ord*", "o*").replace("app", "*");
-    check(&promotion(&[MIRROR, APP], &[MIRROR, &wider]), &[]);
+    check(
+        &promotion(&[MIRROR, APP], &[MIRROR, &wider]),
+        &[(Warning, "only the destination allows"); 2],
+    );
     check(
         &promotion(&[MIRROR, APP], &[MIRROR]),
         &[(Warning, "has no ACL"); 3],
@@ -228,7 +231,10 @@ fn a_deleted_fence_and_a_new_writer_are_named() {
     let added = "deny app write topic orders; allow new write topic *";
     check(
         &failback(&[MIRROR, APP, added]),
-        &[(Warning, ": User:new may write")],
+        &[
+            (Warning, ": User:new may write"),
+            (Warning, "only the source allows Write"),
+        ],
     );
 }
 
