@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{CollectTree, NodeId, Unit};
 
-use super::pairs::note_chosen_settings;
+use super::pairs::{check_mirror_compaction, note_chosen_settings};
 use super::pins::unpin;
 use crate::config::{
     Access, BALANCE, CORDONED, ConfigType, Contradiction, DEAD_LETTER_TOPIC, Definition, Layers,
@@ -104,6 +104,18 @@ struct Target<'a> {
 /// # Errors
 /// `UnknownTopic`, `InvalidConfig`, `InvalidRequest`.
 pub fn plan_configs(
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[ConfigChange],
+    replace: bool,
+) -> Result<Vec<Record>, Error> {
+    let records = plan_config_records(image, resource, changes, replace)?;
+    check_mirror_compaction(image, &records)?;
+    Ok(records)
+}
+
+/// Plans changes of settings, including those that only the mirror process may make.
+pub(super) fn plan_config_records(
     image: &Image,
     resource: &ConfigResource,
     changes: &[ConfigChange],

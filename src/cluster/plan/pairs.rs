@@ -6,7 +6,9 @@ use corelog_base::{
 };
 
 use super::cluster::require_level;
-use super::configs::{ConfigChange, ConfigOperation, ConfigResource, plan_configs, topic_config};
+use super::configs::{
+    ConfigChange, ConfigOperation, ConfigResource, plan_config_records, topic_config,
+};
 use crate::config::Configs;
 use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, Record};
 use crate::{Error, Image, Kind, Topic, check_topic_name};
@@ -94,6 +96,34 @@ pub(super) fn note_chosen_settings(
     store_source_settings(topic, settings)
 }
 
+/// Refuses to turn compaction on for a mirror whose source has none. It would remove records that
+/// the source keeps, and no comparison of log ends would notice.
+pub(super) fn check_mirror_compaction(image: &Image, records: &[Record]) -> Result<(), Error> {
+    const POLICY: &str = "cleanup.policy";
+    for record in records {
+        if let Record::ConfigsChanged(changed) = record
+            && let ConfigScope::Topic(id) = changed.scope
+            && let Some(Some(policy)) = changed.changes.get(POLICY)
+            && policy.contains("compact")
+            && let Some(topic) = image.topic(id).filter(|topic| topic.is_mirror())
+            // The mirror process of 0.3.0 stores none, and follows with a client's request.
+            && !topic.source_settings().is_empty()
+            // The source's policy is stored only while it differs from the mirror's.
+            && let stored = topic.source_settings().get(POLICY).map(|source| &source.value)
+            && let Some(source_policy) = stored.or(topic.configs().get(POLICY))
+            && !source_policy.contains("compact")
+        {
+            let message = format!(
+                "topic {} is a mirror, and compaction would remove records that its source keeps: \
+                 set {POLICY} at the source, or promote the topic first",
+                topic.name
+            );
+            return Err(Error::new(Kind::InvalidConfig, message));
+        }
+    }
+    Ok(())
+}
+
 /// The records that give a mirror its source's retention where its own is shorter. They go with
 /// each promotion and failover: the topic then has the only replicas of its new records.
 pub(super) fn restore_retention(topic: &Topic) -> Vec<Record> {
@@ -152,7 +182,7 @@ fn follow_settings(image: &Image, update: &SettingsUpdate) -> Result<Vec<Record>
         value: Some(value.clone()),
     }));
     let resource = ConfigResource::Topic(update.topic.clone());
-    let mut records = plan_configs(image, &resource, &changes, false)?;
+    let mut records = plan_config_records(image, &resource, &changes, false)?;
     // No operator has chosen these values.
     records.retain(|record| !matches!(record, Record::Pair(_)));
     records.extend(store_source_settings(topic, settings));

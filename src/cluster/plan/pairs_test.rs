@@ -3,7 +3,8 @@ use corelog_base::MirrorTarget;
 use super::*;
 use crate::testing::{apply, cluster, id, set, spec};
 use crate::{
-    LEVEL_FEATURE, MirrorRequest, Observed, decode, encode, plan_delete_topic, plan_mirror,
+    LEVEL_FEATURE, MirrorRequest, Observed, decode, encode, plan_configs, plan_delete_topic,
+    plan_mirror,
 };
 
 const KEY: &str = "retention.ms";
@@ -48,12 +49,16 @@ fn create_mirror(image: &mut Image) {
 }
 
 fn follow(image: &mut Image, value: &str) -> Result<(), Kind> {
+    follow_key(image, KEY, value)
+}
+
+fn follow_key(image: &mut Image, key: &str, value: &str) -> Result<(), Kind> {
     let update = SettingsUpdate {
         topic: "t".into(),
         source: id(9),
         revision: 1,
-        values: [(KEY.into(), value.into())].into(),
-        source_settings: [(KEY.into(), followed_setting(value))].into(),
+        values: [(key.into(), value.into())].into(),
+        source_settings: [(key.into(), followed_setting(value))].into(),
         replaces_overrides: false,
     };
     ask(
@@ -147,4 +152,16 @@ fn findings_are_bounded_and_end_with_a_mirror() {
     assert_eq!(image.unmirrored_topics().count(), 1);
     create_mirror(&mut image);
     assert_eq!(image.unmirrored_topics().count(), 0);
+}
+
+#[test]
+fn only_the_source_turns_on_the_compaction_of_a_mirror() {
+    let mut image = cluster(1);
+    create_mirror(&mut image);
+    follow_key(&mut image, "cleanup.policy", "delete").unwrap();
+    follow(&mut image, "50").unwrap();
+    let topic = ConfigResource::Topic("t".into());
+    let planned = plan_configs(&image, &topic, &[set("cleanup.policy", "compact")], false);
+    assert_eq!(commit(&mut image, planned), Err(Kind::InvalidConfig));
+    assert_eq!(follow_key(&mut image, "cleanup.policy", "compact"), Ok(()));
 }

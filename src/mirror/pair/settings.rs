@@ -45,8 +45,17 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
             .iter()
             .filter(|topic| !topic.alignment.set.is_empty())
         {
-            changes.push((topic.name.as_str(), &topic.alignment.set));
+            let mut values = topic.alignment.set.clone();
+            // Such a mirror refuses compaction from a client, and takes it from the switch. The
+            // present policy still tests the permission.
+            if topic.new_primary.of_source.is_some()
+                && let Some(policy) = values.get_mut("cleanup.policy")
+            {
+                policy.clone_from(&topic.new_primary.values["cleanup.policy"]);
+            }
+            changes.push((topic.name.as_str(), values));
         }
+        let changes = Vec::from_iter(changes.iter().map(|(name, values)| (*name, values)));
         outcomes = (scope
             .new_primary()
             .set_topics_settings(&changes, true)
