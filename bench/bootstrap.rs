@@ -53,7 +53,9 @@ fn compared(
     mut resample: impl FnMut(&mut Random) -> (f64, f64),
 ) -> Compared {
     let mut random = Random::new(SEED);
-    let (mut a, mut b, mut ratio) = (Vec::new(), Vec::new(), Vec::new());
+    let mut a = Vec::new();
+    let mut b = Vec::new();
+    let mut ratio = Vec::new();
     for _ in 0..rounds {
         let drawn = resample(&mut random);
         a.push(drawn.0);
@@ -153,7 +155,8 @@ pub(crate) fn intervals(a: &Dense, b: &Dense, parts: &[f64]) -> Vec<Compared> {
     let drawn: Vec<_> = (0..ROUNDS)
         .map(|_| (a.again(&mut random), b.again(&mut random)))
         .collect();
-    let (whole_a, whole_b) = (a.whole(), b.whole());
+    let whole_a = a.whole();
+    let whole_b = b.whole();
     let each = parts.iter().map(|part| {
         let whole = (a.percentile(&whole_a, *part), b.percentile(&whole_b, *part));
         let mut next = drawn.iter();
@@ -187,7 +190,8 @@ mod tests {
         );
         assert_eq!(runs(&a, &a).ratio.value, 1.0);
         // A resample's mean scatters by the deviation over the root of the count.
-        let (low, high) = (slower.a.low, slower.a.high);
+        let low = slower.a.low;
+        let high = slower.a.high;
         assert!(
             (98.0..99.5).contains(&low) && (100.5..102.0).contains(&high),
             "{slower:?}"

@@ -50,11 +50,13 @@ pub struct Compare {
 /// # Errors
 /// `Usage` for folders without runs, or too short ones; `Io`.
 pub fn compare(a: &Path, b: &Path, out: Option<&Path>) -> Result<Comparison, Error> {
-    let (runs_a, runs_b) = (Folder::all(a)?, Folder::all(b)?);
+    let runs_a = Folder::all(a)?;
+    let runs_b = Folder::all(b)?;
     let by_runs = runs_a.len() >= RUNS_MIN && runs_b.len() >= RUNS_MIN;
-    let lines = match by_runs {
-        true => by_run(&runs_a, &runs_b),
-        false => by_interval(&runs_a, &runs_b)?,
+    let lines = if by_runs {
+        by_run(&runs_a, &runs_b)
+    } else {
+        by_interval(&runs_a, &runs_b)?
     };
     let reasons = |side: &str, runs: &[Folder]| -> Vec<String> {
         let all = runs.iter().flat_map(Folder::reasons);
@@ -77,9 +79,10 @@ pub fn compare(a: &Path, b: &Path, out: Option<&Path>) -> Result<Comparison, Err
         valid: wrong.is_empty(),
         runs_a: runs_a.len(),
         runs_b: runs_b.len(),
-        method: match by_runs {
-            true => "bootstrap over runs, 95 %".to_owned(),
-            false => "bootstrap over seconds, 95 %".to_owned(),
+        method: if by_runs {
+            "bootstrap over runs, 95 %".to_owned()
+        } else {
+            "bootstrap over seconds, 95 %".to_owned()
         },
         warnings,
         lines,
@@ -96,9 +99,10 @@ pub fn compare(a: &Path, b: &Path, out: Option<&Path>) -> Result<Comparison, Err
 fn line(what: String, unit: &'static str, more_is_better: bool, compared: Compared) -> Compare {
     let Compared { a, b, ratio } = compared;
     let change = |ratio: f64| (ratio - 1.0) * 100.0;
-    let (more, less) = match more_is_better {
-        true => ("better", "worse"),
-        false => ("worse", "better"),
+    let (more, less) = if more_is_better {
+        ("better", "worse")
+    } else {
+        ("worse", "better")
     };
     let told = match (ratio.low > 1.0, ratio.high < 1.0) {
         (true, _) => format!("B is {more}"),
@@ -167,7 +171,8 @@ fn by_interval(a: &[Folder], b: &[Folder]) -> Result<Vec<Compare>, Error> {
     ];
     let mut lines = Vec::new();
     for (name, pick) in picks {
-        let (a, b) = (all(a, pick), all(b, pick));
+        let a = all(a, pick);
+        let b = all(b, pick);
         if a.len() < INTERVALS_MIN || b.len() < INTERVALS_MIN {
             continue;
         }
@@ -298,7 +303,8 @@ fn page(comparison: &Comparison, a: &[Folder], b: &[Folder]) -> String {
 }
 
 fn merge<'a>(all: impl Iterator<Item = &'a Sparse>) -> Times {
-    let (mut sum, mut one) = (times(), times());
+    let mut sum = times();
+    let mut one = times();
     for sparse in all {
         sparse.fill(&mut one);
         add(&mut sum, &one);

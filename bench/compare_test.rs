@@ -101,7 +101,8 @@ fn one_run_of_each_is_compared_by_its_seconds() {
 #[test]
 fn five_runs_that_took_turns_are_compared_by_run() {
     let dir = tempfile::tempdir().unwrap();
-    let (a, b) = (dir.path().join("a"), dir.path().join("b"));
+    let a = dir.path().join("a");
+    let b = dir.path().join("b");
     for n in 0..5 {
         leave(&a.join(n.to_string()), 2 * n, 1000 + n, false);
         leave(&b.join(n.to_string()), 2 * n + 1, 900 + n, false);

@@ -18,9 +18,10 @@ fn a_pause_is_told_of_the_event_before_it() {
         let answer_at: AnswerAt = Arc::new(move |came: Monotonic| {
             let from = *first.get_or_init(|| came) + Duration::from_secs(1);
             let until = from + Duration::from_millis(500);
-            match (from..until).contains(&came) {
-                true => until,
-                false => came,
+            if (from..until).contains(&came) {
+                until
+            } else {
+                came
             }
         });
         let (outcome, dir) = measure(Some(answer_at), Rate::PerSecond(1000.0), |settings| {

@@ -33,7 +33,8 @@ pub(crate) fn write(
     write_text(dir, "env.json", &json(environment)?)?;
     let page = report::of_run(outcome, totals, environment);
     write_text(dir, "report.html", &page)?;
-    let (published, consumed) = (&totals.published, &totals.consumed);
+    let published = &totals.published;
+    let consumed = &totals.consumed;
     let all = [
         ("publish", &published.publish),
         ("end_to_end", &consumed.end_to_end),
@@ -118,9 +119,10 @@ fn distribution(out: &mut impl Write, times: &Times) -> io::Result<()> {
         let value = step.value_iterated_to() as f64 / MILLI;
         let part = step.quantile_iterated_to();
         write!(out, "{value:>12.6} {part:>14.12} {count:>10}")?;
-        match part < 1.0 {
-            true => writeln!(out, " {:>14.2}", 1.0 / (1.0 - part))?,
-            false => writeln!(out)?,
+        if part < 1.0 {
+            writeln!(out, " {:>14.2}", 1.0 / (1.0 - part))?
+        } else {
+            writeln!(out)?
         }
     }
     let ms = |nanos: f64| nanos / MILLI;

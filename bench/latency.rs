@@ -65,7 +65,8 @@ fn pin(cpu: Option<usize>) {
 
 fn flushes(dir: &Path) -> Result<Times, Error> {
     let disk = Disk::prewrite(dir)?;
-    let (mut all, mut spent) = (times(), Duration::ZERO);
+    let mut all = times();
+    let mut spent = Duration::ZERO;
     while all.len() < SAMPLES as u64 && spent < FLUSH_TIME_MAX {
         spent += disk.flushes(FLUSH_BYTES, FLUSHES_PER_ROUND, &mut all)?;
     }
@@ -98,7 +99,8 @@ fn round_trips(echo_cpu: Option<usize>) -> io::Result<Times> {
             peer.write_all(&message)?;
         }
     });
-    let (mut all, mut message) = (times(), [7; MESSAGE_BYTES]);
+    let mut all = times();
+    let mut message = [7; MESSAGE_BYTES];
     for _ in 0..SAMPLES {
         clock::sleep_until(clock::now() + PAUSE);
         let start = clock::now();

@@ -141,11 +141,12 @@ fn native_step(socket: &mut Socket, mechanism: &str, token: &[u8]) -> Result<Ste
 }
 
 fn check(code: ErrorCode, message: &str) -> Result<(), Error> {
-    match code.is_none() {
-        true => Ok(()),
-        false => Err(Error::new(
+    if code.is_none() {
+        Ok(())
+    } else {
+        Err(Error::new(
             Kind::Refused,
             format!("a login was refused: {code} {message}"),
-        )),
+        ))
     }
 }

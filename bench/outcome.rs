@@ -126,9 +126,10 @@ impl Outcome {
         let seconds = facts.measured.as_secs_f64().max(1e-9);
         let record_bytes = (settings.load.size + settings.load.key_bytes) as f64;
         let produced = published.acknowledged as f64 * settings.load.batch as f64 / seconds;
-        let (rate_per_s, bytes_per_s) = match settings.mode.produces() {
-            true => (produced, produced * record_bytes),
-            false => (counted.read_records_per_s, counted.read_bytes_per_s),
+        let (rate_per_s, bytes_per_s) = if settings.mode.produces() {
+            (produced, produced * record_bytes)
+        } else {
+            (counted.read_records_per_s, counted.read_bytes_per_s)
         };
         let requests = published.acknowledged_in_all.max(1) as f64;
         let fetches = settings.mode.reads_history();
@@ -168,12 +169,14 @@ impl Outcome {
 }
 
 fn count(settings: &Settings, totals: &Totals, measured: Duration) -> Counted {
-    let (published, consumed) = (&totals.published, &totals.consumed);
+    let published = &totals.published;
+    let consumed = &totals.consumed;
     // What is read once is timed from the first answer to the last.
     let span = consumed.span.map(|(first, last)| last.since(first));
-    let reading = match settings.mode.reads_history() {
-        true => span.unwrap_or_default(),
-        false => measured,
+    let reading = if settings.mode.reads_history() {
+        span.unwrap_or_default()
+    } else {
+        measured
     };
     let reading = reading.as_secs_f64().max(1e-9);
     let follows = settings.mode == crate::Mode::Both;

@@ -88,18 +88,20 @@ pub(crate) fn of_run(outcome: &Outcome, totals: &Totals, environment: &Value) ->
     }
     body += &details(outcome, environment);
     let target = &outcome.settings.target;
-    let (topic, protocol) = (&target.topic, target.driver.protocol());
+    let topic = &target.topic;
+    let protocol = target.driver.protocol();
     let rate = outcome.settings.load.rate;
     page(&format!("{topic} at {rate}/s, {protocol}"), &body)
 }
 
 fn verdict(outcome: &Outcome) -> String {
-    let mut text = match outcome.valid {
-        true => "<p>Valid.</p>\n".to_owned(),
-        false => format!(
+    let mut text = if outcome.valid {
+        "<p>Valid.</p>\n".to_owned()
+    } else {
+        format!(
             "<p class=\"bad\">Not valid: {}.</p>\n",
             escape(&outcome.reasons.join("; "))
-        ),
+        )
     };
     text += &format!(
         "<p>{:.0} records/s, {:.1} MB/s; read {:.0} records/s, {:.1} MB/s.</p>\n",
@@ -135,12 +137,13 @@ fn summaries(outcome: &Outcome) -> String {
 
 /// Closes a table of percentiles, and explains its gaps.
 pub(crate) fn end_latencies(table: &str) -> String {
-    match table.contains("&ndash;") {
-        true => format!(
+    if table.contains("&ndash;") {
+        format!(
             "{table}</table>\n<p>Note: {}.</p>\n",
             Summary::TOO_FEW_SAMPLES
-        ),
-        false => format!("{table}</table>\n"),
+        )
+    } else {
+        format!("{table}</table>\n")
     }
 }
 
@@ -248,12 +251,13 @@ fn details(outcome: &Outcome, environment: &Value) -> String {
         ("Host of the generator", facts(environment, &HOST)),
     ];
     for (title, rows) in parts {
-        text += &match rows.is_empty() {
-            true => format!("<h2>{title}</h2>\n<p>Not known.</p>\n"),
-            false => format!(
+        text += &if rows.is_empty() {
+            format!("<h2>{title}</h2>\n<p>Not known.</p>\n")
+        } else {
+            format!(
                 "<h2>{title}</h2>\n<table class=\"facts\">{}</table>\n",
                 rows.concat()
-            ),
+            )
         };
     }
     text + "<p>Beside this file, result.json has all settings, and env.json has more about the host.</p>\n"

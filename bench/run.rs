@@ -105,17 +105,19 @@ impl Threads {
         let run = entropy();
         let mode = settings.mode;
         let by_client = settings.follows_leaders();
-        let lanes = match mode.produces() && !by_client {
-            true => layout.lanes(settings, run)?,
-            false => Vec::new(),
+        let lanes = if mode.produces() && !by_client {
+            layout.lanes(settings, run)?
+        } else {
+            Vec::new()
         };
         // Before the start is chosen: a login takes milliseconds.
         let open = |lane| Line::open(lane, &settings.target.security);
         let lines = lanes.into_iter().map(open).collect::<Result<_, _>>()?;
         let writer = by_client.then(|| Writer::new(settings, run)).transpose()?;
-        let readers = match mode.consumes() {
-            true => layout.readers(settings)?,
-            false => Vec::new(),
+        let readers = if mode.consumes() {
+            layout.readers(settings)?
+        } else {
+            Vec::new()
         };
         let start = clock::now() + LEAD;
         // What was there before is read once, so nothing of it is left out.
@@ -174,7 +176,8 @@ impl Threads {
             let counts = Counts::new(Published::new(self.window));
             self.published.push(counts.clone());
             let worker = Worker::new(lines, pace, counts, self.stop.clone(), unanswered)?;
-            let (cpu, alive) = (self.next_cpu(settings), alive.clone());
+            let cpu = self.next_cpu(settings);
+            let alive = alive.clone();
             let work = move || {
                 pin(cpu)?;
                 let _alive = alive;
@@ -198,7 +201,8 @@ impl Threads {
         };
         let counts = Counts::new(Published::new(self.window));
         self.published.push(counts.clone());
-        let (cpu, stop) = (self.next_cpu(settings), self.stop.clone());
+        let cpu = self.next_cpu(settings);
+        let stop = self.stop.clone();
         let work = move || {
             pin(cpu)?;
             let _alive = alive;
@@ -218,9 +222,10 @@ impl Threads {
         let counts = Counts::new(Consumed::new(self.window, self.wanted));
         self.consumed.push(counts.clone());
         let end = self.window.end;
-        let finish = match self.mode.produces() {
-            true => self.finish.clone(),
-            false => self.stop.clone(),
+        let finish = if self.mode.produces() {
+            self.finish.clone()
+        } else {
+            self.stop.clone()
         };
         let follows = self.mode == Mode::Both;
         let cpu = self.next_cpu(settings);
@@ -296,7 +301,8 @@ fn disturb(
     window: Window,
     stop: &Stop,
 ) -> Result<Option<Thread<Vec<Done>>>, Error> {
-    let (bootstrap, stop) = (settings.target.bootstrap.clone(), stop.clone());
+    let bootstrap = settings.target.bootstrap.clone();
+    let stop = stop.clone();
     let during = settings.during.clone();
     let thread = during.map(|during| spawn(move || during.run(&bootstrap, window, &stop)));
     thread.transpose()

@@ -63,9 +63,10 @@ pub(crate) fn measure(
 /// up to 100 ms, is what a machine adds that also does other things.
 pub(crate) fn near(micros: Option<f64>, expected: f64) -> Result<(), String> {
     let ms = micros.expect("there are samples enough") / 1e3;
-    match (expected - 30.0..=expected + 100.0).contains(&ms) {
-        true => Ok(()),
-        false => Err(format!("{ms} is not near {expected}")),
+    if (expected - 30.0..=expected + 100.0).contains(&ms) {
+        Ok(())
+    } else {
+        Err(format!("{ms} is not near {expected}"))
     }
 }
 
@@ -118,9 +119,10 @@ fn known_delays_are_reported() {
         near(publish.p99, 990.0)?;
         near(Some(publish.max), 1000.0)?;
         near(Some(publish.mean), 500.0)?;
-        match (outcome.rate_per_s / 6000.0 - 1.0).abs() < 0.1 {
-            true => Ok(()),
-            false => Err(format!("{outcome:?}")),
+        if (outcome.rate_per_s / 6000.0 - 1.0).abs() < 0.1 {
+            Ok(())
+        } else {
+            Err(format!("{outcome:?}"))
         }
     });
 }
@@ -135,9 +137,10 @@ fn a_stall_hits_every_request_that_fell_into_it() {
         let answer_at: AnswerAt = Arc::new(move |came| {
             let from = *first.get_or_init(|| came) + Duration::from_secs(1);
             let until = from + Duration::from_millis(500);
-            match (from..until).contains(&came) {
-                true => until,
-                false => came,
+            if (from..until).contains(&came) {
+                until
+            } else {
+                came
             }
         });
         let rate = Rate::PerSecond(6000.0);

@@ -295,7 +295,8 @@ pub fn parse_cpus(text: &str) -> Result<Vec<usize>, String> {
             let parsed = parsed.filter(|cpu| *cpu < CPUS_MAX);
             parsed.ok_or(format!("'{part}' is no CPU: give a list such as 0,2-3"))
         };
-        let (first, last) = (number(first)?, number(last)?);
+        let first = number(first)?;
+        let last = number(last)?;
         if first > last {
             return Err(format!("'{part}' runs backwards"));
         }

@@ -105,10 +105,7 @@ impl Peer {
             let Some(bytes) = answered else { continue };
             match (&later, &answer_at) {
                 (Some(later), Some(answer_at)) => {
-                    let due = match is_produce {
-                        true => answer_at(came),
-                        false => came,
-                    };
+                    let due = if is_produce { answer_at(came) } else { came };
                     later.send((due, bytes)).ok()?;
                 }
                 _ => (&self.stream).write_all(&bytes).ok()?,

@@ -216,7 +216,8 @@ impl Socket {
     }
 
     fn take_out(&mut self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Option<Vec<u8>>, Error> {
-        let (first, mut found) = (self.filled.start, None);
+        let first = self.filled.start;
+        let mut found = None;
         while found.is_none()
             && let Some(frame) = self.frame()?
         {
@@ -224,10 +225,8 @@ impl Socket {
         }
         self.filled.start = first;
         Ok(found.map(|frame| {
-            let (bytes, start) = (
-                self.bytes(frame.clone()).to_vec(),
-                frame.start - self.framing.skipped_bytes(),
-            );
+            let bytes = self.bytes(frame.clone()).to_vec();
+            let start = frame.start - self.framing.skipped_bytes();
             self.input.copy_within(frame.end..self.filled.end, start);
             self.filled.end -= frame.end - start;
             bytes

@@ -81,11 +81,13 @@ mod tests {
 
     #[test]
     fn partitions_are_spread_over_connections() {
-        let (one, three) = (spans(0..1), spans(0..3));
+        let one = spans(0..1);
+        let three = spans(0..3);
         check(spread(&[&three], 1), &[(0, &[0, 1, 2])]);
         check(spread(&[&three], 2), &[(0, &[0, 2]), (0, &[1])]);
         check(spread(&[&one], 2), &[(0, &[0]), (0, &[0])]);
-        let (a, b) = (spans(0..2), spans(2..3));
+        let a = spans(0..2);
+        let b = spans(2..3);
         check(spread(&[&a, &b], 1), &[(0, &[0, 1]), (1, &[2])]);
         check(spread(&[&a, &b], 3), &[(0, &[0]), (0, &[1]), (1, &[2])]);
         check(divide(&[&one], 2), &[(0, &[0])]);

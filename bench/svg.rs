@@ -159,7 +159,8 @@ impl Chart {
     }
 
     fn draw_axes(&self, frame: &Frame, out: &mut String) {
-        let (bottom, right) = (HEIGHT - BOTTOM, WIDTH - RIGHT);
+        let bottom = HEIGHT - BOTTOM;
+        let right = WIDTH - RIGHT;
         for (place, label) in self.x.scale.ticks(frame.xs.0, frame.xs.1) {
             let x = frame.x(place);
             tag(
@@ -243,7 +244,8 @@ fn path(series: &Series, weak: bool, place: impl Fn(&Point) -> (f64, f64)) -> St
         if to.weak != weak {
             continue;
         }
-        let ((x0, y0), (x, y)) = (place(from), place(to));
+        let (x0, y0) = place(from);
+        let (x, y) = place(to);
         if at != Some((x0, y0)) {
             tag(&mut path, &format!("M{x0:.1} {y0:.1}"));
         }

@@ -168,9 +168,10 @@ fn saturate(
             break;
         }
         let middle = ((reached + missed) / 2.0).round();
-        match try_rate(middle)? {
-            true => reached = middle,
-            false => missed = middle,
+        if try_rate(middle)? {
+            reached = middle;
+        } else {
+            missed = middle;
         }
     }
     Ok(true)
@@ -182,9 +183,10 @@ fn verdict(sweep: &Sweep) -> String {
         return "No run is valid: the table says why".to_owned();
     };
     let is_higher = |point: &SweepPoint| point.requested_rate_per_s > rate;
-    let limit = match sweep.points.iter().any(is_higher) {
-        true => "the table says why no higher one is valid",
-        false => "no higher one was tried",
+    let limit = if sweep.points.iter().any(is_higher) {
+        "the table says why no higher one is valid"
+    } else {
+        "no higher one was tried"
     };
     format!("{rate:.0} records/s is the highest valid rate; {limit}")
 }

@@ -12,7 +12,8 @@ use crate::{Kind, Rate, Stop, against};
 fn the_slower_of_two_clusters_is_told() {
     const WAIT: Duration = Duration::from_millis(50);
     let slow: AnswerAt = Arc::new(|came| came + WAIT);
-    let (quick, slow) = (Sink::start(None).unwrap(), Sink::start(Some(slow)).unwrap());
+    let quick = Sink::start(None).unwrap();
+    let slow = Sink::start(Some(slow)).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut settings = settings(&slow, &dir, Rate::Max);
     settings.duration = Duration::from_millis(500);

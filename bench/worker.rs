@@ -256,7 +256,8 @@ impl Worker {
             Err(errno) => return Err(Error::io("wait for sockets")(errno.into())),
         }
         for event in events.iter() {
-            let (data, flags) = (event.data, event.flags);
+            let data = event.data;
+            let flags = event.flags;
             let at = usize::try_from(data.u64()).unwrap_or(usize::MAX);
             if flags.intersects(EventFlags::OUT) {
                 self.flush_line(at)?;
@@ -269,9 +270,10 @@ impl Worker {
     }
 
     fn receive(&mut self, at: usize) -> Result<(), Error> {
-        match self.lines[at].socket.fill()? {
-            true => self.take_answers(at),
-            false => Ok(()),
+        if self.lines[at].socket.fill()? {
+            self.take_answers(at)
+        } else {
+            Ok(())
         }
     }
 

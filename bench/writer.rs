@@ -74,7 +74,8 @@ impl Writer {
         let end = counts.lock().window.end;
         let mut partitions = (0..self.partitions).map(PartitionIndex).cycle();
         while schedule.peek() < end && !stop.is_requested() {
-            let (now, intended) = (clock::now(), schedule.peek());
+            let now = clock::now();
+            let intended = schedule.peek();
             if now < intended {
                 clock::sleep_until(intended.min(now + LOOK));
                 continue;

@@ -102,7 +102,8 @@ impl Lane {
             topic_data: Array::from(vec![data]),
             ..ProduceRequest::default()
         };
-        let (key, version) = (ApiKey::Produce, self.version);
+        let key = ApiKey::Produce;
+        let version = self.version;
         let mut encoder = Encoder::request(key, version, correlation, Some(CLIENT_ID));
         request.encode(version, &mut encoder);
         Ok(encoder.finish()?)

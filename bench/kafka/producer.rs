@@ -18,7 +18,8 @@ impl Producer {
     /// # Errors
     /// If the cluster cannot be reached.
     pub(crate) async fn connect(settings: &Settings) -> Result<Self, Error> {
-        let (target, load) = (&settings.target, &settings.load);
+        let target = &settings.target;
+        let load = &settings.load;
         let options = Options {
             client_id: CLIENT_ID.to_owned(),
             request_timeout: target.request_timeout,

@@ -119,7 +119,8 @@ impl Reader {
         }
         let response = FetchResponse::decode(self.version, body)?;
         check(response.error_code)?;
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         for topic in response.responses.iter() {
             for partition in topic.partitions.iter() {
                 check(partition.error_code)?;
@@ -169,7 +170,8 @@ impl Reader {
             ..FetchRequest::default()
         };
         let correlation = self.correlation.wrapping_add(1);
-        let (key, version) = (ApiKey::Fetch, self.version);
+        let key = ApiKey::Fetch;
+        let version = self.version;
         let mut encoder = Encoder::request(key, version, correlation, Some(CLIENT_ID));
         request.encode(version, &mut encoder);
         let parts = encoder.finish()?;

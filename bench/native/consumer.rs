@@ -80,7 +80,8 @@ impl Consumer {
 
     /// Counts what the last `wait` brought.
     pub(crate) fn count(&mut self, consumed: &mut Consumed) {
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         for record in self.records.drain(..) {
             match &self.ends {
                 Some(ends) if ends.get(&record.partition) <= Some(&record.offset) => continue,

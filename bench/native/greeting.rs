@@ -117,9 +117,10 @@ pub(super) fn meta(frame: &[u8], (api, version): (Api, u16)) -> Result<Meta, Err
         return Ok(meta);
     }
     // A refusal of the request as such is written as the answer to a Hello.
-    let refusal = match (header.api, header.version) == (Api::Hello.number(), 1) {
-        true => meta.read::<HelloResponse>()?.message.as_str(),
-        false => "it was answered as something else",
+    let refusal = if (header.api, header.version) == (Api::Hello.number(), 1) {
+        meta.read::<HelloResponse>()?.message.as_str()
+    } else {
+        "it was answered as something else"
     };
     let why = format!("{api:?} {version} was refused: {refusal}");
     Err(Error::new(Kind::Refused, why))

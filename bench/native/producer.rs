@@ -22,7 +22,8 @@ impl Producer {
     /// # Errors
     /// If the cluster cannot be reached.
     pub(crate) async fn connect(settings: &Settings) -> Result<Self, Error> {
-        let (target, load) = (&settings.target, &settings.load);
+        let target = &settings.target;
+        let load = &settings.load;
         let acks = match load.acks {
             crate::Acks::None | crate::Acks::Leader => Acks::Committed,
             crate::Acks::All => Acks::All,

@@ -126,7 +126,8 @@ impl Reader {
         };
         check_places(pieces(), header.payload_bytes)?;
         let payload = frame.get(header.payload_at()..).unwrap_or_default();
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         for (sent, piece) in response.parts.iter().zip(pieces()) {
             check(sent.fetched.error.to_native())?;
             let part = usize::try_from(sent.part.to_native()).unwrap_or(usize::MAX);

@@ -219,9 +219,10 @@ async fn read(path: PathBuf) -> Result<Bytes, String> {
         std::io::Result::Ok(bytes)
     });
     let bytes = read.await.map_err(words)?.map_err(words)?;
-    match bytes.len() <= DOCUMENT_BYTES_MAX {
-        true => Ok(bytes.into()),
-        false => Err("length limit exceeded".into()),
+    if bytes.len() <= DOCUMENT_BYTES_MAX {
+        Ok(bytes.into())
+    } else {
+        Err("length limit exceeded".into())
     }
 }
 

@@ -125,7 +125,8 @@ async fn a_document_is_bounded_and_no_redirect_is_followed() {
 
 #[tokio::test]
 async fn https_needs_a_certificate_of_a_trusted_authority() {
-    let (ours, other) = (TestAuthority::new("ours"), TestAuthority::new("other"));
+    let ours = TestAuthority::new("ours");
+    let other = TestAuthority::new("other");
     let identity = ours.issue("issuer", &["127.0.0.1"]).identity();
     let config = Acceptor::new(&ServerOptions::new(identity))
         .unwrap()

@@ -36,7 +36,8 @@ impl Authorization {
             .ok_or_else(malformed)?;
         let (user, password) = pair.split_once(':').ok_or_else(malformed)?;
         check_name(user)?;
-        let (user, password) = (user.into(), password.into());
+        let user = user.into();
+        let password = password.into();
         Ok(Self::Basic { user, password })
     }
 

@@ -44,7 +44,8 @@ impl Jaas {
         {
             return Err(FORM.into());
         }
-        let (mut options, mut rest) = (Vec::new(), rest);
+        let mut options = Vec::new();
+        let mut rest = rest;
         loop {
             match rest {
                 [

@@ -119,7 +119,8 @@ fn the_signature_of_the_rfc_passes() {
 
 #[tokio::test]
 async fn only_keys_of_the_set_count() {
-    let (ours, other) = (TestIssuer::new(1), TestIssuer::new(2));
+    let ours = TestIssuer::new(1);
+    let other = TestIssuer::new(2);
     let keys = ours.key_set();
     let own_key: Value = serde_json::from_str(&other.key_set()).unwrap();
     check(
@@ -143,7 +144,8 @@ async fn only_keys_of_the_set_count() {
     for token in ["", "a.b", "a.b.c", "a.b.c.d.e"] {
         check(&keys, token, "not a signed JWT");
     }
-    let (verifier, token) = (verifier(&keys), other.token("a", TimestampMs(2_000_000)));
+    let verifier = verifier(&keys);
+    let token = other.token("a", TimestampMs(2_000_000));
     assert!(verifier.verify(&token, NOW).is_err());
     verifier.key_missed().await;
     verifier.set_keys(KeySet::parse(other.key_set().as_bytes()).unwrap());

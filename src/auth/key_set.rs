@@ -76,7 +76,8 @@ impl Key {
     fn of(json: serde_json::Value) -> Option<Self> {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
         let jwk: Jwk = serde_json::from_value(json).ok()?;
-        let (usage, operations) = (&jwk.common.public_key_use, &jwk.common.key_operations);
+        let usage = &jwk.common.public_key_use;
+        let operations = &jwk.common.key_operations;
         if usage
             .as_ref()
             .is_some_and(|usage| *usage != PublicKeyUse::Signature)

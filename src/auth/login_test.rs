@@ -64,7 +64,8 @@ impl Users for Stored {
 }
 
 fn scram(hash: Hash, user: &str, password: &str) -> Credentials {
-    let (user, password) = (user.into(), password.into());
+    let user = user.into();
+    let password = password.into();
     Credentials::Scram {
         hash,
         user,
@@ -73,7 +74,8 @@ fn scram(hash: Hash, user: &str, password: &str) -> Credentials {
 }
 
 fn plain(user: &str, password: &str) -> Credentials {
-    let (user, password) = (user.into(), password.into());
+    let user = user.into();
+    let password = password.into();
     Credentials::Plain { user, password }
 }
 
@@ -144,10 +146,8 @@ fn the_server_accepts_its_own_nonce_in_exactly_two_forms() {
         let found = found.map(drop).map_err(|error| error.to_string());
         assert_eq!(found, expected.map_err(str::to_owned), "{nonce}");
     };
-    let (both, foreign) = (
-        format!("{CLIENT_NONCE}{SERVER_NONCE}"),
-        Err("the SCRAM nonce is not the server's"),
-    );
+    let both = format!("{CLIENT_NONCE}{SERVER_NONCE}");
+    let foreign = Err("the SCRAM nonce is not the server's");
     check(both.clone(), PROOF, Ok(()));
     check(
         format!("{CLIENT_NONCE}{both}"),
@@ -263,7 +263,8 @@ fn an_unknown_user_gets_a_challenge_like_a_known_one() {
         };
         String::from_utf8(challenge).unwrap()
     };
-    let (known, unknown) = (challenge("known"), challenge("unknown"));
+    let known = challenge("known");
+    let unknown = challenge("unknown");
     assert!(
         unknown.len() == known.len() && unknown.ends_with(",i=8192"),
         "{unknown}"
@@ -420,7 +421,8 @@ fn secrets_never_print() {
         !shown.contains("hidden") && !shown.contains("key"),
         "{shown}"
     );
-    let (one, other) = (random_password(), random_password());
+    let one = random_password();
+    let other = random_password();
     assert_eq!(one.expose_secret().len(), 32);
     assert_ne!(one.expose_secret(), other.expose_secret());
 }

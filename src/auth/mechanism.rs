@@ -49,9 +49,10 @@ impl FromStr for Mechanism {
         let mut all = Self::ALL.into_iter();
         all.find(|mechanism| mechanism.name().eq_ignore_ascii_case(text))
             .ok_or_else(|| {
-                let what = match text.eq_ignore_ascii_case("GSSAPI") {
-                    true => "GSSAPI (Kerberos) is not supported".to_owned(),
-                    false => format!("there is no mechanism {text:?}"),
+                let what = if text.eq_ignore_ascii_case("GSSAPI") {
+                    "GSSAPI (Kerberos) is not supported".to_owned()
+                } else {
+                    format!("there is no mechanism {text:?}")
                 };
                 format!("{what}: use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER")
             })

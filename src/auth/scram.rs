@@ -215,11 +215,12 @@ impl Proven {
             return Err(Error::wrong_password());
         }
         let signature = decode(attribute(message.split(',').next(), "v=")?)?;
-        match is_same(&signature, &self.0) {
-            true => Ok(()),
-            false => Err(Error::refused(
+        if is_same(&signature, &self.0) {
+            Ok(())
+        } else {
+            Err(Error::refused(
                 "the server could not prove that it knows this user",
-            )),
+            ))
         }
     }
 }
@@ -236,9 +237,10 @@ fn decode(text: &str) -> Result<Vec<u8>, Error> {
 
 fn unescape(name: &str) -> Result<String, Error> {
     let is_escape = |rest: &str| rest.starts_with("2C") || rest.starts_with("3D");
-    match name.split('=').skip(1).all(is_escape) {
-        true => Ok(name.replace("=2C", ",").replace("=3D", "=")),
-        false => Err(Error::malformed("a username must have = written as =3D")),
+    if name.split('=').skip(1).all(is_escape) {
+        Ok(name.replace("=2C", ",").replace("=3D", "="))
+    } else {
+        Err(Error::malformed("a username must have = written as =3D"))
     }
 }
 

@@ -78,9 +78,10 @@ impl TokenEndpoint {
         let code = answer["error"].as_str().filter(is_code);
         let code = code.map_or(String::new(), |code| format!(" ({code})"));
         let text = format!("{url} gave no token: it answered {status}{code}");
-        match status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            true => Err(Error::unavailable(text)),
-            false => Err(Error::refused(text)),
+        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+            Err(Error::unavailable(text))
+        } else {
+            Err(Error::refused(text))
         }
     }
 
@@ -92,9 +93,10 @@ impl TokenEndpoint {
             }
             _ => format!("%{byte:02X}"),
         };
-        match self.urlencodes {
-            true => text.trim().bytes().map(encode).collect(),
-            false => text.trim().to_owned(),
+        if self.urlencodes {
+            text.trim().bytes().map(encode).collect()
+        } else {
+            text.trim().to_owned()
         }
     }
 

@@ -129,12 +129,13 @@ impl Account {
     pub(crate) fn find_newest(users: &dyn Users, name: &str) -> Self {
         let [short, long] = Hash::ALL.map(|hash| Self::find(users, name, hash));
         let has_short = users.example(Hash::Sha256).is_some();
-        match users
+        if users
             .newest(name)
             .map_or(has_short, |hash| hash == Hash::Sha256)
         {
-            true => short,
-            false => long,
+            short
+        } else {
+            long
         }
     }
 
@@ -201,10 +202,11 @@ pub(crate) fn check_name(name: &str) -> Result<(), Error> {
 
 /// A client may name whom it acts for (the authorization id), but only itself.
 pub(crate) fn check_acts_for(acts_for: Option<&str>, name: &str) -> Result<(), Error> {
-    match acts_for.is_none_or(|other| other == name) {
-        true => Ok(()),
-        false => Err(Error::refused(
+    if acts_for.is_none_or(|other| other == name) {
+        Ok(())
+    } else {
+        Err(Error::refused(
             "the authorization id differs from the authenticated user",
-        )),
+        ))
     }
 }

@@ -39,7 +39,8 @@ const ONE: u32 = 1 << 31;
 /// `[place][digit]` is x^(8 * digit * 256^place).
 static POWERS: [[u32; 256]; 8] = {
     let mut powers = [[ONE; 256]; 8];
-    let (mut place, mut step) = (0, ONE >> 8);
+    let mut place = 0;
+    let mut step = ONE >> 8;
     while place < 8 {
         let mut digit = 1;
         while digit < 256 {
@@ -57,7 +58,8 @@ static CARRIES: [u32; 256] = {
     let mut carries = [0; 256];
     let mut byte = 0;
     while byte < 256 {
-        let (mut carry, mut bit) = (byte as u32, 0);
+        let mut carry = byte as u32;
+        let mut bit = 0;
         while bit < 8 {
             carry = (carry >> 1) ^ ((carry & 1) * POLYNOMIAL);
             bit += 1;
@@ -72,14 +74,18 @@ static CARRIES: [u32; 256] = {
 const fn multiply(a: u32, b: u32) -> u32 {
     // Factors with every fourth bit only leave room for the carries of an ordinary product, which are then masked.
     const FOURTH: u64 = 0x1111_1111_1111_1111;
-    let (mut product, mut pair) = (0, 0);
+    let mut product = 0;
+    let mut pair = 0;
     while pair < 16 {
-        let (i, j) = (pair / 4, pair % 4);
+        let i = pair / 4;
+        let j = pair % 4;
         let part = (a as u64 & FOURTH << i) * (b as u64 & FOURTH << j);
         product ^= part & FOURTH << ((i + j) % 4);
         pair += 1;
     }
-    let (low_terms, mut high_terms, mut byte) = ((product >> 31) as u32, (product << 1) as u32, 0);
+    let low_terms = (product >> 31) as u32;
+    let mut high_terms = (product << 1) as u32;
+    let mut byte = 0;
     while byte < 4 {
         high_terms = (high_terms >> 8) ^ CARRIES[(high_terms & 0xff) as usize];
         byte += 1;

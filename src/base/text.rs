@@ -119,9 +119,10 @@ impl Decoder {
     /// # Errors
     /// It ends within a character.
     pub fn finish(&self) -> Result<(), TextError> {
-        match self.pending.is_empty() {
-            true => Ok(()),
-            false => Err(TextError::BrokenUtf16),
+        if self.pending.is_empty() {
+            Ok(())
+        } else {
+            Err(TextError::BrokenUtf16)
         }
     }
 
@@ -159,7 +160,8 @@ impl SavedText {
             )
         };
         let (encoding, mark_bytes) = Encoding::of_mark(bytes)?.unwrap_or_else(unmarked);
-        let (mut decoder, mut decoded) = (Decoder::new(encoding), Vec::new());
+        let mut decoder = Decoder::new(encoding);
+        let mut decoded = Vec::new();
         decoder.push(&bytes[mark_bytes..], &mut decoded)?;
         decoder.finish()?;
         if decoded.contains(&0) {
@@ -246,7 +248,8 @@ mod tests {
         let text = "a😀ü\n";
         let bytes = utf16(text, u16::to_le_bytes);
         for piece_bytes in 1..bytes.len() {
-            let (mut decoder, mut out) = (Decoder::new(Encoding::Utf16Le), Vec::new());
+            let mut decoder = Decoder::new(Encoding::Utf16Le);
+            let mut out = Vec::new();
             for piece in bytes.chunks(piece_bytes) {
                 decoder.push(piece, &mut out).unwrap();
             }

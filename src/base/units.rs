@@ -48,7 +48,8 @@ pub struct Ambiguity {
 
 impl fmt::Display for Ambiguity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ([one, other], [first, second]) = (&self.readings, &self.spellings);
+        let [one, other] = &self.readings;
+        let [first, second] = &self.spellings;
         write!(f, "can mean {one} or {other}: write {first} or {second}")
     }
 }
@@ -119,7 +120,8 @@ impl Unit {
             });
         }
         let prefix = suffix.to_ascii_uppercase();
-        let (decimal, binary) = (format!("{prefix}B"), format!("{prefix}iB"));
+        let decimal = format!("{prefix}B");
+        let binary = format!("{prefix}iB");
         Some(Ambiguity {
             readings: [bytes(&decimal)?, bytes(&binary)?].map(|bytes| counted(bytes, "byte")),
             spellings: [format!("{count}{decimal}"), format!("{count}{binary}")],

@@ -108,7 +108,8 @@ impl FindingKind {
 impl Finding {
     /// The node and the partition are put before the sentence, so it need not name them.
     pub fn new(why: impl Into<String>) -> Self {
-        let (why, command) = (why.into(), None);
+        let why = why.into();
+        let command = None;
         Self { why, command }
     }
 
@@ -267,7 +268,8 @@ mod tests {
     }
 
     fn partition(topic: &str, index: i32) -> Scope {
-        let (topic, partition) = (topic.to_owned(), PartitionIndex(index));
+        let topic = topic.to_owned();
+        let partition = PartitionIndex(index);
         Scope::Partition { topic, partition }
     }
 

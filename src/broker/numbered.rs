@@ -109,7 +109,8 @@ mod tests {
     #[test]
     fn each_number_finds_its_own_thing() {
         let mut random = Random::new(3);
-        let (mut numbered, mut model) = (Numbered::default(), BTreeMap::new());
+        let mut numbered = Numbered::default();
+        let mut model = BTreeMap::new();
         let mut last = 0;
         for step in 0..10_000u32 {
             if random.chance(520) {

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn an_event_ends_the_wait_and_a_cancelled_wait_leaves_nothing() {
-        let (changes, mut cx) = (RouteChanges::default(), Context::from_waker(Waker::noop()));
+        let changes = RouteChanges::default();
+        let mut cx = Context::from_waker(Waker::noop());
         assert!(pin!(changes.after(0)).poll(&mut cx).is_pending());
         assert!(changes.0.with(|state| state.waiting.is_empty()));
         let mut waits = pin!(changes.after(0));

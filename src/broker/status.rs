@@ -95,9 +95,10 @@ impl ClusterStatus {
             }
         });
         let behind: Vec<Behind> = behind.collect();
-        match behind.is_empty() {
-            true => self.behind.remove(&group),
-            false => self.behind.insert(group, behind),
+        if behind.is_empty() {
+            self.behind.remove(&group)
+        } else {
+            self.behind.insert(group, behind)
         };
         true
     }
@@ -194,7 +195,8 @@ impl ClusterStatus {
         leadership: impl Fn(GroupId) -> Leadership,
     ) -> ClusterHealth {
         let mut health = ClusterHealth::default();
-        let (mut leads, mut holds) = (BTreeMap::new(), BTreeMap::new());
+        let mut leads = BTreeMap::new();
+        let mut holds = BTreeMap::new();
         let mut topics: Vec<&Topic> = image.topics().collect();
         // Users look for their own topics, and only the first partitions are named.
         topics.cold_sort_by_key(|topic| (is_internal(&topic.name), &topic.name));

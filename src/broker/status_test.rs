@@ -95,7 +95,8 @@ fn a_lost_node_lacks_copies_and_leads_nothing() {
 
 #[test]
 fn a_copy_is_behind_until_its_leader_says_otherwise() {
-    let (mut status, image) = (ClusterStatus::default(), cluster());
+    let mut status = ClusterStatus::default();
+    let image = cluster();
     let topic = image.topic_named("orders").unwrap();
     let group = topic.partitions()[0].group;
     assert!(status.hear(group, &[behind(2)]));
@@ -128,10 +129,12 @@ fn nobody_leads_without_a_majority() {
 /// A partition goes on with one replica, and two others are made.
 #[test]
 fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
-    let (mut status, mut image) = (ClusterStatus::default(), cluster());
+    let mut status = ClusterStatus::default();
+    let mut image = cluster();
     let topic = image.topic_named("orders").unwrap();
     let (topic, partition) = (topic.id, topic.partitions()[0].clone());
-    let (group, replicas) = (partition.group, partition.replicas);
+    let group = partition.group;
+    let replicas = partition.replicas;
     let alone = Record::Moved {
         topic,
         partition: partition.index,

@@ -93,11 +93,10 @@ fn principal(text: &str) -> Result<String, String> {
 /// Brokers compare addresses, so an ACL with a host's name would never match.
 fn host(text: &str) -> Result<String, String> {
     let address = text.split_once('/').map_or(text, |(address, _)| address);
-    match text == "*" || address.parse::<IpAddr>().is_ok() {
-        true => Ok(text.to_owned()),
-        false => {
-            Err("give an IP address, or a range such as 10.0.0.0/8; names don't work".to_owned())
-        }
+    if text == "*" || address.parse::<IpAddr>().is_ok() {
+        Ok(text.to_owned())
+    } else {
+        Err("give an IP address, or a range such as 10.0.0.0/8; names don't work".to_owned())
     }
 }
 
@@ -114,17 +113,18 @@ impl Acls {
 }
 
 async fn existing(client: &Client) -> Result<Vec<Acl>, Failure> {
-    client.acls().await.map_err(|error| match has_code(&error, &["SECURITY_DISABLED"]) {
-        true => Failure {
+    client.acls().await.map_err(|error| if has_code(&error, &["SECURITY_DISABLED"]) {
+Failure {
             hint: Some(
                 "A corelog cluster keeps ACLs once it has a user: 'corelog user create NAME'. Apache Kafka needs \
                  authorizer.class.name."
                     .to_owned(),
             ),
             ..error.into()
-        },
-        false => error.into(),
-    })
+        }
+} else {
+error.into()
+})
 }
 
 impl Change {
@@ -145,9 +145,10 @@ impl Change {
             wanted.into_iter().partition(|acl| before.contains(acl));
         // Before the change, which may take this command's own permission away.
         let notes = self.notes(&client, permission, &before).await;
-        let results = match self.dry || new.is_empty() {
-            true => new.iter().map(|_| Ok(())).collect(),
-            false => client.create_acls(&new).await?,
+        let results = if self.dry || new.is_empty() {
+            new.iter().map(|_| Ok(())).collect()
+        } else {
+            client.create_acls(&new).await?
         };
         let verb = if self.dry { "Would add" } else { "Added" };
         self.tell(verb, new.into_iter().zip(results), &kept)?;
@@ -188,7 +189,8 @@ impl Change {
         results: impl Iterator<Item = (Acl, Result<(), Error>)>,
         kept: &[Acl],
     ) -> Result<(), Failure> {
-        let (mut changed, mut failed) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut failed = Vec::new();
         for (acl, result) in results {
             match result {
                 Ok(()) => changed.push(acl),
@@ -214,9 +216,10 @@ impl Change {
 
 impl Revoke {
     fn permission(&self) -> AclPermission {
-        match self.deny {
-            true => AclPermission::Deny,
-            false => AclPermission::Allow,
+        if self.deny {
+            AclPermission::Deny
+        } else {
+            AclPermission::Allow
         }
     }
 
@@ -234,7 +237,8 @@ impl Revoke {
 
     async fn run(self) -> Result<(), Failure> {
         let change = &self.change;
-        let (permission, named) = (self.permission(), self.named()?);
+        let permission = self.permission();
+        let named = self.named()?;
         let client = change.common.client().await?;
         let is_meant = |acl: &Acl| {
             let from_anywhere = Acl {
@@ -276,9 +280,10 @@ impl Revoke {
         let missing: Vec<String> = missing
             .map(|acl| format!("there is no ACL '{}'", visible(&sentence(acl))))
             .collect();
-        let results = match change.dry {
-            true => meant.iter().map(|_| Ok(())).collect(),
-            false => client.delete_acls(&meant).await?,
+        let results = if change.dry {
+            meant.iter().map(|_| Ok(())).collect()
+        } else {
+            client.delete_acls(&meant).await?
         };
         let verb = if change.dry {
             "Would revoke"
@@ -286,13 +291,14 @@ impl Revoke {
             "Revoked"
         };
         change.tell(verb, meant.into_iter().zip(results), &[])?;
-        match missing.is_empty() {
-            true => Ok(()),
-            false => Err(Failure {
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure {
                 code: EXIT_PARTIAL,
                 message: missing.join("\ncorelog: "),
                 hint,
-            }),
+            })
         }
     }
 }
@@ -356,7 +362,8 @@ fn shown_name(acl: &Acl) -> String {
 
 /// Such as `allow User:billing read on topic orders-* from 10.0.0.1`.
 fn sentence(acl: &Acl) -> String {
-    let (permission, operation) = (acl.permission.name(), acl.operation.name());
+    let permission = acl.permission.name();
+    let operation = acl.operation.name();
     let resource = match acl.resource {
         AclResource::Cluster => "the cluster".to_owned(),
         resource => format!("{} {}", resource.name(), shown_name(acl)),

@@ -38,9 +38,10 @@ impl Enforcement {
         };
         let client = self.common.client().await?;
         client.set_acl_enforcement(level).await?;
-        match self.common.is_json() {
-            true => print_json(&json!({ "enforcement": name })),
-            false => print(told),
+        if self.common.is_json() {
+            print_json(&json!({ "enforcement": name }))
+        } else {
+            print(told)
         }
     }
 }

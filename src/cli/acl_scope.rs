@@ -61,12 +61,13 @@ fn name(text: &str) -> Result<Name, String> {
 /// An ACL for a name that no topic can have would do nothing, and say nothing.
 fn topic(text: &str) -> Result<Name, String> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-*".contains(c);
-    match text.trim().chars().all(is_legal) {
-        true => name(text.trim()),
-        false => Err(
+    if text.trim().chars().all(is_legal) {
+        name(text.trim())
+    } else {
+        Err(
             "a topic's name has ASCII letters, digits, '.', '_' and '-', and here may end with '*'"
                 .to_owned(),
-        ),
+        )
     }
 }
 
@@ -120,9 +121,12 @@ impl Scope {
                 }));
             }
         };
-        let named_or = |usual| match self.operation.is_empty() {
-            true => vec![usual],
-            false => self.operation.clone(),
+        let named_or = |usual| {
+            if self.operation.is_empty() {
+                vec![usual]
+            } else {
+                self.operation.clone()
+            }
         };
         add(Topic, &self.read, &[Read]);
         add(Topic, &self.write, &[Write]);

@@ -200,9 +200,10 @@ impl Run {
 
 impl Sweep {
     fn run(self, stop: &Stop) -> Result<(), Failure> {
-        let rates = match self.rates.is_empty() {
-            true => Rates::From(self.from),
-            false => Rates::Listed(self.rates),
+        let rates = if self.rates.is_empty() {
+            Rates::From(self.from)
+        } else {
+            Rates::Listed(self.rates)
         };
         // Each run has its own rate.
         let (settings, route) = self.load.settings(Rate::Max, self.out, None)?;
@@ -332,9 +333,10 @@ fn tell(compared: &Comparison, format: Format, out: Option<&Path>) -> Result<(),
         out.map_or(Ok(()), name_report)?;
         print(&format!("\n{}\n", compared.verdict))?;
     }
-    match compared.valid {
-        true => Ok(()),
-        false => Err(Failure::refused("a run is not valid".to_owned())),
+    if compared.valid {
+        Ok(())
+    } else {
+        Err(Failure::refused("a run is not valid".to_owned()))
     }
 }
 
@@ -345,9 +347,10 @@ fn name_report(out: &Path) -> Result<(), Failure> {
 /// A table of percentiles that explains its gaps.
 fn latencies(head: &[&str], rows: &[Vec<String>]) -> String {
     let text = table(head, rows);
-    match rows.iter().flatten().any(|cell| cell == "-") {
-        true => format!("{text}({})\n", Summary::TOO_FEW_SAMPLES),
-        false => text,
+    if rows.iter().flatten().any(|cell| cell == "-") {
+        format!("{text}({})\n", Summary::TOO_FEW_SAMPLES)
+    } else {
+        text
     }
 }
 
@@ -360,12 +363,13 @@ fn command() -> Vec<String> {
 }
 
 fn judge(outcome: &Outcome) -> Result<(), Failure> {
-    match outcome.valid {
-        true => Ok(()),
-        false => Err(Failure::refused(format!(
+    if outcome.valid {
+        Ok(())
+    } else {
+        Err(Failure::refused(format!(
             "the run is not valid: {}",
             outcome.reasons.join("; ")
-        ))),
+        )))
     }
 }
 

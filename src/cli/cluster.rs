@@ -145,11 +145,13 @@ fn state(node: &ClusterNode, health: &ClusterHealth) -> &'static str {
 /// One broker, as people read it.
 fn row(node: &ClusterNode, controller: Option<NodeId>, health: &ClusterHealth) -> Vec<String> {
     let broker = &node.broker;
-    let star = match controller == Some(broker.node) {
-        true => "*",
-        false => "",
+    let star = if controller == Some(broker.node) {
+        "*"
+    } else {
+        ""
     };
-    let (state, health) = (state(node, health), health_of(health, broker.node));
+    let state = state(node, health);
+    let health = health_of(health, broker.node);
     let count = |count: Option<u32>| count.map_or_else(String::new, |count| count.to_string());
     vec![
         format!("{}{star}", broker.node.0),

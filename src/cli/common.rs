@@ -267,9 +267,12 @@ pub(crate) fn outcomes(done: usize, failed: &[(String, Error)], what: &str) -> R
     let Some((_, first)) = failed.first() else {
         return Ok(());
     };
-    let line = |(name, error): &(String, Error)| match error.names(name) {
-        true => visible(&error.to_string()),
-        false => visible(&format!("{what} {name}: {error}")),
+    let line = |(name, error): &(String, Error)| {
+        if error.names(name) {
+            visible(&error.to_string())
+        } else {
+            visible(&format!("{what} {name}: {error}"))
+        }
     };
     let lines: Vec<String> = failed.iter().map(line).collect();
     let failure = Failure::of(first);

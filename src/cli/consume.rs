@@ -152,7 +152,8 @@ impl Consume {
         let mut assignments = Vec::new();
         for from in from {
             let outside = from.outside();
-            let (partition, offset) = (from.partition, from.offset);
+            let partition = from.partition;
+            let offset = from.offset;
             if let Some(ends) = &mut ends
                 && ends.get(&partition).is_none_or(|end| offset >= *end)
             {
@@ -173,9 +174,10 @@ impl Consume {
     }
 
     fn isolation(&self) -> Isolation {
-        match self.read_committed {
-            true => Isolation::Committed,
-            false => Isolation::Uncommitted,
+        if self.read_committed {
+            Isolation::Committed
+        } else {
+            Isolation::Uncommitted
         }
     }
 

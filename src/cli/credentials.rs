@@ -122,12 +122,13 @@ impl Credentials {
 
     fn found(&self, mut found: Found, brokers: &Brokers<'_>) -> Result<Route, Failure> {
         let path = found.path.display();
-        let origin = match found.is_of_node {
-            true => format!(
+        let origin = if found.is_of_node {
+            format!(
                 "The settings are from {path}, and trust only the cluster's authority: with a certificate of your \
                  own, see docs/tls.md. {HOW}"
-            ),
-            false => format!("The settings are from {path}. {HOW}"),
+            )
+        } else {
+            format!("The settings are from {path}. {HOW}")
         };
         let mut first = found.choices.remove(0);
         // Somebody who names a user wants to be neither the node nor nobody.
@@ -145,7 +146,8 @@ impl Credentials {
         }
         .listed(&first);
         let first = self.overridden(first, &found.owner)?;
-        let (own, listed) = (addresses(&own, KAFKA_PORT)?, brokers.listed(&first));
+        let own = addresses(&own, KAFKA_PORT)?;
+        let listed = brokers.listed(&first);
         let asked = addresses(&listed, brokers.port)?;
         let is_own = has_brokers && asked.iter().all(|address| own.contains(address));
         if is_own && !found.is_of_node {
@@ -155,9 +157,10 @@ impl Credentials {
         let keeps_trust = self.command_property.iter().all(|(key, _)| {
             key.starts_with("sasl.") || ["client.id", "bootstrap.servers"].contains(&key.as_str())
         });
-        let security = match keeps_trust {
-            true => security_of(&first, &found.owner, &origin)?,
-            false => Security::plaintext(),
+        let security = if keeps_trust {
+            security_of(&first, &found.owner, &origin)?
+        } else {
+            Security::plaintext()
         };
         if !security.tls().is_some_and(|tls| tls.is_pinned()) {
             let mut bare = Properties::new();
@@ -218,11 +221,12 @@ fn security_of(properties: &Properties, owner: &Owner, origin: &str) -> Result<S
     };
     let security =
         owner.act(|| Security::from_properties(properties).map_err(|error| told(error.into())))?;
-    match owner.is_foreign() && security.login().is_some_and(|login| login.reads_file()) {
-        true => Err(told(Failure::usage(
+    if owner.is_foreign() && security.login().is_some_and(|login| login.reads_file()) {
+        Err(told(Failure::usage(
             "root reads no token file with another user's settings: run this as that user",
-        ))),
-        false => Ok(security),
+        )))
+    } else {
+        Ok(security)
     }
 }
 

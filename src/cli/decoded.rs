@@ -128,11 +128,12 @@ impl<R: Read> Decoded<R> {
         }
         self.ready = io::Cursor::new(text);
         decoded.map_err(wrong)?;
-        match self.is_over && self.line_ends.are_returns() {
-            true => Err(wrong(
+        if self.is_over && self.line_ends.are_returns() {
+            Err(wrong(
                 r"ends its lines with CR alone: end the format with \r, as in -f '%v\r'",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -128,9 +128,10 @@ impl Watch<'_> {
         if let Stage::Moves(left) | Stage::Waits(left, _) = stage {
             self.least = self.least.min(left);
         }
-        self.quiet = match look.is_leaving(id) {
-            true => 0,
-            false => self.quiet + 1,
+        self.quiet = if look.is_leaving(id) {
+            0
+        } else {
+            self.quiet + 1
         };
         let how = match stage {
             Stage::Moves(_) => self

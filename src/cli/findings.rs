@@ -10,9 +10,10 @@ const OTHERS_MAX: usize = 2;
 pub(super) fn line(finding: &Finding) -> String {
     let node = finding.node.map(|node| format!("node {node}"));
     let place: Vec<String> = node.into_iter().chain(partitions(finding)).collect();
-    let mut line = match place.is_empty() {
-        true => finding.message.clone(),
-        false => format!("{}: {}", place.join(", "), finding.message),
+    let mut line = if place.is_empty() {
+        finding.message.clone()
+    } else {
+        format!("{}: {}", place.join(", "), finding.message)
     };
     if let Some(command) = &finding.command {
         line.push_str(&format!("; run '{command}'"));

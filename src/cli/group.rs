@@ -156,7 +156,8 @@ impl List {
             return print_json(&groups.collect());
         }
         let rows = groups.into_iter().map(|group| {
-            let (coordinator, lag) = (group.coordinator.to_string(), shown(lags.get(&group.id)));
+            let coordinator = group.coordinator.to_string();
+            let lag = shown(lags.get(&group.id));
             vec![group.id, group.kind, group.state, coordinator, lag]
         });
         let rows: Vec<Vec<String>> = rows.collect();
@@ -177,21 +178,23 @@ impl Seek {
             .find(&client, &partitions, Isolation::Uncommitted)
             .await?;
         let moves: Vec<(TopicPartition, Offset)> = places.into_iter().map(within_log).collect();
-        let done = match self.dry {
-            true => moves.iter().map(|(p, _)| (p.clone(), Ok(()))).collect(),
-            false => {
-                let asked = client.commit_offsets(&self.group, None, moves.clone());
-                asked.await.map_err(|error| self.explain(&error))?
-            }
+        let done = if self.dry {
+            moves.iter().map(|(p, _)| (p.clone(), Ok(()))).collect()
+        } else {
+            let asked = client.commit_offsets(&self.group, None, moves.clone());
+            asked.await.map_err(|error| self.explain(&error))?
         };
         let to: BTreeMap<TopicPartition, Offset> = moves.into_iter().collect();
-        let (mut rows, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut values = Vec::new();
+        let mut failed = Vec::new();
         for (partition, outcome) in done {
             if let Err(error) = outcome {
                 failed.push((partition.to_string(), error));
                 continue;
             }
-            let (before, after) = (committed.get(&partition), to.get(&partition));
+            let before = committed.get(&partition);
+            let after = to.get(&partition);
             rows.push(vec![
                 partition.topic.clone(),
                 partition.partition.to_string(),
@@ -210,9 +213,10 @@ impl Seek {
         {
             return Err(self.explain(error));
         }
-        match self.common.is_json() {
-            true => print_json(&json!(values))?,
-            false => print(&table(&["TOPIC", "PARTITION", "BEFORE", "AFTER"], &rows))?,
+        if self.common.is_json() {
+            print_json(&json!(values))?
+        } else {
+            print(&table(&["TOPIC", "PARTITION", "BEFORE", "AFTER"], &rows))?
         }
         outcomes(rows.len(), &failed, "reset the offset of")
     }
@@ -242,12 +246,13 @@ impl Seek {
         let failure = Failure::of(error);
         let busy = has_code(error, &["UNKNOWN_MEMBER_ID"]);
         Failure {
-            hint: match busy {
-                true => Some(format!(
+            hint: if busy {
+                Some(format!(
                     "Group {} has members: stop them first; 'corelog group describe {0}' shows them.",
                     visible(&self.group)
-                )),
-                false => failure.hint,
+                ))
+            } else {
+                failure.hint
             },
             ..failure
         }
@@ -260,11 +265,14 @@ impl OffsetDelete {
         let topics = topics_named(&client, &self.topics).await?;
         let partitions = self.partitions.of_topics(&topics)?;
         let committed = client.committed(&self.group).await?;
-        let deleted = match self.dry {
-            true => partitions.into_iter().map(|p| (p, Ok(()))).collect(),
-            false => client.delete_offsets(&self.group, partitions).await?,
+        let deleted = if self.dry {
+            partitions.into_iter().map(|p| (p, Ok(()))).collect()
+        } else {
+            client.delete_offsets(&self.group, partitions).await?
         };
-        let (mut done, mut failed, mut count) = (Vec::new(), Vec::new(), 0);
+        let mut done = Vec::new();
+        let mut failed = Vec::new();
+        let mut count = 0;
         for (partition, outcome) in deleted {
             count += usize::from(outcome.is_ok() && committed.contains_key(&partition));
             match outcome {
@@ -273,9 +281,10 @@ impl OffsetDelete {
             }
         }
         let verb = if self.dry { "Would delete" } else { "Deleted" };
-        match self.common.is_json() {
-            true => print_json(&json!(done))?,
-            false => print(&format!("{verb} {}\n", counted(count, "committed offset")))?,
+        if self.common.is_json() {
+            print_json(&json!(done))?
+        } else {
+            print(&format!("{verb} {}\n", counted(count, "committed offset")))?
         }
         outcomes(done.len(), &failed, "delete the offset of")
     }
@@ -284,11 +293,13 @@ impl OffsetDelete {
 impl Delete {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
-        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut failed = Vec::new();
         for group in &self.groups {
-            let deleted = match self.dry {
-                true => Ok(check_deletable(&client, group).await?),
-                false => client.delete_group(group).await,
+            let deleted = if self.dry {
+                Ok(check_deletable(&client, group).await?)
+            } else {
+                client.delete_group(group).await
             };
             match deleted {
                 Ok(()) => done.push(group),
@@ -296,14 +307,13 @@ impl Delete {
             }
         }
         let verb = if self.dry { "Would delete" } else { "Deleted" };
-        match self.common.is_json() {
-            true => print_json(&json!(done))?,
-            false => {
-                let lines = done
-                    .iter()
-                    .map(|group| format!("{verb} {}\n", visible(group)));
-                print(&lines.collect::<String>())?;
-            }
+        if self.common.is_json() {
+            print_json(&json!(done))?
+        } else {
+            let lines = done
+                .iter()
+                .map(|group| format!("{verb} {}\n", visible(group)));
+            print(&lines.collect::<String>())?;
         }
         outcomes(done.len(), &failed, "delete group")
     }

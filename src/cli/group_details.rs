@@ -164,9 +164,10 @@ impl Describe {
         }
         let looked = self.look(&self.common.client().await?).await;
         looked.warnings.iter().for_each(|warning| say(warning));
-        match self.common.is_json() {
-            true => print_json(&looked.value)?,
-            false => print(&looked.text)?,
+        if self.common.is_json() {
+            print_json(&looked.value)?
+        } else {
+            print(&looked.text)?
         }
         looked.outcome
     }
@@ -199,7 +200,9 @@ impl Describe {
         let mut warnings = Vec::new();
         let mut texts = Vec::new();
         let mut values = Vec::new();
-        let (mut failed, mut missing, mut offline) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut failed = Vec::new();
+        let mut missing = Vec::new();
+        let mut offline = BTreeSet::new();
         for group in &self.groups {
             let described = client.describe_group(group).await;
             if described.as_ref().is_ok_and(|found| found.state == "Dead") {
@@ -249,7 +252,8 @@ pub(super) fn no_such_group(groups: &[&str]) -> Failure {
 
 /// A lag of 0 would hide that a group has committed an offset that doesn't exist.
 fn warning(group: &str, row: &Row) -> Option<String> {
-    let (committed, end) = (row.committed?, row.end?);
+    let committed = row.committed?;
+    let end = row.end?;
     (committed > end).then(|| {
         format!(
             "corelog: warning: group {group} has committed offset {committed} of {}, which ends at {end}",

@@ -28,11 +28,13 @@ pub(super) async fn lags(client: &Client, groups: &[ListedGroup]) -> BTreeMap<St
 
 /// Of the groups that have partitions, and whose coordinators tell them in time.
 async fn committed(client: &Client, groups: &[ListedGroup]) -> Vec<(String, Vec<Row>)> {
-    let (mut found, until) = (Vec::new(), Instant::now() + ANSWERS_WAIT);
+    let mut found = Vec::new();
+    let until = Instant::now() + ANSWERS_WAIT;
     for some in groups.chunks(ASKED_MAX) {
         let mut asked = JoinSet::new();
         for group in some {
-            let (client, id) = (client.clone(), group.id.clone());
+            let client = client.clone();
+            let id = group.id.clone();
             asked.spawn(timeout_at(until, async move {
                 let described = client.describe_group(&id).await.ok()?;
                 let rows = commits(&client, &id, &described).await.ok()?;

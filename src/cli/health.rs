@@ -46,14 +46,15 @@ impl Health {
         let health = client.health().await?;
         let hints = Hints::of(&client).await;
         print(&self.told(&client, &health, &hints).await?)?;
-        match health.is_healthy() {
-            true => Ok(()),
+        if health.is_healthy() {
+            Ok(())
+        } else {
             // What is wrong was printed already.
-            false => Err(Failure {
+            Err(Failure {
                 code: EXIT_REFUSED,
                 message: String::new(),
                 hint: None,
-            }),
+            })
         }
     }
 
@@ -63,9 +64,10 @@ impl Health {
         let mut last = None;
         loop {
             let looked = client.health().await;
-            let hints = match looked.is_ok() {
-                true => Hints::of(&client).await,
-                false => Hints::default(),
+            let hints = if looked.is_ok() {
+                Hints::of(&client).await
+            } else {
+                Hints::default()
             };
             // How long something lasts changes with every look.
             let lasting = looked
@@ -89,9 +91,10 @@ impl Health {
 
     /// Nobody says how the cluster is.
     fn unknown(&self, why: &str) -> String {
-        match self.common.is_json() {
-            true => format!("{}\n", json!({ "healthy": false, "reasons": [why] })),
-            false => format!("not known\n  {why}\n"),
+        if self.common.is_json() {
+            format!("{}\n", json!({ "healthy": false, "reasons": [why] }))
+        } else {
+            format!("not known\n  {why}\n")
         }
     }
 
@@ -103,17 +106,19 @@ impl Health {
     ) -> Result<String, Failure> {
         let reasons = reasons(health, health.now.or(Some(now())));
         if !self.common.is_json() {
-            let state = match health.is_healthy() {
-                true => healthy(client, health).await?,
-                false => format!("not healthy\n  {}\n", reasons.join("\n  ")),
+            let state = if health.is_healthy() {
+                healthy(client, health).await?
+            } else {
+                format!("not healthy\n  {}\n", reasons.join("\n  "))
             };
             return Ok(state + &warnings(health) + &hints.lines());
         }
         let mut document = document(health, &reasons);
         document["hints"] = hints.document();
-        Ok(match self.watch {
-            true => format!("{document}\n"),
-            false => format!("{document:#}\n"),
+        Ok(if self.watch {
+            format!("{document}\n")
+        } else {
+            format!("{document:#}\n")
         })
     }
 }
@@ -132,7 +137,8 @@ async fn healthy(client: &Client, health: &ClusterHealth) -> Result<String, Fail
         }
         (Some(least), Some(most)) => format!(", with {least} to {most} replicas, all in sync"),
     };
-    let (nodes, partitions) = (health.nodes.len(), health.partitions);
+    let nodes = health.nodes.len();
+    let partitions = health.partitions;
     let plural = |count: usize, one: &str| match count {
         1 => format!("1 {one}"),
         count => format!("{count} {one}s"),
@@ -182,7 +188,8 @@ fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
     let lost = health.nodes.iter().filter(|node| !node.is_reachable);
     for node in lost {
         let since = since(node.since, now);
-        let (id, replicas) = (node.node, node.holds);
+        let id = node.node;
+        let replicas = node.holds;
         reasons.push(format!(
             "node {id} cannot be reached{since}; {replicas} replicas are there"
         ));
@@ -206,9 +213,10 @@ fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
         let names = named(partitions.iter().map(|(partition, _)| *partition), 0);
         let first = partitions.iter().filter_map(|(_, since)| *since).min();
         let since = since(first, now);
-        reasons.push(match has_forgotten {
-            true => format!("node {node} has lost its state of {names}{since}"),
-            false => format!("node {node} is out of sync in {names}{since}"),
+        reasons.push(if has_forgotten {
+            format!("node {node} has lost its state of {names}{since}")
+        } else {
+            format!("node {node} is out of sync in {names}{since}")
         });
     }
     if health.leaderless > 0 {

@@ -37,9 +37,10 @@ pub(super) enum Stage {
 impl Look {
     pub(super) async fn at(client: &Client, node: NodeId) -> Result<Self, Error> {
         let moves = client.moves().await?;
-        let metadata = match moves.iter().any(|one| one.removing.contains(&node)) {
-            true => Metadata::default(),
-            false => client.metadata(TopicFilter::All).await?,
+        let metadata = if moves.iter().any(|one| one.removing.contains(&node)) {
+            Metadata::default()
+        } else {
+            client.metadata(TopicFilter::All).await?
         };
         Ok(Self {
             moves,
@@ -79,22 +80,24 @@ impl Look {
         }
         let waits = leaves.iter().map(|one| {
             let why = waits_for(one, &self.health)?;
-            let (topic, index) = (&one.partition.topic, one.partition.partition);
+            let topic = &one.partition.topic;
+            let index = one.partition.partition;
             Some(format!("{topic}-{} {why}", index.0))
         });
         let waits: Option<Vec<String>> = waits.collect();
-        match leaves.is_empty() {
-            false => match waits {
-                Some(waits) => Stage::Waits(known.holds, first_named(&waits, 0)),
-                None => Stage::Moves(known.holds),
-            },
-            true => match self.held_up(node) {
+        if leaves.is_empty() {
+            match self.held_up(node) {
                 Some(why) => Stage::Waits(known.holds, why),
                 // Only where there are too few others, a drained node gets partitions.
                 None if quiet > 0 && known.holds > least => Stage::Undrained,
                 None if is_quiet => Stage::Waits(known.holds, AMBIGUOUS.to_owned()),
                 None => Stage::Moves(known.holds),
-            },
+            }
+        } else {
+            match waits {
+                Some(waits) => Stage::Waits(known.holds, first_named(&waits, 0)),
+                None => Stage::Moves(known.holds),
+            }
         }
     }
 
@@ -110,7 +113,8 @@ impl Look {
     fn held_up(&self, node: NodeId) -> Option<String> {
         let there = self.health.nodes.iter().filter(|other| other.is_reachable);
         let there: BTreeSet<NodeId> = there.map(|other| other.node).collect();
-        let (mut offline, mut everywhere) = (Vec::new(), Vec::new());
+        let mut offline = Vec::new();
+        let mut everywhere = Vec::new();
         for (topic, found) in &self.metadata.topics {
             let held = found.partitions.iter();
             for (index, partition) in held.filter(|(_, p)| p.replicas.contains(&node)) {

@@ -42,7 +42,8 @@ impl LogLevel {
                 return Err(Failure::refused(why));
             }
         }
-        let (mut levels, mut failed) = (Vec::new(), Vec::new());
+        let mut levels = Vec::new();
+        let mut failed = Vec::new();
         for node in nodes {
             match self.ask(&client, node).await {
                 Ok(level) => levels.push((node, level)),

@@ -70,17 +70,20 @@ enum Harm {
 
 impl MayStop {
     pub(super) async fn run(self) -> Result<(), Failure> {
-        let (node, client) = (NodeId(self.id), self.common.client().await?);
+        let node = NodeId(self.id);
+        let client = self.common.client().await?;
         let obstacles = match client.stop_obstacles(node).await? {
             Some(obstacles) => obstacles,
             None => Known::obstacles_of(&client, node).await?,
         };
         let could_accept = obstacles.iter().all(|obstacle| obstacle.is_by_design);
-        let (mut reasons, mut pauses) = (Vec::new(), Vec::new());
+        let mut reasons = Vec::new();
+        let mut pauses = Vec::new();
         for obstacle in obstacles {
-            match obstacle.is_by_design && self.accept_pause {
-                true => pauses.push(obstacle.message),
-                false => reasons.push(obstacle.message),
+            if obstacle.is_by_design && self.accept_pause {
+                pauses.push(obstacle.message)
+            } else {
+                reasons.push(obstacle.message)
             }
         }
         if self.common.is_json() {
@@ -97,20 +100,22 @@ impl MayStop {
                 .collect();
             print(&format!("yes: node {node} may be stopped\n{pauses}"))?;
         } else {
-            let hint = match could_accept {
-                true => "Waiting doesn't change that. Add replicas, or ask with --accept-pause.\n",
-                false => "",
+            let hint = if could_accept {
+                "Waiting doesn't change that. Add replicas, or ask with --accept-pause.\n"
+            } else {
+                ""
             };
             print(&format!("no\n  {}\n{hint}", reasons.join("\n  ")))?;
         }
-        match reasons.is_empty() {
-            true => Ok(()),
+        if reasons.is_empty() {
+            Ok(())
+        } else {
             // What forbids it was printed already.
-            false => Err(Failure {
+            Err(Failure {
                 code: EXIT_REFUSED,
                 message: String::new(),
                 hint: None,
-            }),
+            })
         }
     }
 }

@@ -33,9 +33,10 @@ pub(crate) async fn status(arguments: StatusArgs) -> Result<(), Failure> {
             ..Failure::refused(format!("no mirrored topic matches {}", topics.join(", ")))
         });
     }
-    match common.is_json() {
-        true => print_json(&json!(status))?,
-        false => print(&text(&status))?,
+    if common.is_json() {
+        print_json(&json!(status))?
+    } else {
+        print(&text(&status))?
     }
     despite_offline("the lag is not known", &status.offline)
 }

@@ -150,12 +150,13 @@ impl Choice {
         differences: Vec<Difference>,
         run: impl Future<Output = Result<Vec<Line>, Error>>,
     ) -> Result<(), Failure> {
-        match self.common.is_json() {
-            true => plan.iter().for_each(|line| say(&line.to_string())),
+        if self.common.is_json() {
+            plan.iter().for_each(|line| say(&line.to_string()))
+        } else {
             // A reader that went away must not look like a command that has done its work.
-            false => print(&text(&plan)).map_err(|_| {
+            print(&text(&plan)).map_err(|_| {
                 Failure::refused("the plan can't be printed, so nothing was changed")
-            })?,
+            })?
         }
         let done = if self.dry {
             say("Nothing was changed.");
@@ -165,14 +166,15 @@ impl Choice {
             say("If this command is interrupted, run it again.");
             Box::pin(run).await.map_err(failure)?
         };
-        match self.common.is_json() {
-            true => print_json(&json!({
+        if self.common.is_json() {
+            print_json(&json!({
                 "plan": values(&plan),
                 "differences": differences,
                 "done": values(&done),
                 "dry": self.dry,
-            })),
-            false => print(&text(&done)),
+            }))
+        } else {
+            print(&text(&done))
         }
     }
 
@@ -184,9 +186,10 @@ impl Choice {
         let mut answer = String::new();
         let read = io::stdin().read_line(&mut answer);
         read.map_err(|error| Failure::usage(format!("read the answer: {error}")))?;
-        match matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-            true => Ok(()),
-            false => Err(Failure::refused("nothing was changed")),
+        if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+            Ok(())
+        } else {
+            Err(Failure::refused("nothing was changed"))
         }
     }
 }

@@ -51,7 +51,9 @@ pub(crate) fn parse_time(text: &str, now: TimestampMs) -> Result<TimestampMs, St
 pub(crate) fn show_time(time: TimestampMs) -> String {
     let (year, month, day) = date(time.0.div_euclid(DAY_MS));
     let ms = time.0.rem_euclid(DAY_MS);
-    let (hour, minute, second) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
+    let hour = ms / 3_600_000;
+    let minute = ms / 60_000 % 60;
+    let second = ms / 1000 % 60;
     let fraction = match ms % 1000 {
         0 => String::new(),
         ms => format!(".{ms:03}"),
@@ -71,17 +73,19 @@ fn since_1970(digits: &str) -> Result<i64, String> {
         _ => (number, "milliseconds"),
     };
     if let Some(date) = compact_date(digits) {
-        let (date, number) = (show_time(date), show_time(TimestampMs(millis)));
+        let date = show_time(date);
+        let number = show_time(TimestampMs(millis));
         return Err(format!(
             "{digits} can mean a date or {unit} since 1970: write @{date} or @{number}"
         ));
     }
-    match millis < TIME_MS_MAX {
-        true => Ok(millis),
-        false => Err(format!(
+    if millis < TIME_MS_MAX {
+        Ok(millis)
+    } else {
+        Err(format!(
             "{digits} milliseconds since 1970 are after the year 9999: give seconds or \
              milliseconds, not microseconds or nanoseconds"
-        )),
+        ))
     }
 }
 
@@ -108,7 +112,8 @@ fn day_and_month(text: &str) -> Option<String> {
     let [one, other, year] = date.split(['/', '.', '-']).collect::<Vec<_>>()[..] else {
         return None;
     };
-    let (one, other) = (field(one, 2, 1..=31)?, field(other, 2, 1..=31)?);
+    let one = field(one, 2, 1..=31)?;
+    let other = field(other, 2, 1..=31)?;
     let year = field(year, 4, 1970..=9999)?;
     let readings = [(other, one), (one, other)].into_iter();
     let readings = readings.filter(|(month, day)| days(year, *month, *day).is_some());
@@ -178,7 +183,8 @@ fn field(text: &str, digits_max: usize, range: RangeInclusive<i64>) -> Option<i6
 /// here, so that a leap day comes last.
 fn days(year: i64, month: i64, day: i64) -> Option<i64> {
     let from_march = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (from_march.div_euclid(400), from_march.rem_euclid(400));
+    let era = from_march.div_euclid(400);
+    let of_era = from_march.rem_euclid(400);
     let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     let days = era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468;
     (date(days) == (year, month, day)).then_some(days)
@@ -187,7 +193,8 @@ fn days(year: i64, month: i64, day: i64) -> Option<i64> {
 /// The reverse of [`days`].
 fn date(days: i64) -> (i64, i64, i64) {
     let days = days + 719_468;
-    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
+    let era = days.div_euclid(146_097);
+    let of_era = days.rem_euclid(146_097);
     let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
     let of_year = of_era - (365 * year + year / 4 - year / 100);
     let from_march = (5 * of_year + 2) / 153;

@@ -48,9 +48,12 @@ impl Moves {
                     per_second: copied(one, &now).saturating_sub(copied(one, &before)),
                 };
                 let is_measured = now.keys().any(|(_, partition)| *partition == one.partition);
-                let state = waits_for(one, &health).unwrap_or_else(|| match is_measured {
-                    true => estimate.to_string(),
-                    false => "no node tells its size".to_owned(),
+                let state = waits_for(one, &health).unwrap_or_else(|| {
+                    if is_measured {
+                        estimate.to_string()
+                    } else {
+                        "no node tells its size".to_owned()
+                    }
                 });
                 let why = one.reason.clone().unwrap_or_default();
                 values.push(json!({
@@ -84,7 +87,9 @@ impl Moves {
     }
 
     async fn cancel(&self, client: &Client) -> Result<(), Failure> {
-        let (mut lines, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut values = Vec::new();
+        let mut failed = Vec::new();
         for partition in &self.cancel {
             let status = match client.cancel_move(partition).await {
                 Ok(()) => {
@@ -97,12 +102,14 @@ impl Moves {
                     status
                 }
             };
-            let (topic, index) = (&partition.topic, partition.partition.0);
+            let topic = &partition.topic;
+            let index = partition.partition.0;
             values.push(json!({"topic": topic, "partition": index, "status": status}));
         }
-        match self.common.is_json() {
-            true => print_json(&json!(values))?,
-            false => print(&lines.concat())?,
+        if self.common.is_json() {
+            print_json(&json!(values))?
+        } else {
+            print(&lines.concat())?
         }
         outcomes(lines.len(), &failed, "cancel the reassignment of")
     }
@@ -127,9 +134,10 @@ pub(super) fn waits_for(one: &PartitionMove, health: &ClusterHealth) -> Option<S
 
 fn list(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    match nodes.is_empty() {
-        true => "-".to_owned(),
-        false => nodes.join(","),
+    if nodes.is_empty() {
+        "-".to_owned()
+    } else {
+        nodes.join(",")
     }
 }
 
@@ -189,9 +197,10 @@ impl fmt::Display for Estimate {
                     seconds @ 120..7200 => format!("{} min", seconds / 60),
                     seconds => format!("{} h", seconds / 3600),
                 };
-                match rate < 1 << 20 {
-                    true => write!(f, "{} KiB/s, done in {time}", rate.div_ceil(1 << 10)),
-                    false => write!(f, "{} MiB/s, done in {time}", mib(rate)),
+                if rate < 1 << 20 {
+                    write!(f, "{} KiB/s, done in {time}", rate.div_ceil(1 << 10))
+                } else {
+                    write!(f, "{} MiB/s, done in {time}", mib(rate))
                 }
             }
         }

@@ -95,15 +95,16 @@ impl Owner {
                 .and_then(|()| set_thread_res_gid(group, group, group))
                 .and_then(|()| set_thread_res_uid(user, user, user))
                 .map_err(|e| Failure::refused(format!("act as {who}: {e}")))?;
-            work().map_err(
-                |failure| match failure.message.contains("Permission denied") {
-                    true => Failure {
+            work().map_err(|failure| {
+                if failure.message.contains("Permission denied") {
+                    Failure {
                         hint: Some(format!("Root acts here as {who}.")),
                         ..failure
-                    },
-                    false => failure,
-                },
-            )
+                    }
+                } else {
+                    failure
+                }
+            })
         };
         let done = std::thread::scope(|scope| scope.spawn(as_owner).join());
         done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -172,7 +173,8 @@ mod tests {
     #[test]
     fn only_root_becomes_the_owner_and_never_keeps_its_group() {
         let identity = || (geteuid().as_raw(), getegid().as_raw());
-        let (dir, own) = (tempfile::tempdir().unwrap(), identity());
+        let dir = tempfile::tempdir().unwrap();
+        let own = identity();
         let inside = || {
             Owner::of_directory(&Directory::at(dir.path()))
                 .act(|| Ok(identity()))

@@ -75,7 +75,8 @@ async fn watch(client: Client, waits: Arc<Mutex<Option<Instant>>>) {
 
 /// Runs beside a command until it ends, and says each new cause of a wait.
 pub(super) async fn explain_waits(client: Client) {
-    let (mut may_ask, mut said) = (true, None);
+    let mut may_ask = true;
+    let mut said = None;
     loop {
         sleep(QUIET_MAX / 2).await;
         // Earlier trouble has passed: the client tries again at least once per second.

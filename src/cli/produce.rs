@@ -97,9 +97,10 @@ enum InputFormat {
 
 /// As a template, `json` has no field, and so could not be read.
 fn input_format(text: &str) -> Result<InputFormat, String> {
-    match text.eq_ignore_ascii_case("json") {
-        true => Ok(InputFormat::Json),
-        false => parse_template(text).map(InputFormat::Template),
+    if text.eq_ignore_ascii_case("json") {
+        Ok(InputFormat::Json)
+    } else {
+        parse_template(text).map(InputFormat::Template)
     }
 }
 

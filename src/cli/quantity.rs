@@ -37,7 +37,8 @@ pub(crate) fn with_unit(unit: Unit, text: &str) -> Result<Option<i64>, String> {
 /// The sum of all terms, such as `1h` and `30m`. Only a time has more than one.
 fn amount(unit: Unit, text: &str) -> Result<Option<f64>, String> {
     let text = text.trim();
-    let (mut rest, mut sum) = (text, None);
+    let mut rest = text;
+    let mut sum = None;
     while !rest.is_empty() {
         let is_digit = |c: char| c.is_ascii_digit() || c == '.';
         let (count, after) = rest.split_at(rest.find(|c| !is_digit(c)).unwrap_or(rest.len()));

@@ -142,9 +142,10 @@ fn number(text: &str) -> Result<f64, String> {
 }
 
 fn above_zero(value: f64) -> Result<f64, String> {
-    match value > 0.0 && value.is_finite() {
-        true => Ok(value),
-        false => Err("a limit is above 0; 'corelog quota delete' removes one".to_owned()),
+    if value > 0.0 && value.is_finite() {
+        Ok(value)
+    } else {
+        Err("a limit is above 0; 'corelog quota delete' removes one".to_owned())
     }
 }
 
@@ -204,7 +205,8 @@ impl Set {
 
 impl Delete {
     async fn run(self) -> Result<(), Failure> {
-        let (entity, client) = (self.whom.entity(), self.common.client().await?);
+        let entity = self.whom.entity();
+        let client = self.common.client().await?;
         let mut values = client.quotas().await?.remove(&entity).unwrap_or_default();
         values.retain(|key, _| {
             self.only.is_empty() || self.only.iter().any(|limit| limit.names().0 == key)

@@ -53,9 +53,10 @@ impl Recover {
         } else {
             print(&tell(&left, &self.lost, &health))?;
         }
-        match self.lost.is_empty() {
-            true => Ok(()),
-            false => self.give_up(&client, &left).await,
+        if self.lost.is_empty() {
+            Ok(())
+        } else {
+            self.give_up(&client, &left).await
         }
     }
 
@@ -78,13 +79,14 @@ impl Recover {
                 ..Failure::refused(failed.join("\n"))
             });
         }
-        match self.common.is_json() || given_up.is_empty() {
-            true => Ok(()),
-            false => print(
+        if self.common.is_json() || given_up.is_empty() {
+            Ok(())
+        } else {
+            print(
                 "They have leaders again. Other nodes get replicas now: 'corelog cluster moves' shows how far they are. Until \
                  then, one disk acknowledges what producers write to these partitions, whatever min.insync.replicas asks \
                  for: 'corelog cluster health' names them.\n",
-            ),
+            )
         }
     }
 
@@ -182,7 +184,8 @@ fn tell(left: &[LostMajority], lost: &[i32], health: &ClusterHealth) -> String {
 
 fn lines(left: &[LostMajority]) -> String {
     let lines = left.iter().map(|one| {
-        let (topic, index) = (&one.partition.topic, one.partition.partition);
+        let topic = &one.partition.topic;
+        let index = one.partition.partition;
         format!("{topic}:{index}  {}\n", one.left)
     });
     lines.collect()
@@ -192,9 +195,10 @@ fn lines(left: &[LostMajority]) -> String {
 fn advice(left: &[LostMajority], unreachable: &BTreeSet<i32>) -> String {
     let needs = |prospect| left.iter().any(|one| one.prospect == prospect);
     if !needs(Prospect::NeedsNodes) && !needs(Prospect::NoReplica) {
-        let known = match needs(Prospect::AwaitsAnswer) {
-            true => "Some nodes have not said yet what they have",
-            false => "Nothing has to be given up",
+        let known = if needs(Prospect::AwaitsAnswer) {
+            "Some nodes have not said yet what they have"
+        } else {
+            "Nothing has to be given up"
         };
         return format!("{known}: look again in a few seconds.\n");
     }
@@ -214,9 +218,10 @@ fn advice(left: &[LostMajority], unreachable: &BTreeSet<i32>) -> String {
                 with the replica that has most.\n"
             .to_owned();
     }
-    let back = match unreachable.is_empty() {
-        true => "If the disk that these nodes had before exists, start them on it. If it is",
-        false => "If these nodes come back, nothing is lost. If they are",
+    let back = if unreachable.is_empty() {
+        "If the disk that these nodes had before exists, start them on it. If it is"
+    } else {
+        "If these nodes come back, nothing is lost. If they are"
     };
     advice
         + &format!(

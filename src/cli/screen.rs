@@ -48,7 +48,8 @@ pub(super) fn redraw(text: &str) -> Result<(), Failure> {
 
 /// A sentence in lines of at most `columns` characters, unless one word is longer. Later lines are indented.
 pub(super) fn wrapped(sentence: &str, columns: usize) -> String {
-    let (mut text, mut used) = (String::new(), 0);
+    let mut text = String::new();
+    let mut used = 0;
     for word in sentence.split(' ') {
         let length = word.chars().count();
         let gap = match used {

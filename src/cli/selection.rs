@@ -113,9 +113,10 @@ fn parse_indexes(text: &str) -> Result<RangeInclusive<i32>, String> {
     let ends = text.split_once('-').filter(|(first, _)| !first.is_empty());
     let (first, last) = ends.unwrap_or((text, text));
     let indexes = parse_index(first)?.0..=parse_index(last)?.0;
-    match indexes.is_empty() {
-        true => Err(format!("'{text}' runs backwards")),
-        false => Ok(indexes),
+    if indexes.is_empty() {
+        Err(format!("'{text}' runs backwards"))
+    } else {
+        Ok(indexes)
     }
 }
 

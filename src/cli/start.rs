@@ -92,7 +92,8 @@ fn range(text: &str, now: TimestampMs) -> Result<Range, String> {
         Err(why) => why,
     };
     for (at, _) in text.rmatch_indices(':') {
-        let (first, second) = (&text[..at], &text[at + 1..]);
+        let first = &text[..at];
+        let second = &text[at + 1..];
         let from = match first {
             "" => Ok(Place::Start),
             _ => place(first, now),
@@ -146,9 +147,10 @@ fn forwards(from: Place, to: Place) -> Result<Range, String> {
         (Place::Time(from), Place::Time(to)) => from > to,
         _ => false,
     };
-    match is_backwards {
-        true => Err("the range ends before it begins: write FROM:TO".to_owned()),
-        false => Ok(Range { from, to: Some(to) }),
+    if is_backwards {
+        Err("the range ends before it begins: write FROM:TO".to_owned())
+    } else {
+        Ok(Range { from, to: Some(to) })
     }
 }
 

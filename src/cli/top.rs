@@ -41,7 +41,8 @@ impl Top {
             return print(&(status.to_json() + "\n"));
         }
         if self.once || !screen::is_terminal() {
-            let (columns, rows) = (usize::MAX, self.rows.unwrap_or(ROWS));
+            let columns = usize::MAX;
+            let rows = self.rows.unwrap_or(ROWS);
             return print(&text(&status, Layout { columns, rows }));
         }
         until_quit(self.follow(&client, status)).await

@@ -92,10 +92,8 @@ fn summary(status: &Status) -> Vec<String> {
         part(status.offline.into(), "offline"),
         part(status.under_replicated.into(), "under-replicated"),
     )];
-    let (written, read) = (
-        bytes(status.in_bytes_per_second),
-        bytes(status.out_bytes_per_second),
-    );
+    let written = bytes(status.in_bytes_per_second);
+    let read = bytes(status.out_bytes_per_second);
     lines.push(format!("in {written}/s, out {read}/s"));
     if let Some(node) = status.slowest_node {
         let phases = status.phases;
@@ -311,7 +309,8 @@ GROUP  MEMBERS  LAG        LAG-TIME  TREND
 g\\n    3        4,112,930  38 min    grows by 900/s
 and 6 more
 ";
-        let (columns, rows) = (100, 1);
+        let columns = 100;
+        let rows = 1;
         assert_eq!(text(&status, Layout { columns, rows }), expected);
     }
 
@@ -320,7 +319,8 @@ and 6 more
         let json = r#"{"hints": [{"message": "h"}], "findings": [{"is_problem": true, "message": "p"}],
             "groups": [{"id": "köln.example.billing.production.v2"}]}"#;
         let status = Status::from_json(json.as_bytes()).unwrap();
-        let (columns, rows) = (44, 1);
+        let columns = 44;
+        let rows = 1;
         let shown = text(&status, Layout { columns, rows });
         assert!(shown.contains("problem: p\nhint: h\n"), "{shown}");
         let group = "\nGROUP          MEMBERS  LAG  LAG-TIME  TREND\nköln.e…ion.v2  -";

@@ -220,7 +220,9 @@ fn report(
     results: Vec<(String, Result<Done, Error>)>,
     what: &str,
 ) -> Result<(), Failure> {
-    let (mut lines, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut values = Vec::new();
+    let mut failed = Vec::new();
     for (name, result) in results {
         match result {
             Ok(Done { line, result }) => {
@@ -233,9 +235,10 @@ fn report(
             }
         }
     }
-    match common.is_json() {
-        true => print_json(&json!(values))?,
-        false => print(&lines.concat())?,
+    if common.is_json() {
+        print_json(&json!(values))?
+    } else {
+        print(&lines.concat())?
     }
     outcomes(lines.len(), &failed, what)
 }
@@ -337,9 +340,10 @@ impl List {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let all = self.topics.is_empty();
-        let found = match all {
-            true => client.metadata(TopicFilter::All).await?.topics,
-            false => topics_named(&client, &self.topics).await?,
+        let found = if all {
+            client.metadata(TopicFilter::All).await?.topics
+        } else {
+            topics_named(&client, &self.topics).await?
         };
         let shown = found
             .iter()
@@ -431,9 +435,10 @@ impl AddPartitions {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let topics = topics_named(&client, &self.topics.names()).await?;
-        let verb = match self.dry {
-            true => "Could add partitions to",
-            false => "Added partitions to",
+        let verb = if self.dry {
+            "Could add partitions to"
+        } else {
+            "Added partitions to"
         };
         let mut results = Vec::new();
         for (name, topic) in &topics {
@@ -449,14 +454,13 @@ impl AddPartitions {
 
 impl Delete {
     async fn run(self) -> Result<(), Failure> {
-        let (client, names) = (self.common.client().await?, self.topics.names());
+        let client = self.common.client().await?;
+        let names = self.topics.names();
         if !self.force {
             spare_internal(&client, &names, "deleting it deletes").await?;
         }
-        let (verb, mut outcomes) = (
-            if self.dry { "Would delete" } else { "Deleted" },
-            Vec::new(),
-        );
+        let verb = if self.dry { "Would delete" } else { "Deleted" };
+        let mut outcomes = Vec::new();
         if self.dry {
             for name in names {
                 let found = topics_named(&client, std::slice::from_ref(&name)).await;

@@ -26,7 +26,9 @@ pub(super) async fn describe(
     common: &Common,
     names: &[String],
 ) -> Result<(), Failure> {
-    let (mut values, mut texts, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut texts = Vec::new();
+    let mut failed = Vec::new();
     for name in names {
         match look(client, name).await {
             Ok(found) if common.is_json() => values.push(value(name, &found)),
@@ -34,9 +36,10 @@ pub(super) async fn describe(
             Err(error) => failed.push((name.clone(), error)),
         }
     }
-    match common.is_json() {
-        true => print_json(&json!(values))?,
-        false => print(&texts.join("\n"))?,
+    if common.is_json() {
+        print_json(&json!(values))?
+    } else {
+        print(&texts.join("\n"))?
     }
     outcomes(values.len() + texts.len(), &failed, "describe topic")
 }

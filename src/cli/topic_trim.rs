@@ -37,11 +37,14 @@ impl Trim {
         let places = self
             .offset
             .find(&client, &partitions, Isolation::Uncommitted);
-        let starts = match self.dry {
-            true => foresee(places.await?)?,
-            false => trim(&client, places.await?).await,
+        let starts = if self.dry {
+            foresee(places.await?)?
+        } else {
+            trim(&client, places.await?).await
         };
-        let (mut rows, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut values = Vec::new();
+        let mut failed = Vec::new();
         for (partition, start) in starts {
             let index = partition.partition.0;
             match start {
@@ -59,9 +62,10 @@ impl Trim {
                 }
             }
         }
-        match self.common.is_json() {
-            true => print_json(&json!(values))?,
-            false => print(&table(&["TOPIC", "PARTITION", "LOG-START-OFFSET"], &rows))?,
+        if self.common.is_json() {
+            print_json(&json!(values))?
+        } else {
+            print(&table(&["TOPIC", "PARTITION", "LOG-START-OFFSET"], &rows))?
         }
         outcomes(rows.len(), &failed, "trim")
     }

@@ -113,13 +113,16 @@ type Found = (Vec<Open>, Result<(), Failure>);
 /// What is open in partitions, by their leaders' word.
 async fn open(client: &Client, topics: &[String]) -> Result<Found, Failure> {
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
-    let filter = match names.is_empty() {
-        true => TopicFilter::All,
-        false => TopicFilter::Named(&names),
+    let filter = if names.is_empty() {
+        TopicFilter::All
+    } else {
+        TopicFilter::Named(&names)
     };
     let topics = client.topics_led(filter, LEADERS_WAIT).await?;
-    let (mut open, mut failed) = (Vec::new(), Vec::new());
-    let (mut partitions, mut offline) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut failed = Vec::new();
+    let mut partitions = Vec::new();
+    let mut offline = Vec::new();
     for (name, topic) in &topics {
         for (index, found) in &topic.partitions {
             let partition = TopicPartition::new(name, *index);
@@ -211,7 +214,8 @@ impl List {
             return print_json(&values.collect());
         }
         let rows = listed.into_iter().map(|transaction| {
-            let (producer, node) = (transaction.producer.0, transaction.coordinator);
+            let producer = transaction.producer.0;
+            let node = transaction.coordinator;
             vec![
                 transaction.id,
                 producer.to_string(),
@@ -267,9 +271,10 @@ impl Describe {
                 Err(error) => failed.push((id.clone(), error)),
             }
         }
-        match self.common.is_json() {
-            true => print_json(&json!(values))?,
-            false => print(&texts.join("\n"))?,
+        if self.common.is_json() {
+            print_json(&json!(values))?
+        } else {
+            print(&texts.join("\n"))?
         }
         outcomes(texts.len(), &failed, "describe")
     }
@@ -345,7 +350,8 @@ impl Abort {
     }
 
     async fn abort_ids(&self, client: &Client) -> Result<(), Failure> {
-        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut failed = Vec::new();
         for id in &self.ids {
             // Fencing would create an id that is not there.
             let mut described = client.describe_transaction(id).await;
@@ -364,19 +370,22 @@ impl Abort {
         let values = done
             .iter()
             .map(|(id, state)| json!({"id": id, "state": state}));
-        match self.common.is_json() {
-            true => print_json(&values.collect())?,
-            false => print(&lines.collect::<String>())?,
+        if self.common.is_json() {
+            print_json(&values.collect())?
+        } else {
+            print(&lines.collect::<String>())?
         }
         outcomes(done.len(), &failed, "abort")
     }
 
     async fn abort_all(&self, client: &Client, found: &[Open]) -> Result<(), Failure> {
-        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut failed = Vec::new();
         for (partition, from, producer) in found {
-            let aborted = match self.dry {
-                true => Ok(()),
-                false => client.abort_in_partition(partition, *producer).await,
+            let aborted = if self.dry {
+                Ok(())
+            } else {
+                client.abort_in_partition(partition, *producer).await
             };
             match aborted {
                 Ok(()) => done.push((partition, from)),
@@ -390,9 +399,10 @@ impl Abort {
         let values = done.iter().map(
             |(at, from)| json!({"topic": at.topic, "partition": at.partition.0, "start": from.0}),
         );
-        match self.common.is_json() {
-            true => print_json(&values.collect())?,
-            false => print(&lines.collect::<String>())?,
+        if self.common.is_json() {
+            print_json(&values.collect())?
+        } else {
+            print(&lines.collect::<String>())?
         }
         outcomes(done.len(), &failed, "abort in")
     }

@@ -63,7 +63,8 @@ async fn ask(client: &Client) -> Result<(Vec<Known>, Levels), Failure> {
     for known in client.health().await?.nodes {
         let node = known.node;
         if !known.is_reachable {
-            let (program, level) = (None, None);
+            let program = None;
+            let level = None;
             nodes.push(Known {
                 node,
                 program,

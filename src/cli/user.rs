@@ -158,7 +158,8 @@ impl Password {
             .then(|| password.expose_secret());
         let hash = hashes.last().copied().unwrap_or(Hash::Sha512);
         let settings = ClientSettings::of(client, hash, &self.name, shown.unwrap_or("PASSWORD"));
-        let (java, librdkafka) = (settings.java(), settings.librdkafka());
+        let java = settings.java();
+        let librdkafka = settings.librdkafka();
         if self.common.is_json() {
             return print_json(&json!({
                 "name": self.name,
@@ -196,11 +197,10 @@ fn unknown(name: &str) -> Failure {
 fn read_password(path: &Path) -> Result<SecretString, Failure> {
     let wrong = |why: String| Failure::usage(format!("the password file {} {why}", path.display()));
     let mut bytes = Vec::new();
-    let read = match path == Path::new("-") {
-        true => io::stdin().take(PASSWORD_BYTES_MAX).read_to_end(&mut bytes),
-        false => {
-            File::open(path).and_then(|file| file.take(PASSWORD_BYTES_MAX).read_to_end(&mut bytes))
-        }
+    let read = if path == Path::new("-") {
+        io::stdin().take(PASSWORD_BYTES_MAX).read_to_end(&mut bytes)
+    } else {
+        File::open(path).and_then(|file| file.take(PASSWORD_BYTES_MAX).read_to_end(&mut bytes))
     };
     if read.map_err(|error| wrong(format!("can't be read: {error}")))? as u64 == PASSWORD_BYTES_MAX
     {
@@ -252,7 +252,8 @@ impl Delete {
         self.names.sort_by_key(|name| Some(name.as_str()) == own);
         // Before the change, because a user may delete itself. A cluster without an authorizer refuses to tell.
         let acls = client.acls().await.unwrap_or_default();
-        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut failed = Vec::new();
         for name in &self.names {
             match self.delete(&client, name).await {
                 Ok(()) => {
@@ -297,10 +298,8 @@ impl Delete {
             return print_json(&each.collect());
         }
         for (name, acls) in done {
-            let (name, verb) = (
-                visible(name),
-                if self.dry { "Would delete" } else { "Deleted" },
-            );
+            let name = visible(name);
+            let verb = if self.dry { "Would delete" } else { "Deleted" };
             print(&format!("{verb} user {name}\n"))?;
             if *acls > 0 {
                 say(&format!(

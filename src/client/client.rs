@@ -362,7 +362,8 @@ impl Client {
         addresses.rotate_left(passed);
         let mut addresses = addresses.into_iter();
         let mut last = Error::new(Kind::Invalid, "no bootstrap address was given");
-        let (mut tries, is_first) = (Vec::new(), known.brokers.is_empty());
+        let mut tries = Vec::new();
+        let is_first = known.brokers.is_empty();
         loop {
             if let Some(address) = addresses.next() {
                 tries.push(Box::pin(async move {

@@ -23,7 +23,8 @@ impl Client {
     {
         let mut backoff = Backoff::new(self);
         loop {
-            let (mut found, mut failed) = (Vec::new(), Vec::new());
+            let mut found = Vec::new();
+            let mut failed = Vec::new();
             for (node, broker) in self.metadata(TopicFilter::None).await?.brokers {
                 match ask(node).await {
                     Ok(rows) => found.extend(rows),

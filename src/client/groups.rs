@@ -357,9 +357,10 @@ impl Client {
             instance: member.group_instance_id.map(str::to_owned),
             client: member.client_id.to_owned(),
             host: member.client_host.to_owned(),
-            assigned: match consumers {
-                true => assigned(member.member_assignment),
-                false => Vec::new(),
+            assigned: if consumers {
+                assigned(member.member_assignment)
+            } else {
+                Vec::new()
             },
         });
         Ok(DescribedGroup {

@@ -163,9 +163,10 @@ impl Writer {
         while let Some(frame) = next {
             bytes += frame.parts.iter().map(Bytes::len).sum::<usize>();
             self.write(frame).await?;
-            next = match bytes < WRITE_BUFFER_BYTES {
-                true => self.queue.try_recv().ok(),
-                false => None,
+            next = if bytes < WRITE_BUFFER_BYTES {
+                self.queue.try_recv().ok()
+            } else {
+                None
             };
         }
         self.socket.flush().await.map_err(broken)

@@ -95,7 +95,8 @@ impl ClusterHealth {
     }
 
     pub(crate) fn of(response: &DescribeClusterResponse<'_>) -> Self {
-        let (told, now_ms) = (&response.corelog_health, response.corelog_now_ms);
+        let told = &response.corelog_health;
+        let now_ms = response.corelog_now_ms;
         let findings = || response.corelog_findings.iter();
         let time = |ms: i64| Some(TimestampMs(ms)).filter(|time| time.0 >= 0);
         let nodes = told.nodes.iter().map(|node| NodeHealth {

@@ -281,7 +281,8 @@ impl Lane {
         let result = topic.and_then(|topic| topic.partition_responses.first());
         result.is_some_and(|result| {
             let leader = result.current_leader;
-            let (node, epoch) = (NodeId(leader.leader_id), LeaderEpoch(leader.leader_epoch));
+            let node = NodeId(leader.leader_id);
+            let epoch = LeaderEpoch(leader.leader_epoch);
             node.0 >= 0 && self.parts.client.hear_leader(&self.partition, node, epoch)
         })
     }

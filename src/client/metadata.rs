@@ -121,9 +121,10 @@ fn topic_of(topic: &MetadataResponseTopic<'_>) -> TopicMetadata {
             leader: Some(NodeId(partition.leader_id)).filter(|node| node.0 >= 0),
             leader_epoch: LeaderEpoch(partition.leader_epoch),
             // Callers count quorums, in which a replica that is being added has no part yet.
-            replicas: match partition.corelog_nodes.is_empty() {
-                true => nodes(&partition.replica_nodes),
-                false => nodes(&partition.corelog_nodes),
+            replicas: if partition.corelog_nodes.is_empty() {
+                nodes(&partition.replica_nodes)
+            } else {
+                nodes(&partition.corelog_nodes)
             },
             in_sync: nodes(&partition.isr_nodes),
             offline: nodes(&partition.offline_replicas),

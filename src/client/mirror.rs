@@ -64,7 +64,8 @@ impl Client {
     /// # Errors
     /// `Kind::Unsupported` from Kafka and older versions of corelog; or if the cluster cannot be asked, or refuses.
     pub async fn mirrored_topics(&self) -> Result<Vec<MirroredTopic>, Error> {
-        let (mut topics, mut next) = (Vec::new(), Some(String::new()));
+        let mut topics = Vec::new();
+        let mut next = Some(String::new());
         while let Some(from) = next {
             let request = AlterMirrorRequest {
                 list_from: Some(&from),
@@ -324,9 +325,10 @@ fn paired<P, R: ExactSizeIterator>(
     parts: &[P],
     results: R,
 ) -> Result<impl Iterator<Item = (&P, R::Item)>, Error> {
-    match parts.len() == results.len() {
-        true => Ok(parts.iter().zip(results)),
-        false => Err(mismatch()),
+    if parts.len() == results.len() {
+        Ok(parts.iter().zip(results))
+    } else {
+        Err(mismatch())
     }
 }
 

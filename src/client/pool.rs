@@ -25,7 +25,8 @@ impl Pool {
         dialer: Dialer<'_>,
         broker: &Broker,
     ) -> Result<Connection, Error> {
-        let (slot, address) = (self.0.slot(broker.node), broker.address());
+        let slot = self.0.slot(broker.node);
+        let address = broker.address();
         let is_usable = |open: &Connection| !open.is_ended() && open.address() == address;
         slot.get(is_usable, || dialer.open(&address)).await
     }
@@ -81,7 +82,9 @@ mod tests {
         let pool = Arc::new(Pool::default());
         let mut callers = JoinSet::new();
         for _ in 0..100 {
-            let (pool, broker, options) = (Arc::clone(&pool), broker.clone(), options.clone());
+            let pool = Arc::clone(&pool);
+            let broker = broker.clone();
+            let options = options.clone();
             callers.spawn(async move {
                 let dialer = Dialer {
                     network: &Tcp,
@@ -92,7 +95,8 @@ mod tests {
             });
         }
         assert!(callers.join_all().await.into_iter().all(|failed| failed));
-        let (silent, mut tries) = (silent.into_std().unwrap(), 0);
+        let silent = silent.into_std().unwrap();
+        let mut tries = 0;
         while silent.accept().is_ok() {
             tries += 1;
         }

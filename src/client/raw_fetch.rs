@@ -250,9 +250,10 @@ fn outcomes(reply: &Reply, wanted: &[Wanted]) -> Result<Option<Vec<FetchOutcome>
     check(response.error_code, None, || "fetch".to_owned())?;
     let mut places = BTreeMap::new();
     for (place, one) in wanted.iter().enumerate() {
-        let (id, name) = match reply.version >= BY_ID_FROM {
-            true => (one.topic_id, ""),
-            false => (TopicId::ZERO, one.partition.topic.as_str()),
+        let (id, name) = if reply.version >= BY_ID_FROM {
+            (one.topic_id, "")
+        } else {
+            (TopicId::ZERO, one.partition.topic.as_str())
         };
         places.insert((one.partition.partition.0, id, name), place);
     }

@@ -129,7 +129,8 @@ impl Session {
         if due.is_none_or(|due| Instant::now() < due) {
             return Ok(due);
         }
-        let (connection, security) = (connection.clone(), self.security.clone());
+        let connection = connection.clone();
+        let security = self.security.clone();
         // In a task, because a caller that gives up must not leave half a login behind.
         let renewal = tokio::spawn(async move {
             if let Some(login) = security.login() {

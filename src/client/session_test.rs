@@ -35,7 +35,8 @@ struct Listener {
 impl Listener {
     async fn start(&self) -> String {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, listener) = (socket.local_addr().unwrap(), self.clone());
+        let address = socket.local_addr().unwrap();
+        let listener = self.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = socket.accept().await {
                 tokio::spawn(listener.clone().accept(stream));
@@ -233,10 +234,12 @@ async fn settings_that_do_not_fit_the_listener() {
 #[tokio::test]
 async fn certificates_that_are_not_trusted() {
     use Mismatch::*;
-    let (ours, other) = (TestAuthority::new("ours"), TestAuthority::new("other"));
+    let ours = TestAuthority::new("ours");
+    let other = TestAuthority::new("other");
     let misnamed = listen(&ours, Some("elsewhere"), ClientAuth::None).await;
     let mutual = listen(&ours, Some("127.0.0.1"), ClientAuth::Required).await;
-    let (pem, other_pem) = (ours.pem(), other.pem());
+    let pem = ours.pem();
+    let other_pem = other.pem();
     let ca = ("ssl.ca.pem", &*pem);
     let any_host = ("ssl.endpoint.identification.algorithm", "");
     check(&misnamed, "SASL_SSL", &[ca], Some(HostName)).await;
@@ -287,13 +290,15 @@ async fn a_busy_connection_logs_in_again_between_requests() {
         lifetime_ms: 1000,
         ..Listener::default()
     };
-    let (address, security) = (listener.start().await, security("SASL_PLAINTEXT", &[]));
+    let address = listener.start().await;
+    let security = security("SASL_PLAINTEXT", &[]);
     let connection = Connection::open_secure(&address, &Options::default(), &security)
         .await
         .unwrap();
     let mut callers = JoinSet::new();
     for _ in 0..4 {
-        let (connection, listener) = (connection.clone(), listener.clone());
+        let connection = connection.clone();
+        let listener = listener.clone();
         callers.spawn(async move {
             while listener.count(ApiKey::SaslAuthenticate) < 2 {
                 ask(&connection).await;

@@ -137,7 +137,8 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
         }
         Record::ConfigsChanged(changed) => archive_configs(changed),
         Record::TopicPinned { topic, is_pinned } => {
-            let (topic, is_pinned) = (topic.0, *is_pinned);
+            let topic = topic.0;
+            let is_pinned = *is_pinned;
             let pinned = TopicPinnedV1 { topic, is_pinned };
             (kind::TOPIC_PINNED, 1, bytes!(&pinned))
         }
@@ -148,7 +149,8 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
             (kind::PRODUCER_IDS, 1, bytes!(&next))
         }
         Record::Feature { name, level } => {
-            let (name, level) = (name.clone(), *level);
+            let name = name.clone();
+            let level = *level;
             (kind::FEATURE, 1, bytes!(&FeatureV1 { name, level }))
         }
         Record::Snapshot(image) => archive_snapshot(image),

@@ -207,7 +207,8 @@ fn policy_changes() -> Vec<PolicyChange> {
         client_id: Some(QuotaName::Default),
         ip: None,
     };
-    let (key, value) = ("stage".into(), Some(vec![3]));
+    let key = "stage".into();
+    let value = Some(vec![3]);
     vec![
         PolicyChange::User("ann".into(), vec![credential]),
         PolicyChange::AclCreated(acl(Permission::Allow)),

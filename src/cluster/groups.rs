@@ -110,7 +110,8 @@ mod tests {
             ("consumer.session.timeout.ms".to_owned(), "50000".to_owned()),
         ];
         let of = |configs: &Configs| GroupSettings::resolve(configs, &Layers::default());
-        let (own, none) = (of(&set.into()), of(&Configs::new()));
+        let own = of(&set.into());
+        let none = of(&Configs::new());
         assert_eq!(own.share.start, ShareStart::Earliest);
         assert_eq!(own.consumer_session, Duration::from_secs(50));
         assert_eq!(none.consumer_session, Duration::from_secs(45));

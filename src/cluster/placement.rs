@@ -48,7 +48,8 @@ const IDS_TRIED: u64 = 8;
 impl<'a> Placer<'a> {
     /// `present` are the partitions that the topic has already.
     pub(crate) fn new(image: &'a Image, observed: &'a Observed, present: &[Partition]) -> Self {
-        let (mut load, space) = (image.load().clone(), Space::reported(image, observed));
+        let mut load = image.load().clone();
+        let space = Space::reported(image, observed);
         // They are as large as the first node until they say otherwise.
         for node in image.unregistered() {
             let cores = image.nodes().next().map_or(1, |first| first.cores);
@@ -181,10 +182,7 @@ impl<'a> Placer<'a> {
                 })
         };
         let fitting: Vec<usize> = able.iter().copied().filter(fits_as_well).collect();
-        match fitting.is_empty() {
-            true => able,
-            false => fitting,
-        }
+        if fitting.is_empty() { able } else { fitting }
     }
 
     /// Which of these hosts leads next in a topic of `total` partitions, and the lowest group id on its core.

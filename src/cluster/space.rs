@@ -105,7 +105,8 @@ impl<'a> Space<'a> {
     }
 
     fn with_means(mut self, image: &Image) -> Self {
-        let (mut all, mut replicas) = (Disk::default(), 0);
+        let mut all = Disk::default();
+        let mut replicas = 0;
         for node in image.nodes() {
             let stays = node.state == NodeState::Active && !self.observed.lost.contains(&node.id);
             if let Some(disk) = self.disks.get(&node.id).filter(|_| stays) {
@@ -158,9 +159,10 @@ impl<'a> Space<'a> {
         let Some(disk) = self.disks.get(&node) else {
             return Fill::Even;
         };
-        match disk.usage(disk.peak_bytes.saturating_add(more_bytes)) > USAGE_FULL {
-            true => Fill::Full,
-            false => self.level(self.usage(node, more_bytes)),
+        if disk.usage(disk.peak_bytes.saturating_add(more_bytes)) > USAGE_FULL {
+            Fill::Full
+        } else {
+            self.level(self.usage(node, more_bytes))
         }
     }
 
@@ -184,9 +186,10 @@ impl<'a> Space<'a> {
             .replica_bytes_mean
             .saturating_mul(u64::from(replicas) + 1);
         let disk = self.disks.get(&node);
-        match disk.is_some_and(|disk| disk.usage(expected_bytes) > USAGE_SHORT) {
-            true => self.fill(node, 0).max(Fill::Heavy),
-            false => self.fill(node, 0),
+        if disk.is_some_and(|disk| disk.usage(expected_bytes) > USAGE_SHORT) {
+            self.fill(node, 0).max(Fill::Heavy)
+        } else {
+            self.fill(node, 0)
         }
     }
 

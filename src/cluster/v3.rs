@@ -96,7 +96,8 @@ impl MovedV1 {
     }
 
     pub(crate) fn into_parts(self) -> (TopicId, PartitionIndex, Vec<Member>) {
-        let (topic, partition) = (TopicId(self.topic), PartitionIndex(self.partition));
+        let topic = TopicId(self.topic);
+        let partition = PartitionIndex(self.partition);
         (topic, partition, members_in(self.replicas))
     }
 }

@@ -83,7 +83,8 @@ mod tests {
     /// How often a call is made that always fails.
     async fn tries(error: &str, time: Duration) -> u32 {
         let backoff = Backoff::new(Pauses::new(SECOND, SECOND, 7), time);
-        let (mut backoff, mut tries) = (backoff.unknown_topic_tries(4), 1);
+        let mut backoff = backoff.unknown_topic_tries(4);
+        let mut tries = 1;
         while backoff.again(error, |_, _| tries += 1).await.is_ok() {}
         tries
     }

@@ -60,7 +60,8 @@ impl Login {
             ));
         };
         let read = |reading: fn(&str) -> String| {
-            let (user, password) = (reading(&user), reading(password.expose_secret()).into());
+            let user = reading(&user);
+            let password = reading(password.expose_secret()).into();
             match hash {
                 Some(hash) => Credentials::Scram {
                     hash,
@@ -74,13 +75,14 @@ impl Login {
             .first(&["sasl.username", "sasl.password", "sasl.password.file"])
             .is_none();
         let is_ascii = user.is_ascii() && password.expose_secret().is_ascii();
-        Ok(Self(match is_of_jaas && !is_ascii {
-            true => Source::Ambiguous {
+        Ok(Self(if is_of_jaas && !is_ascii {
+            Source::Ambiguous {
                 written: read(str::to_owned),
                 of_java: read(read_as_latin1),
                 is_of_java: AtomicBool::new(false),
-            },
-            false => Source::Password(read(str::to_owned)),
+            }
+        } else {
+            Source::Password(read(str::to_owned))
         }))
     }
 

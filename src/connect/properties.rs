@@ -146,7 +146,8 @@ fn is_secret(key: &str) -> bool {
 
 /// Passing over such a key would leave the connection less safe than the file says.
 fn check_unread(entry: &Property) -> Result<(), SecurityError> {
-    let (line, key) = (entry.line, &entry.name);
+    let line = entry.line;
+    let key = &entry.name;
     if key == "ssl.crl.location" && !entry.value.is_empty() {
         let why = format!("line {line}: revocation lists are not supported: remove {key}");
         return Err(SecurityError::new(why));

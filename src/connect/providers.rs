@@ -9,7 +9,8 @@ use crate::properties::text_of;
 
 /// Replaces each `${NAME:…}` whose NAME the file declares in `config.providers.NAME.class`. Other text stays as it is.
 pub(crate) fn resolve(value: &str, file: &[Property]) -> Result<String, SecurityError> {
-    let (mut resolved, mut rest) = (String::new(), value);
+    let mut resolved = String::new();
+    let mut rest = value;
     while let Some((before, after)) = rest.split_once("${")
         && let Some((placeholder, after)) = after.split_once('}')
     {

@@ -35,7 +35,8 @@ impl Tls {
                 _ => drop(stores.set(key, value)?),
             }
         }
-        let (trust, identity) = (stores.trust()?, stores.identity()?);
+        let trust = stores.trust()?;
+        let identity = stores.identity()?;
         if let Some(identity) = &identity {
             identity.check_valid(corelog_tls::now())?;
         }

@@ -77,14 +77,16 @@ impl Bench {
         m.term = self.number(self.term + 1);
         let last = self.log.len() as u64;
         m.index = self.number(last);
-        m.log_term = match self.random.chance(800) {
-            true => self.term_of(m.index),
-            false => self.number(self.term),
+        m.log_term = if self.random.chance(800) {
+            self.term_of(m.index)
+        } else {
+            self.number(self.term)
         };
         m.commit = self.number(last);
-        m.commit_term = match self.random.chance(500) {
-            true => self.term_of(m.commit),
-            false => self.number(self.term),
+        m.commit_term = if self.random.chance(500) {
+            self.term_of(m.commit)
+        } else {
+            self.number(self.term)
         };
         m.reject = match m.get_msg_type() {
             MessageType::MsgSnapshot => self.random.chance(50),

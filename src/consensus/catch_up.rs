@@ -62,7 +62,8 @@ impl Engine {
 
     /// Whether these entries were sent to a follower that is there, and has neither acknowledged nor refused them.
     pub(crate) fn are_underway(&self, entries: &Range<LogIndex>) -> bool {
-        let (first, end) = (entries.start.0, entries.end.0);
+        let first = entries.start.0;
+        let end = entries.end.0;
         // A full follower may never get them, and its metadata must not wait for that.
         let mut there = self
             .followers()

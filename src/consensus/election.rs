@@ -207,9 +207,10 @@ impl Engine {
         if let Some(is_refused) = answer.map(|answer| answer.reject)
             && let Some(haste) = &mut self.election.early
         {
-            haste.at = match is_refused {
-                true => now,
-                false => now + haste.calm(COURTESY),
+            haste.at = if is_refused {
+                now
+            } else {
+                now + haste.calm(COURTESY)
             };
             if !is_refused && haste.yields {
                 self.yield_to(candidate);

@@ -221,9 +221,10 @@ impl Engine {
 
     /// The last index at which the log may start so that all members can catch up. A follower goes by what its leader says.
     pub(crate) fn compactable(&self) -> LogIndex {
-        let held = match self.leads() {
-            true => self.held_by_all(),
-            false => self.members.held,
+        let held = if self.leads() {
+            self.held_by_all()
+        } else {
+            self.members.held
         };
         held.min(self.applied).next()
     }
@@ -266,7 +267,8 @@ impl Engine {
     /// every assignment (raft-rs issue 571). A leader or a candidate may be a member that this replica does
     /// not know of yet.
     pub(crate) fn receive(&mut self, now: Monotonic, mut message: PeerMessage, out: &mut Vec<Out>) {
-        let (from, me) = (message.raft.from, self.node.raft.id);
+        let from = message.raft.from;
+        let me = self.node.raft.id;
         if from == me || message.raft.to != me || !self.is_known(&message) {
             return;
         }
@@ -284,7 +286,8 @@ impl Engine {
                 return self.contradict((from, message.raft.term), why, out);
             }
         }
-        let (kind, term) = (message.raft.get_msg_type(), message.raft.term);
+        let kind = message.raft.get_msg_type();
+        let term = message.raft.term;
         let is_present = term == self.node.raft.term;
         if is_present && let Some(peer) = self.members.get_mut(from) {
             (peer.heard, peer.is_silent) = (now, false);
@@ -320,7 +323,8 @@ impl Engine {
                 self.unquiesce(now, out);
             }
             MsgHeartbeat => {
-                let (is_late, leader) = (term < self.node.raft.term, message.of_leader());
+                let is_late = term < self.node.raft.term;
+                let leader = message.of_leader();
                 if !is_late {
                     self.members.held = leader.held;
                 }
@@ -423,7 +427,8 @@ impl Engine {
         let raft = &message.raft;
         match &mut message.piggyback {
             Piggyback::Member(member) => {
-                let (status, loss) = (self.status(), self.lost_state.loss());
+                let status = self.status();
+                let loss = self.lost_state.loss();
                 *member = FromMember { status, loss };
             }
             Piggyback::Leader(leader) if self.leads() => {

@@ -62,7 +62,8 @@ mod tests {
     fn a_lease_counts_from_when_the_heartbeat_was_sent() {
         let mut consensus = leader_of_three();
         assert_eq!(consensus.followed_at(GROUP, NOW), None);
-        let (sent, mut out) = (NOW + Duration::from_secs(1), Vec::new());
+        let sent = NOW + Duration::from_secs(1);
+        let mut out = Vec::new();
         for _ in 0..2 {
             consensus.step(sent, In::Tick, &mut out);
             consensus.flush(sent, &mut out);

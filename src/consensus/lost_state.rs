@@ -277,9 +277,10 @@ impl Engine {
             progress.become_probe();
             progress.next_idx = message.raft.index.min(last) + 1;
         }
-        match waits {
-            true => progress.pause(),
-            false => self.node.raft.send_append(from),
+        if waits {
+            progress.pause()
+        } else {
+            self.node.raft.send_append(from)
         }
         false
     }
@@ -289,7 +290,8 @@ impl Engine {
     pub(crate) fn trust(&mut self) {
         for at in 0..self.members.all.len() {
             let peer = &self.members.all[at];
-            let (id, known) = (peer.member.id, peer.lost_state);
+            let id = peer.member.id;
+            let known = peer.lost_state;
             let Some(round) = known.doubted.filter(|_| known.may_recover()) else {
                 continue;
             };
@@ -335,7 +337,8 @@ impl Engine {
 
     /// Gives its index. None while this leader hands over, or the members change.
     fn append_fence(&mut self) -> Option<u64> {
-        let (raft, members) = (&self.node.raft, self.members.configuration().clone());
+        let raft = &self.node.raft;
+        let members = self.members.configuration().clone();
         if !self.leads()
             || raft.lead_transferee.is_some()
             || raft.has_pending_conf()
@@ -358,7 +361,8 @@ impl Engine {
     /// A term is asked for again and again, and a voter may have lost its disk since it last answered. So
     /// its last answer counts, and the engine is given all of them whenever they are complete.
     pub(crate) fn count(&mut self, message: PeerMessage) -> Vec<Message> {
-        let (raft, vote) = (&self.node.raft, &message.raft);
+        let raft = &self.node.raft;
+        let vote = &message.raft;
         let is_asked_for = match vote.get_msg_type() {
             MessageType::MsgRequestPreVoteResponse => {
                 raft.state == StateRole::PreCandidate && vote.term == raft.term + 1
@@ -402,10 +406,7 @@ impl Engine {
         if self.members.configuration().elects_unanimously(lost) {
             return granted.iter().map(|(vote, _)| vote.clone()).collect();
         }
-        match is_sound {
-            true => vec![vote],
-            false => Vec::new(),
-        }
+        if is_sound { vec![vote] } else { Vec::new() }
     }
 }
 

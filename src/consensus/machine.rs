@@ -341,10 +341,11 @@ impl Consensus {
             };
             if engine.leads() {
                 engine.hold_back(now, node);
-                match engine.members.may_decide() {
-                    true => engine.unquiesce_if_busy(now, out),
+                if engine.members.may_decide() {
+                    engine.unquiesce_if_busy(now, out)
+                } else {
                     // It leads nobody any more, and the clock shows it.
-                    false => engine.unquiesce(now, out),
+                    engine.unquiesce(now, out)
                 }
                 if std::mem::take(&mut engine.turn.is_changed) && engine.needs_clock() {
                     self.ticking.insert(group);
@@ -433,13 +434,15 @@ impl Consensus {
         }
         engine.note_role(now, &mut self.random, out);
         if std::mem::take(&mut engine.turn.is_changed) {
-            match engine.needs_clock() {
-                true => self.ticking.insert(group),
-                false => self.ticking.remove(&group),
+            if engine.needs_clock() {
+                self.ticking.insert(group)
+            } else {
+                self.ticking.remove(&group)
             };
-            match engine.members.is_lone() {
-                true => self.shared.remove(&group),
-                false => self.shared.insert(group),
+            if engine.members.is_lone() {
+                self.shared.remove(&group)
+            } else {
+                self.shared.insert(group)
             };
         }
         if !std::mem::replace(&mut engine.turn.touched, true) {

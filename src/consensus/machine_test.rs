@@ -38,7 +38,8 @@ pub(crate) fn words(out: &Out) -> String {
             ..
         } => {
             let entries = entries.iter().map(|e| {
-                let (base, next) = (e.base_offset, e.next_offset);
+                let base = e.base_offset;
+                let next = e.next_offset;
                 format!("{:?} {}@{} {base}..{next}", e.kind, e.index, e.term)
             });
             let state = hard_state.map(|s| format!("state {} {} {}", s.term, s.vote, s.commit));

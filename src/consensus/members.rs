@@ -71,9 +71,10 @@ impl Peer {
 
     /// How long it may say nothing.
     fn within(&self, (time, patience): Time) -> Duration {
-        match self.is_silent {
-            true => time,
-            false => time.saturating_add(patience),
+        if self.is_silent {
+            time
+        } else {
+            time.saturating_add(patience)
         }
     }
 }
@@ -272,13 +273,14 @@ impl Members {
 
     /// What a member says of its records and its disk. This replica knows that of itself.
     fn health(&self, id: u64) -> Status {
-        match id == self.me {
-            true => Status {
+        if id == self.me {
+            Status {
                 is_corrupt: self.is_corrupt,
                 is_stuck: self.is_stuck,
                 ..Status::default()
-            },
-            false => self.get(id).map(|peer| peer.status).unwrap_or_default(),
+            }
+        } else {
+            self.get(id).map(|peer| peer.status).unwrap_or_default()
         }
     }
 
@@ -310,7 +312,8 @@ impl Members {
         });
         // Of equals, the last of the reversed: the preferred one.
         let worth = |peer: &&Peer| {
-            let (says, is_close) = (peer.status, self.is_close(node, peer.member.id));
+            let says = peer.status;
+            let is_close = self.is_close(node, peer.member.id);
             let is_sound = (!says.is_stuck, !says.is_corrupt);
             (is_close, is_sound, matched(node, peer))
         };

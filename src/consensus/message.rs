@@ -208,7 +208,8 @@ impl PeerMessage {
             .iter()
             .map(|entry| ENTRY_BYTES + entry.context.len() + copied(entry));
         let bytes = prefix.len() + HEADER_BYTES + m.context.len() + entries.sum::<usize>();
-        let (mut head, mut parts) = (BytesMut::with_capacity(bytes), Gathered::default());
+        let mut head = BytesMut::with_capacity(bytes);
+        let mut parts = Gathered::default();
         head.put_slice(prefix);
         head.put_u8(VERSION);
         head.put_u8(length(kind));
@@ -272,7 +273,8 @@ impl PeerMessage {
         let mut m = Message::default();
         let kind = KINDS.get(usize::from(bytes.get_u8())).ok_or(MessageError)?;
         m.set_msg_type(*kind);
-        let (flags, zero) = (bytes.get_u8(), bytes.get_u8());
+        let flags = bytes.get_u8();
+        let zero = bytes.get_u8();
         if flags > 1 || zero != 0 {
             return Err(MessageError);
         }

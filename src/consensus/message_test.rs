@@ -91,7 +91,8 @@ fn the_numbers_of_kinds_are_frozen() {
 fn data_is_a_slice_of_what_came_in_and_leaves_as_it_is() {
     let bytes = joined(&sample());
     let inside = |part: &Bytes, whole: &Bytes| {
-        let (part, whole) = (part.as_ptr_range(), whole.as_ptr_range());
+        let part = part.as_ptr_range();
+        let whole = whole.as_ptr_range();
         whole.start <= part.start && part.end <= whole.end
     };
     let message = PeerMessage::decode(bytes.clone()).unwrap();

@@ -48,9 +48,10 @@ impl Consensus {
             let has_rested = !engine.patience(now).is_zero();
             engine.members.others().filter_map(move |peer| {
                 let (entries, since) = engine.members.lag(peer, &engine.node)?;
-                let time = match has_rested && peer.is_there() {
-                    true => Duration::ZERO,
-                    false => now.since(since),
+                let time = if has_rested && peer.is_there() {
+                    Duration::ZERO
+                } else {
+                    now.since(since)
                 };
                 Some(FollowerLag {
                     node: peer.member.node,

@@ -312,7 +312,8 @@ fn a_leader_whose_disk_hangs_hands_over() {
         });
         said(&mut consensus, stored);
     }
-    let (mut out, later) = (Vec::new(), NOW + Duration::from_millis(1_100));
+    let mut out = Vec::new();
+    let later = NOW + Duration::from_millis(1_100);
     for from in [12, 13] {
         let active = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| m.from = from);
         consensus.step(later, active, &mut out);

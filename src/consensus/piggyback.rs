@@ -114,9 +114,10 @@ impl Status {
                 (true, true) => Strain::Strained,
             },
             // Bit 7 means nothing without bit 6.
-            unknown: match has(6) {
-                true => bits >> 9 << 9,
-                false => (bits >> 9 << 9) | (bits & (1 << 7)),
+            unknown: if has(6) {
+                bits >> 9 << 9
+            } else {
+                (bits >> 9 << 9) | (bits & (1 << 7))
             },
         }
     }

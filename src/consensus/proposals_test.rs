@@ -15,7 +15,8 @@ fn turn(consensus: &mut Consensus, inputs: impl IntoIterator<Item = In>) -> [Vec
         consensus.step(NOW, input, &mut out);
     }
     consensus.flush(NOW, &mut out);
-    let (mut sent, mut appended) = (Vec::new(), Vec::new());
+    let mut sent = Vec::new();
+    let mut appended = Vec::new();
     for out in out {
         match out {
             Out::Send { message, .. } if message.to() == 12 && message.is_of_log() => {

@@ -14,10 +14,13 @@ impl Consensus {
     /// this replica does not lead.
     pub fn held_by(&self, group: GroupId, count: usize) -> LogIndex {
         let engine = self.groups.get(&group).filter(|engine| engine.leads());
-        engine.map_or(LogIndex(0), |engine| match engine.members.is_lone() {
-            // The engine is not told of what a leader has that agrees with nobody.
-            true => engine.durable.index,
-            false => engine.members.held_by(&engine.node, count),
+        engine.map_or(LogIndex(0), |engine| {
+            if engine.members.is_lone() {
+                // The engine is not told of what a leader has that agrees with nobody.
+                engine.durable.index
+            } else {
+                engine.members.held_by(&engine.node, count)
+            }
         })
     }
 

@@ -61,9 +61,10 @@ impl Engine {
     /// How much later than usual this leader hears of its members: also just after it was woken.
     pub(crate) fn patience(&self, now: Monotonic) -> Duration {
         let woken = self.quiescence.woken;
-        match self.is_quiesced() || woken.is_some_and(|at| now.since(at) <= ANSWER_MAX) {
-            true => BEAT * 2,
-            false => Duration::ZERO,
+        if self.is_quiesced() || woken.is_some_and(|at| now.since(at) <= ANSWER_MAX) {
+            BEAT * 2
+        } else {
+            Duration::ZERO
         }
     }
 
@@ -78,9 +79,10 @@ impl Engine {
 
     /// At each tick of a leader.
     pub(crate) fn quiesce_if_idle(&mut self, now: Monotonic) {
-        self.quiescence.quiet = match self.is_idle() {
-            true => self.quiescence.quiet.saturating_add(1),
-            false => 0,
+        self.quiescence.quiet = if self.is_idle() {
+            self.quiescence.quiet.saturating_add(1)
+        } else {
+            0
         };
         if self.wants_to_quiesce()
             && self.others_are_quiesced()
@@ -166,9 +168,10 @@ impl Engine {
 
     fn wants_to_quiesce(&self) -> bool {
         let is_silent = self.members.others().any(|peer| peer.is_silent);
-        let ticks = match is_silent {
-            true => QUIET_TICKS_IF_SILENT,
-            false => QUIET_TICKS,
+        let ticks = if is_silent {
+            QUIET_TICKS_IF_SILENT
+        } else {
+            QUIET_TICKS
         };
         self.quiescence.quiet >= ticks
     }

@@ -205,7 +205,8 @@ impl Engine {
         // The engine gives again what was decided before it was durable here.
         let given = LogIndex(self.node.raft.raft_log.applied);
         let done = given.min(self.applied).min(self.durable.index);
-        let (mut needless, mut passed) = (done, done);
+        let mut needless = done;
+        let mut passed = done;
         for (_, progress) in self.followers() {
             let held = LogIndex(progress.matched);
             needless = needless.min(held);
@@ -232,7 +233,8 @@ impl Engine {
             StateRole::Follower => Role::Follower,
             _ => Role::Candidate,
         };
-        let (last, log_end) = (self.node.store().last().0, self.node.store().end());
+        let last = self.node.store().last().0;
+        let log_end = self.node.store().end();
         let before = self.said.replace(present);
         let new = before.is_none_or(|(said, _, role)| said != term || role != StateRole::Leader);
         if role != Role::Leader {

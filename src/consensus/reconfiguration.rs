@@ -79,9 +79,10 @@ impl TargetConfiguration {
         next.learners.retain(|m| !now.voters.contains(m));
         next.learners.extend(new);
         // Other learners come and go meanwhile: a new voter that is gone may never be ready.
-        Some(match is_same(&next.learners, &now.learners) {
-            true => Next::Wait,
-            false => Next::Change(next),
+        Some(if is_same(&next.learners, &now.learners) {
+            Next::Wait
+        } else {
+            Next::Change(next)
         })
     }
 
@@ -262,7 +263,8 @@ impl Engine {
     /// This leader will have no vote once the members have changed: one that stays leads the group there. It must
     /// have heard of the change by then.
     pub(crate) fn is_leaving(&self) -> bool {
-        let (configuration, me) = (self.members.configuration(), self.node.raft.id);
+        let configuration = self.members.configuration();
+        let me = self.node.raft.id;
         let stays = configuration.voters.iter().any(|member| member.id == me);
         configuration.is_joint() && !stays && !self.node.raft.has_pending_conf()
     }
@@ -355,9 +357,10 @@ fn steps(old: &Configuration, new: &Configuration) -> Vec<ConfChangeV2> {
         step
     };
     // Who votes before the voters change, one by one. In the steps of one group there is nothing to do.
-    let first = match new.is_joint() {
-        true => &new.before,
-        false => &new.voters,
+    let first = if new.is_joint() {
+        &new.before
+    } else {
+        &new.voters
     };
     let missing = first.iter().filter(|m| !old.voters.contains(m));
     steps.extend(missing.map(|m| step(vec![single(m.id, AddNode)])));

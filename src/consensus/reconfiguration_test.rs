@@ -178,7 +178,9 @@ impl Sim {
 #[test]
 fn members_change_and_nothing_is_lost() {
     let seeds = seeds(200);
-    let (ran, mut moves, mut replaced) = (seeds.clone().count(), 0, 0);
+    let ran = seeds.clone().count();
+    let mut moves = 0;
+    let mut replaced = 0;
     for seed in seeds {
         let count = [1, 3, 2, 4][seed as usize % 4];
         let outcome = run(seed, count, Bug::None, true);

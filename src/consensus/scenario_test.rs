@@ -103,7 +103,8 @@ impl World {
                     continue;
                 }
                 let ready = |at: usize| {
-                    let (node, slow) = (&self.nodes[at], self.slow.contains(&at));
+                    let node = &self.nodes[at];
+                    let slow = self.slow.contains(&at);
                     let flushed = node.pending().saturating_sub(usize::from(slow));
                     (node.up && !self.stuck.contains(&at) && flushed > 0).then_some((at, flushed))
                 };
@@ -199,7 +200,8 @@ impl World {
         };
         let node = |at: usize| NodeId(number(at) as i32);
         let at = number(1) as usize - 1;
-        let (group, before) = (GROUP, self.said.len());
+        let group = GROUP;
+        let before = self.said.len();
         match words[0] {
             "members" => {
                 self.founders = number(1);
@@ -297,12 +299,14 @@ impl World {
     }
 
     fn corrupt(&mut self, at: usize) {
-        let (group, is_corrupt) = (GROUP, true);
+        let group = GROUP;
+        let is_corrupt = true;
         self.step(at, vec![In::Corrupt { group, is_corrupt }]);
     }
 
     fn forget(&mut self, at: usize) {
-        let (group, why) = (GROUP, "its log is damaged".to_owned());
+        let group = GROUP;
+        let why = "its log is damaged".to_owned();
         self.step(at, vec![In::DiscardLog { group, why }]);
     }
 
@@ -328,7 +332,8 @@ impl World {
         };
         for at in 0..self.nodes.len() {
             self.nodes[at].wish = Some(wish.clone());
-            let (group, wish) = (GROUP, wish.clone());
+            let group = GROUP;
+            let wish = wish.clone();
             self.step(at, vec![In::TargetConfiguration { group, wish }]);
         }
     }
@@ -345,9 +350,10 @@ impl World {
     fn followed(&mut self, at: usize) {
         let sure = Duration::from_millis(400);
         let followed = self.nodes[at].consensus.followed_at(GROUP, self.now);
-        match followed.is_some_and(|at| self.now.since(at) <= sure) {
-            true => self.say("followed by a quorum"),
-            false => self.say("not followed"),
+        if followed.is_some_and(|at| self.now.since(at) <= sure) {
+            self.say("followed by a quorum")
+        } else {
+            self.say("not followed")
         }
     }
 

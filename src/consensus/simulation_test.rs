@@ -425,15 +425,19 @@ pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
         return 0..default;
     };
     let range = asked.split_once("..").and_then(|(first, end)| {
-        let (first, end) = (first.parse().ok()?, end.parse().ok()?);
+        let first = first.parse().ok()?;
+        let end = end.parse().ok()?;
         Some(first..end)
     });
     range.expect("CORELOG_SEEDS is first..end")
 }
 
 fn check(count: u64, default_seeds: u64) {
-    let (mut committed, mut elections, mut reads) = (0, 0, 0);
-    let (mut recalled, mut replaced) = (0, 0);
+    let mut committed = 0;
+    let mut elections = 0;
+    let mut reads = 0;
+    let mut recalled = 0;
+    let mut replaced = 0;
     let seeds = seeds(default_seeds);
     let ran = seeds.clone().count();
     for seed in seeds {

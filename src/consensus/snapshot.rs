@@ -211,10 +211,12 @@ pub(crate) fn read(message: &Message) -> Option<LogSnapshot> {
     if state.len() < 16 {
         return None;
     }
-    let (offset, next_offset) = (Offset(state.get_i64_le()), Offset(state.get_i64_le()));
-    let members = match message.reject {
-        true => Some(members(&mut state)?),
-        false => None,
+    let offset = Offset(state.get_i64_le());
+    let next_offset = Offset(state.get_i64_le());
+    let members = if message.reject {
+        Some(members(&mut state)?)
+    } else {
+        None
     };
     let start = LogStart {
         index: LogIndex(message.index.checked_add(1)?),
@@ -234,7 +236,8 @@ fn members(state: &mut Bytes) -> Option<(LogIndex, Bytes)> {
     if state.len() < 12 {
         return None;
     }
-    let (index, bytes) = (LogIndex(state.get_u64_le()), state.get_u32_le());
+    let index = LogIndex(state.get_u64_le());
+    let bytes = state.get_u32_le();
     let bytes = usize::try_from(bytes)
         .ok()
         .filter(|bytes| *bytes <= state.len())?;

@@ -58,7 +58,8 @@ impl Store {
         for entry in restored.entries {
             let follows = entry.index == store.last().0.next() && entry.term >= store.last().1;
             if !follows || entry.base_offset != store.end() {
-                let (index, last) = (entry.index, store.last().0);
+                let index = entry.index;
+                let last = store.last().0;
                 return Err(format!("restored entry {index} does not follow {last}"));
             }
             store.push(entry);
@@ -408,9 +409,10 @@ impl Storage for Store {
         let found = self.term_at(LogIndex(index));
         found.map(|term| term.0).ok_or_else(|| {
             let compacted = index < self.start.index.0;
-            Error::Store(match compacted {
-                true => StorageError::Compacted,
-                false => StorageError::Unavailable,
+            Error::Store(if compacted {
+                StorageError::Compacted
+            } else {
+                StorageError::Unavailable
             })
         })
     }

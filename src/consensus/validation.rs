@@ -54,9 +54,10 @@ impl Engine {
             }
             _ => true,
         };
-        match is_sound {
-            true => Verdict::Sound,
-            false => Verdict::Senseless,
+        if is_sound {
+            Verdict::Sound
+        } else {
+            Verdict::Senseless
         }
     }
 

@@ -75,9 +75,10 @@ impl Check {
             None => "corelog config explain".into(),
         };
         let mut lines = check(sources, &command).await?;
-        let verdict = match lines.iter().any(|line| line.starts_with("warning:")) {
-            true => "a node starts with these settings, but see the warnings above",
-            false => "the settings are good",
+        let verdict = if lines.iter().any(|line| line.starts_with("warning:")) {
+            "a node starts with these settings, but see the warnings above"
+        } else {
+            "the settings are good"
         };
         lines.push(verdict.into());
         print(&(lines.join("\n") + "\n"))

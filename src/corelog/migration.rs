@@ -28,15 +28,14 @@ impl Migrate {
     pub(crate) fn run(self, dir: &Directory) -> Result<(), Failure> {
         let failed =
             |path: &Path, e: io::Error| Failure::refused(format!("{}: {e}", path.display()));
-        let (from, to) = (
-            dir.path(),
-            std::path::absolute(self.to).map_err(Failure::usage)?,
-        );
+        let from = dir.path();
+        let to = std::path::absolute(self.to).map_err(Failure::usage)?;
         let (folder, found) = open_folder(from).map_err(|e| failed(from, e))?;
         if found.uid() == 0 {
             return Ok(());
         }
-        let (owner, shown) = (Owner::of_directory(dir), from.display());
+        let owner = Owner::of_directory(dir);
+        let shown = from.display();
         if owner.act(|| level(&from.join("corelog.toml")))? < LEVEL_OF_JOIN_TOKENS {
             return print(&format!(
                 "{shown} stays the service's until `corelog cluster upgrade finalize`.\n"

@@ -194,12 +194,13 @@ fn run_init(dir: &Directory) -> Result<(), Failure> {
     init(dir).map_err(Failure::refused)?;
     let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_owned());
     let shown = path.display();
-    let export = match path.as_os_str() == Directory::DEFAULT {
-        true => String::new(),
-        false => format!(
+    let export = if path.as_os_str() == Directory::DEFAULT {
+        String::new()
+    } else {
+        format!(
             "  export {}='{shown}'\n      so that the node and all commands find this directory\n",
             Directory::VARIABLE
-        ),
+        )
     };
     let files = Directory::at(&path).files();
     let shown = files.display();
@@ -305,9 +306,10 @@ fn nodes_text(reports: &[NodeReport]) -> String {
     };
     let rows: Vec<_> = reports.iter().map(row).collect();
     let mut statuses = reports.iter().flat_map(|report| &report.status);
-    let next = match statuses.any(|status| status.stage < Stage::Require) {
-        true => "Nodes don't require TLS of each other yet: run `corelog security enable`.\n",
-        false => "",
+    let next = if statuses.any(|status| status.stage < Stage::Require) {
+        "Nodes don't require TLS of each other yet: run `corelog security enable`.\n"
+    } else {
+        ""
     };
     table(&["NODE", "ADDRESS", "STAGE", "CERTIFICATE-EXPIRES"], &rows) + next
 }

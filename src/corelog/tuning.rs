@@ -222,9 +222,10 @@ impl Tune {
             ..refused(&wrong)
         })?;
         let is_typed = self.data.is_some() || std::env::var_os("CORELOG_DATA").is_some();
-        let data = match file == Some(&packaged) && !is_typed {
-            true => Path::new(PACKAGE_FOLDER).join(&settings.data),
-            false => std::path::absolute(&settings.data).map_err(Failure::usage)?,
+        let data = if file == Some(&packaged) && !is_typed {
+            Path::new(PACKAGE_FOLDER).join(&settings.data)
+        } else {
+            std::path::absolute(&settings.data).map_err(Failure::usage)?
         };
         let cores = match settings.cores {
             CoreChoice::All => Cores::All,

@@ -27,9 +27,10 @@ pub(crate) fn all_settings(findings: &[Finding]) -> String {
 
 /// Which disks were looked at: a wrong data directory would otherwise go unnoticed.
 pub(crate) fn place(broker: &Broker, survey: &Survey) -> String {
-    let disks = match survey.disks.is_empty() {
-        true => "no disk that this host shows".to_owned(),
-        false => survey.disks.join(", "),
+    let disks = if survey.disks.is_empty() {
+        "no disk that this host shows".to_owned()
+    } else {
+        survey.disks.join(", ")
     };
     format!(
         "\nThe data directory is {}, on {disks}.\n",
@@ -47,9 +48,10 @@ pub(crate) fn explanations(findings: &[Finding]) -> String {
             Verdict::Note => "nothing to do".to_owned(),
             Verdict::Unknown => "this kernel, container or virtual machine doesn't show it".into(),
         };
-        let reboot = match setting.survives_reboot {
-            true => "survives".to_owned(),
-            false => format!("doesn't survive, unless {UNIT} is enabled"),
+        let reboot = if setting.survives_reboot {
+            "survives".to_owned()
+        } else {
+            format!("doesn't survive, unless {UNIT} is enabled")
         };
         let lines = [
             ("id", setting.id.as_str()),
@@ -67,9 +69,10 @@ pub(crate) fn explanations(findings: &[Finding]) -> String {
 }
 
 pub(crate) fn applied(applied: &Applied, is_at_boot: bool) -> String {
-    let text = match applied.outcomes.is_empty() {
-        true => "nothing to change\n".to_owned(),
-        false => outcomes(&applied.outcomes),
+    let text = if applied.outcomes.is_empty() {
+        "nothing to change\n".to_owned()
+    } else {
+        outcomes(&applied.outcomes)
     };
     let text = text + &by_hand(&applied.by_hand);
     if applied
@@ -79,9 +82,10 @@ pub(crate) fn applied(applied: &Applied, is_at_boot: bool) -> String {
     {
         return text;
     }
-    let lasting = match is_at_boot {
-        true => format!("{UNIT} applies the settings again at each boot."),
-        false => "So does a reboot, unless you run 'systemctl enable corelog-tune'.".to_owned(),
+    let lasting = if is_at_boot {
+        format!("{UNIT} applies the settings again at each boot.")
+    } else {
+        "So does a reboot, unless you run 'systemctl enable corelog-tune'.".to_owned()
     };
     format!("{text}\n'corelog tune undo' takes the changes back. {lasting}\n")
 }
@@ -92,11 +96,10 @@ pub(crate) fn undone(undone: &Undone, is_at_boot: bool) -> String {
         true => "nothing to undo\n".to_owned(),
         false => outcomes(&undone.outcomes),
     };
-    match is_at_boot {
-        true => {
-            text + "\nThe next boot applies the settings again, unless you run 'systemctl disable corelog-tune'.\n"
-        }
-        false => text,
+    if is_at_boot {
+        text + "\nThe next boot applies the settings again, unless you run 'systemctl disable corelog-tune'.\n"
+    } else {
+        text
     }
 }
 
@@ -178,12 +181,13 @@ pub(crate) fn failures(outcomes: &[Outcome]) -> Result<(), Failure> {
             counted(count, "setting")
         )),
     };
-    match outcomes.iter().any(|one| one.effect == Effect::Changed) {
-        true => Err(Failure {
+    if outcomes.iter().any(|one| one.effect == Effect::Changed) {
+        Err(Failure {
             code: EXIT_PARTIAL,
             ..failure
-        }),
-        false => Err(failure),
+        })
+    } else {
+        Err(failure)
     }
 }
 

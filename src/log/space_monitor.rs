@@ -54,9 +54,10 @@ impl Core {
             return None;
         }
         let short = self.disk.is_full() || self.journal.is_short();
-        Some(match short {
-            true => format!("space on the disk: {free_bytes} bytes are free"),
-            false => "older records to be written to segments".into(),
+        Some(if short {
+            format!("space on the disk: {free_bytes} bytes are free")
+        } else {
+            "older records to be written to segments".into()
         })
     }
 }
@@ -88,9 +89,10 @@ pub(crate) async fn monitor_space(log: Log) {
                 // Work that finds no room wakes this task, which must not start it again at once.
                 let now = log.rt.now();
                 let again = now.since(tried) >= LOOK_EVERY_NEAR;
-                match again {
-                    true => tried = now,
-                    false => every = LOOK_EVERY_NEAR,
+                if again {
+                    tried = now;
+                } else {
+                    every = LOOK_EVERY_NEAR;
                 }
                 let distance = log.with(|c| {
                     c.disk.note_space(space);
@@ -137,7 +139,8 @@ fn say_waits(log: &Log, since: Option<Monotonic>, space: Space) -> Option<Monoto
     match since {
         Some(since) if now.since(since) < SAY_EVERY => Some(since),
         Some(_) => {
-            let (dir, core) = (log.with(|c| c.options.dir.clone()), log.rt.core().0);
+            let dir = log.with(|c| c.options.dir.clone());
+            let core = log.rt.core().0;
             tracing::warn!(core, "{}: the journal waits for {why}", dir.display());
             Some(now)
         }

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn equal_lines_are_counted_and_the_order_stays() {
-        let (mut repeats, now) = (Repeats::default(), Instant::now());
+        let mut repeats = Repeats::default();
+        let now = Instant::now();
         let [lost, back] = ["lost", "back"].map(|text| Line::new(Level::Error, text));
         let all = [&lost, &lost, &lost, &back, &lost, &lost].into_iter();
         let written = all.flat_map(|line| repeats.admit(PLACE, line.clone(), now));
@@ -114,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_flood_of_warnings_is_cut_but_no_other_line() {
-        let (mut repeats, now) = (Repeats::default(), Instant::now());
+        let mut repeats = Repeats::default();
+        let now = Instant::now();
         let line = |level, port| Line::new(level, "closed").with_count("port", port);
         let mut written = |place, level, now| {
             let admit = |port| repeats.admit(place, line(level, port), now);

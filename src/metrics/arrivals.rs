@@ -24,7 +24,8 @@ struct Stretch {
 
 impl Arrivals {
     pub fn new(now: f64, end: i64) -> Self {
-        let (from, until) = (now, now);
+        let from = now;
+        let until = now;
         Self {
             stretches: vec![Stretch { from, until, end }],
             looked: now,
@@ -79,7 +80,8 @@ impl Arrivals {
     /// The neighbours that are shortest together, compared with their age. The first stretch stays as it is.
     fn merge_two(&mut self, now: f64) {
         let blur = |at: usize| {
-            let (from, until) = (self.stretches[at].from, self.stretches[at + 1].until);
+            let from = self.stretches[at].from;
+            let until = self.stretches[at + 1].until;
             (at, (until - from) / (now - until + 1.0))
         };
         let pairs = (1..self.stretches.len() - 1).map(blur);
@@ -97,7 +99,8 @@ mod tests {
     fn the_age_of_a_record_stays_right_for_a_day_in_bounded_memory() {
         // Ten records per second by day, and one by night.
         let rate = |second: usize| if second % 86_400 < 43_200 { 10 } else { 1 };
-        let (mut arrivals, mut ends) = (Arrivals::new(0.0, 500), vec![500]);
+        let mut arrivals = Arrivals::new(0.0, 500);
+        let mut ends = vec![500];
         for second in 1..=100_000 {
             ends.push(ends[second - 1] + rate(second));
             arrivals.look(second as f64, ends[second]);

@@ -86,7 +86,8 @@ impl Latencies {
 
     /// The time within which this part of them ended: 0.99 for p99. None if there is none.
     pub fn quantile_seconds(&self, quantile: f64) -> Option<f64> {
-        let (wanted, mut seen) = (self.count() as f64 * quantile.min(1.0), 0u64);
+        let wanted = self.count() as f64 * quantile.min(1.0);
+        let mut seen = 0u64;
         let found = self.buckets.iter().find(|(_, count)| {
             seen = seen.saturating_add(*count);
             seen as f64 >= wanted
@@ -116,7 +117,8 @@ mod tests {
 
     #[test]
     fn quantiles_of_merged_intervals_are_within_a_few_percent() {
-        let (mut even, mut odd) = (Recorder::default(), Recorder::default());
+        let mut even = Recorder::default();
+        let mut odd = Recorder::default();
         for micros in 1..=100_000 {
             let recorder = if micros % 2 == 0 { &mut even } else { &mut odd };
             recorder.record(Duration::from_micros(micros), 3);

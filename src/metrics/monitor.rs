@@ -14,7 +14,8 @@ pub struct Monitor {
 
 impl Monitor {
     pub fn new(node: i32) -> Self {
-        let (window, history) = (Window::default(), History::new(node));
+        let window = Window::default();
+        let history = History::new(node);
         Self { window, history }
     }
 
@@ -29,7 +30,8 @@ impl Monitor {
         let changes = self
             .history
             .observe(second, figures.at_ms, self.window.add(figures));
-        let (report, latest) = (self.history.report(), self.window.latest_mut());
+        let report = self.history.report();
+        let latest = self.window.latest_mut();
         let judged = Arc::make_mut(latest);
         (judged.hints, judged.disk) =
             (self.history.hints().cloned().collect(), report.figures.disk);

@@ -26,7 +26,8 @@ pub fn counted(number: u64, one: &str) -> String {
 
 /// `200 B`, `6.6 kB`, `84 MB`: in powers of 1,000.
 pub fn bytes(number: u64) -> String {
-    let (mut value, mut unit) = (number as f64, "B");
+    let mut value = number as f64;
+    let mut unit = "B";
     for larger in ["kB", "MB", "GB", "TB", "PB"] {
         if value >= 999.5 {
             (value, unit) = (value / 1000.0, larger);
@@ -75,9 +76,10 @@ pub fn trend(records_per_minute: i64) -> String {
 pub fn printable(words: &str) -> String {
     let mut text = String::new();
     for c in words.chars() {
-        match c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
-            true => text.extend(c.escape_default()),
-            false => text.push(c),
+        if c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            text.extend(c.escape_default())
+        } else {
+            text.push(c)
         }
     }
     text
@@ -95,9 +97,10 @@ pub fn name(name: &str) -> String {
 
 /// With one decimal below 10.
 fn rounded(value: f64) -> String {
-    match value < 9.95 {
-        true => format!("{value:.1}"),
-        false => format!("{value:.0}"),
+    if value < 9.95 {
+        format!("{value:.1}")
+    } else {
+        format!("{value:.0}")
     }
 }
 

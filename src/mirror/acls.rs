@@ -372,8 +372,10 @@ fn words(acl: &Acl) -> String {
         host,
         ..
     } = acl;
-    let (permission, operation) = (acl.permission.name(), acl.operation.name());
-    let (pattern, resource) = (acl.pattern.name(), acl.resource.name());
+    let permission = acl.permission.name();
+    let operation = acl.operation.name();
+    let pattern = acl.pattern.name();
+    let resource = acl.resource.name();
     format!("{permission} {principal} {operation} on {pattern} {resource} {name} from {host}")
 }
 

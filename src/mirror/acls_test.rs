@@ -35,7 +35,8 @@ fn listings(source: &[Acl], destination: &[Acl], revision: u32) -> Listings {
 
 #[test]
 fn only_an_acl_that_was_seen_and_stays_away_is_removed() {
-    let (mut follower, acl) = (AclFollower::default(), write(AclPermission::Allow));
+    let mut follower = AclFollower::default();
+    let acl = write(AclPermission::Allow);
     let absent = listings(&[], &acl, 1);
     for _ in 0..3 {
         assert_eq!(follower.plan(&absent).extra, acl);
@@ -75,7 +76,8 @@ fn a_fence_is_never_added() {
 
 #[test]
 fn a_lifted_fence_removes_nothing() {
-    let (mut follower, deny) = (AclFollower::default(), write(AclPermission::Deny));
+    let mut follower = AclFollower::default();
+    let deny = write(AclPermission::Deny);
     follower.plan(&listings(&deny, &deny, 2));
     for _ in 0..3 {
         assert_eq!(follower.plan(&listings(&[], &deny, 3)).extra, deny);
@@ -84,7 +86,8 @@ fn a_lifted_fence_removes_nothing() {
 
 #[test]
 fn a_promoted_topic_keeps_its_acls() {
-    let (mut follower, acl) = (AclFollower::default(), write(AclPermission::Allow));
+    let mut follower = AclFollower::default();
+    let acl = write(AclPermission::Allow);
     follower.plan(&listings(&acl, &acl, 1));
     let mut promoted = listings(&[], &acl, 3);
     promoted.targets.get_mut("t").unwrap().role = Role::Writable;

@@ -93,12 +93,13 @@ impl<'a> Cluster<'a> {
     }
 
     pub(crate) async fn check_unchanged(self, records: &[Record]) -> Result<(), Error> {
-        match is_unchanged(records, &self.reread(records).await?) {
-            true => Ok(()),
-            false => Err(Error::new(
+        if is_unchanged(records, &self.reread(records).await?) {
+            Ok(())
+        } else {
+            Err(Error::new(
                 Kind::Refused,
                 "another command has changed these topics",
-            )),
+            ))
         }
     }
 

@@ -297,7 +297,8 @@ fn summary(views: &[View], cluster_id: &str) -> Status {
     let mut groups: BTreeMap<String, Vec<(&View, Verdict)>> = BTreeMap::new();
     let mut unchecked = Vec::new();
     for view in views {
-        let (row, name) = (view.row(cluster_id), view.topic.name.as_str());
+        let row = view.row(cluster_id);
+        let name = view.topic.name.as_str();
         let state = row.state;
         if view.is_shown {
             status.topics.push(row);

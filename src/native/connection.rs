@@ -75,12 +75,11 @@ impl Connection {
         let renewal = login::start(&link, options, runtime).await?;
         let reply = greet(&link, options).await?;
         let hello = Hello::of(&reply, link.address(), options).map_err(|error| {
-            match error.mismatch().is_some() && options.security.login().is_none() {
-                true => {
-                    let why = format!("connect to {}: the listener needs a login", link.address());
-                    Error::mismatched(Mismatch::NeedsLogin, why)
-                }
-                false => error,
+            if error.mismatch().is_some() && options.security.login().is_none() {
+                let why = format!("connect to {}: the listener needs a login", link.address());
+                Error::mismatched(Mismatch::NeedsLogin, why)
+            } else {
+                error
             }
         })?;
         link.note_greeted();

@@ -126,7 +126,8 @@ impl Coordinator {
 
     /// For calls that wait: they were not refused, and may have had their effect.
     fn left(&self, leader: Leader) -> Error {
-        let (node, name) = (leader.node, self.name());
+        let node = leader.node;
+        let name = self.name();
         let context = format!("node {node} no longer serves as the coordinator of {name}");
         Error::new(Kind::Disconnected, context)
     }

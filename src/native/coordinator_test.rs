@@ -72,7 +72,9 @@ impl Asked {
 
 impl State {
     fn take(&mut self, asked: Asked, meta: &Meta) {
-        let (error, message, header) = (0, String::new(), meta.header());
+        let error = 0;
+        let message = String::new();
+        let header = meta.header();
         match (Api::from_number(header.api).unwrap(), header.version) {
             _ if self.hung == Some(asked.node) => {}
             (Api::Hello, 1) => asked.send(0, &self.hello(asked.node)),
@@ -120,9 +122,10 @@ impl State {
     }
 
     fn hello(&self, node: i32) -> v1::HelloResponse {
-        let ranges = match self.old.contains(&node) {
-            true => crate::Api::ALL.map(crate::Api::range).to_vec(),
-            false => Api::ALL.map(Api::range).to_vec(),
+        let ranges = if self.old.contains(&node) {
+            crate::Api::ALL.map(crate::Api::range).to_vec()
+        } else {
+            Api::ALL.map(Api::range).to_vec()
         };
         let range = |ApiRange { api, min, max }| v1::Range { api, min, max };
         v1::HelloResponse {
@@ -436,10 +439,8 @@ async fn connections_are_counted_and_traced_without_secrets() {
     let mut backoff = crate::backoff::Backoff::new(other.options());
     backoff.again(error).await.unwrap();
 
-    let (log, address) = (
-        String::from_utf8(lock(&LOG).clone()).unwrap(),
-        nodes.address(1),
-    );
+    let log = String::from_utf8(lock(&LOG).clone()).unwrap();
+    let address = nodes.address(1);
     for event in [
         "logged in",
         "connected",

@@ -95,7 +95,8 @@ impl Hello {
 
     /// The error for a node that is too old for something.
     pub(crate) fn lacks(&self, what: &str) -> Error {
-        let (node, address) = (self.node, &self.address);
+        let node = self.node;
+        let address = &self.address;
         let context = format!(
             "node {node} at {address} lacks {what} in the native protocol: upgrade corelog on that node"
         );

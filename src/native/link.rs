@@ -121,7 +121,8 @@ impl Link {
                 payload_bytes_max: options.payload_bytes_max,
             },
         };
-        let (writing, reading) = (Arc::clone(&core), Arc::clone(&core));
+        let writing = Arc::clone(&core);
+        let reading = Arc::clone(&core);
         let keep_alive = options.keep_alive;
         let writer = runtime.spawn(async move {
             let ended = writing.tend(keep_alive).await;
@@ -296,7 +297,8 @@ impl Core {
     async fn until_silent(&self, keep_alive: Duration) -> Error {
         let mut tick = interval(keep_alive.max(Duration::from_millis(1)));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut seen, mut asked) = (0, false);
+        let mut seen = 0;
+        let mut asked = false;
         loop {
             tick.tick().await;
             let signs = self.signs_of_life.load(Ordering::Relaxed);

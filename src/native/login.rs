@@ -41,7 +41,8 @@ pub(crate) async fn start(
     };
     let due = log_in(link, login, options.connect_timeout).await?;
     Ok(due.map(|due| {
-        let (link, security) = (Arc::downgrade(link), options.security.clone());
+        let link = Arc::downgrade(link);
+        let security = options.security.clone();
         let task = runtime.spawn(renew(link, security, due, options.request_timeout));
         Renewal(task.abort_handle())
     }))
@@ -68,7 +69,8 @@ async fn renew(link: Weak<Link>, security: Security, first: Instant, time: Durat
 
 /// Gives the time at which the next login is due.
 async fn log_in(link: &Link, login: &Login, time: Duration) -> Result<Option<Instant>, Error> {
-    let (address, mechanism) = (link.address(), login.mechanism());
+    let address = link.address();
+    let mechanism = login.mechanism();
     let mut exchange = Exchange::start(login, address).await?;
     while let Some(token) = exchange.message() {
         let request = LoginRequest {

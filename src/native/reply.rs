@@ -25,7 +25,8 @@ impl Reply {
     /// # Errors
     /// The broker's refusal; `Protocol` for an answer to something else.
     pub(crate) fn expect(&self, api: Api, version: u16) -> Result<(), Error> {
-        let (found, at) = (self.meta.header().api, self.meta.header().version);
+        let found = self.meta.header().api;
+        let at = self.meta.header().version;
         if (found, at) == (api.number(), version) {
             return Ok(());
         }

@@ -55,14 +55,16 @@ mod tests {
 
     #[test]
     fn a_block_is_used_again_only_after_its_frame_was_dropped() {
-        let (mut spares, mut buffer) = (SpareBuffers::default(), BytesMut::new());
+        let mut spares = SpareBuffers::default();
+        let mut buffer = BytesMut::new();
         let mut frame = |byte: u8| {
             buffer.extend_from_slice(&[byte]);
             spares.reserve(&mut buffer, 100_000);
             buffer.resize(100_001, byte);
             (buffer.split().freeze(), spares.0.len())
         };
-        let ((first, _), (second, _)) = (frame(1), frame(2));
+        let (first, _) = frame(1);
+        let (second, _) = frame(2);
         let place = first.as_ptr();
         drop(first);
         let (third, blocks) = frame(3);

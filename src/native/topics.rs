@@ -37,7 +37,8 @@ pub(crate) struct Leader {
 
 impl Partition {
     pub(crate) fn led_by(&self) -> Result<Leader, Error> {
-        let (index, core) = (self.index, self.core);
+        let index = self.index;
+        let core = self.core;
         let node = self.leader.ok_or_else(|| {
             let code = Kind::Broker(ErrorCode::LEADER_NOT_AVAILABLE);
             Error::new(code, format!("partition {index} is offline"))
@@ -89,7 +90,8 @@ impl Topic {
     /// `Invalid` if the topic has no such partition.
     pub(crate) fn existing(&self, index: PartitionIndex) -> Result<&Partition, Error> {
         self.partition(index).ok_or_else(|| {
-            let (name, count) = (&self.name, self.partitions.len());
+            let name = &self.name;
+            let count = self.partitions.len();
             let context = format!("topic '{name}' has no partition {index}: it has {count}");
             Error::new(Kind::Invalid, context)
         })

@@ -21,7 +21,9 @@ pub(crate) fn print_banner(
     took: Duration,
 ) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    let (node, cluster, cores) = (plan.node.id, plan.cluster, plan.node.cores);
+    let node = plan.node.id;
+    let cluster = plan.cluster;
+    let cores = plan.node.cores;
     writeln!(
         out,
         "corelog {} is ready after {} ms",
@@ -111,18 +113,20 @@ fn first_command(settings: &Settings, told: &HostPort) -> String {
         Some(dir) => format!("export {}='{}' && ", Directory::VARIABLE, dir.display()),
         None => String::new(),
     };
-    let create = match creates_topics_now(settings) {
-        true => String::new(),
-        false => format!("corelog topic create greetings --if-not-exists -b {told} && "),
+    let create = if creates_topics_now(settings) {
+        String::new()
+    } else {
+        format!("corelog topic create greetings --if-not-exists -b {told} && ")
     };
     format!("{export}{create}echo hello | corelog produce greetings -b {told}")
 }
 
 /// None if the node has no certificate.
 fn security(settings: &Settings) -> Option<String> {
-    let between = match settings.is_secure() {
-        true => "nodes require TLS of each other",
-        false => "nodes don't require TLS of each other yet: `corelog security enable`",
+    let between = if settings.is_secure() {
+        "nodes require TLS of each other"
+    } else {
+        "nodes don't require TLS of each other yet: `corelog security enable`"
     };
     let dir = settings.security_dir()?;
     Some(format!("{} ({between})", dir.path().display()))

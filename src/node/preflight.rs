@@ -51,10 +51,7 @@ async fn check_all(rt: &Runtime, settings: &Settings) -> Result<(), Vec<String>>
         .await,
     );
     let wrong: Vec<String> = checked.into_iter().filter_map(Result::err).collect();
-    match wrong.is_empty() {
-        true => Ok(()),
-        false => Err(wrong),
-    }
+    if wrong.is_empty() { Ok(()) } else { Err(wrong) }
 }
 
 /// A start makes the folders that are missing, but not within a file.
@@ -71,7 +68,8 @@ fn check_folder(data: &Path) -> Result<(), String> {
 
 async fn check_addresses(rt: &Runtime, mut settings: Settings, cores: u16) -> Result<(), String> {
     let member = Member::peek(&settings.data)?;
-    let (join, mut peers) = (settings.join.clone(), settings.peers_listen);
+    let join = settings.join.clone();
+    let mut peers = settings.peers_listen;
     // A member knows its own name, and doesn't look for it in `join`.
     if !join.is_empty()
         && member.is_none_or(|member| member.voters.is_empty())

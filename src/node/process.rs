@@ -74,10 +74,8 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     let _lock = ManuallyDrop::new(runtime.block_on(repeat_step(|| lock(&settings.data)))?);
     let _latency = LatencyHold::take(settings.latency)?;
     let served = runtime.block_on(async {
-        let (rt, process) = (
-            Runtime::housekeeping(),
-            Process::new(settings, descriptors)?,
-        );
+        let rt = Runtime::housekeeping();
+        let process = Process::new(settings, descriptors)?;
         Server::in_process(&rt, &process)
             .run(settings.clone())
             .await
@@ -109,7 +107,8 @@ pub(crate) struct Process {
 
 impl Process {
     fn new(settings: &Settings, descriptors: u64) -> Result<Self, String> {
-        let (signals, board) = (Signals::new()?, Arc::new(Board::new()));
+        let signals = Signals::new()?;
+        let board = Arc::new(Board::new());
         let allowed = corelog_rt::allowed_cpus();
         let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time())?;
         let cores = u16::try_from(cpus.len()).map_err(|_| "more cores than can be counted")?;
@@ -154,7 +153,8 @@ impl Process {
         settings: &Settings,
         mut own: Option<PeerAddress>,
     ) -> Result<Option<PeerAddress>, String> {
-        let (asked, cores) = (Instant::now(), self.resources.cores);
+        let asked = Instant::now();
+        let cores = self.resources.cores;
         let mut ports = hold_ports(rt, settings, own.as_ref().map(|own| own.listen), cores).await?;
         if let (None, Some(default)) = (&own, by_default(settings, cores))
             && let Some((default, held)) =
@@ -191,7 +191,8 @@ impl Process {
 
     /// Finds how the cores are to run on this disk.
     pub(crate) async fn probe_disk(&self, settings: &Settings) -> Result<(), String> {
-        let (spin, settings) = (settings.spin, settings.clone());
+        let spin = settings.spin;
+        let settings = settings.clone();
         let commit = on_disk(move || commit_mode(&settings)).await?;
         self.options.set(Options { spin, commit });
         Ok(())
@@ -200,10 +201,8 @@ impl Process {
     /// Tells the terminal and systemd that clients are served.
     pub(crate) fn announce(&self, settings: &Settings, plan: &Plan, own: Option<&PeerAddress>) {
         let _ = print_banner(settings, plan, own, self.started.elapsed());
-        let (node, address) = (
-            plan.node.id,
-            HostPort::of(plan.node.host.clone(), plan.node.port),
-        );
+        let node = plan.node.id;
+        let address = HostPort::of(plan.node.host.clone(), plan.node.port);
         self.systemd
             .ready(format!("node {node} serves clients at {address}"));
         tokio::spawn(remove_empty_topic_folders(plan.dir.clone()));
@@ -249,7 +248,8 @@ impl Machine for Process {
     }
 
     fn unshare(&self, dir: &Path, journals: &[JournalId]) -> Boxed<()> {
-        let (dir, journals) = (dir.to_owned(), journals.to_vec());
+        let dir = dir.to_owned();
+        let journals = journals.to_vec();
         Box::pin(on_disk(move || unshare(&dir, &journals)))
     }
 

@@ -126,8 +126,10 @@ impl<'a> Server<'a> {
 
     /// All that happens before a core runs.
     async fn enter(&self, settings: &mut Settings) -> Result<Entered, End> {
-        let (rt, resources) = (self.rt, self.machine.resources());
-        let (cores, limits) = (resources.cores, Limits::of(resources));
+        let rt = self.rt;
+        let resources = self.machine.resources();
+        let cores = resources.cores;
+        let limits = Limits::of(resources);
         let mut past = state_unless_removed(rt, settings).await?;
         let security = security::start(rt, settings, &mut past).await?;
         let names = bootstrap::names(settings, &past)?;
@@ -167,7 +169,8 @@ impl<'a> Server<'a> {
         past: &DirState,
         names: &[PeerName],
     ) -> Result<Option<PeerAddress>, String> {
-        let (rt, cores) = (self.rt, self.machine.resources().cores);
+        let rt = self.rt;
+        let cores = self.machine.resources().cores;
         // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
         if let Some(process) = self.process.filter(|_| discovery::seeks(past, names)) {
             process.open_http(rt, settings).await?;
@@ -204,7 +207,9 @@ impl<'a> Server<'a> {
         own: Option<&PeerAddress>,
         security: Option<Starting>,
     ) -> Result<(Plan, MetadataLink, Identity, Member), String> {
-        let (rt, board, cores) = (self.rt, self.board, self.machine.resources().cores);
+        let rt = self.rt;
+        let board = self.board;
+        let cores = self.machine.resources().cores;
         let entering = bootstrap::enter_cluster(rt, settings, past, own, cores, board);
         let (identity, mut member, security) = match security {
             Some(starting) => {
@@ -258,8 +263,10 @@ impl<'a> Server<'a> {
             own,
         } = entered;
         let mut supervisor = Supervisor::start(self.rt, self.machine, plan)?;
-        let (plan, introductions) = (supervisor.plan(), Introductions::new());
-        let (context, found) = (plan.monitor_context(), introductions.sender.clone());
+        let plan = supervisor.plan();
+        let introductions = Introductions::new();
+        let context = plan.monitor_context();
+        let found = introductions.sender.clone();
         let rendezvous = Rendezvous {
             settings,
             identity,
@@ -281,7 +288,8 @@ impl<'a> Server<'a> {
             process.announce(settings, &plan, own.as_ref());
         }
         self.machine.on_serving();
-        let (node, version) = (plan.node.id, env!("CARGO_PKG_VERSION"));
+        let node = plan.node.id;
+        let version = env!("CARGO_PKG_VERSION");
         tracing::info!(cluster = %plan.cluster, "node {node} has started: corelog {version}");
         let ended = tokio::select! {
             biased;
@@ -312,7 +320,8 @@ impl<'a> Server<'a> {
         (rendezvous, found): (Rendezvous<'_>, mpsc::Sender<Introduction>),
         monitor: impl Future<Output = End>,
     ) -> Result<(), End> {
-        let (plan, (waits, told)) = (supervisor.plan(), watch::channel(None));
+        let plan = supervisor.plan();
+        let (waits, told) = watch::channel(None);
         tokio::select! {
             biased;
             end = monitor => return Err(end.at_start()),

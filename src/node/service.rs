@@ -56,7 +56,8 @@ struct Watch<'a> {
 
 impl<'a> Watch<'a> {
     fn new(process: &'a Process, supervisor: &Supervisor<'_>) -> Self {
-        let (plan, began) = (supervisor.plan(), Instant::now());
+        let plan = supervisor.plan();
+        let began = Instant::now();
         Self {
             process,
             watchdog: Watchdog::new(process.heartbeats(), began),

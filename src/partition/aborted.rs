@@ -282,20 +282,23 @@ mod tests {
                 last: Offset(3 * at + 2),
             })
             .collect();
-        let (mut leader, mut files) = (Producers::default(), BTreeMap::new());
+        let mut leader = Producers::default();
+        let mut files = BTreeMap::new();
         learn(leader.aborted_mut(), &all, &mut files);
         let end = Offset(45_000);
         assert!(!files.contains_key(&Offset(end.0 - 1)));
         for start in [Offset(0), end] {
             let state = leader.checkpoint_at(start, end);
             let mut copy = Producers::restore(&state, TimestampMs(0)).unwrap();
-            let mut files = match start < end {
-                true => files.clone(),
-                false => BTreeMap::new(),
+            let mut files = if start < end {
+                files.clone()
+            } else {
+                BTreeMap::new()
             };
             let told = all.partition_point(|aborted| aborted.last < end);
             learn(copy.aborted_mut(), &all[told..], &mut files);
-            let (from, upto) = (start, Offset(i64::MAX));
+            let from = start;
+            let upto = Offset(i64::MAX);
             let mut found = Vec::new();
             for name in copy.aborted().aside_within(from, upto) {
                 found.extend(Aborted::read(&files[&name], from, upto));

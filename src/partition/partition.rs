@@ -382,7 +382,8 @@ impl Partition {
     /// After a restart everything below the log start counts as committed, but the start may lie
     /// inside of a batch that is committed again: that one begins below.
     fn assert_follows(&self, header: &BatchHeader) {
-        let (base, end) = (header.base_offset, self.high_watermark);
+        let base = header.base_offset;
+        let end = self.high_watermark;
         let holds_start = end == self.log_start && base < end && header.next_offset() > end;
         assert!(base == end || holds_start, "a batch at {base} after {end}");
     }
@@ -452,7 +453,8 @@ mod tests {
     }
 
     fn restored(start: i64) -> Partition {
-        let (epochs, producers) = (Epochs::default(), Producers::default());
+        let epochs = Epochs::default();
+        let producers = Producers::default();
         Partition::restore(Offset(start), Offset(start), epochs, producers)
     }
 

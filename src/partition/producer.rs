@@ -310,9 +310,10 @@ impl Producer {
         };
         let next = advance(gone.last_sequence, 1);
         let follows = |first: &Appended| first.base_sequence == next;
-        self.dropped = match self.batches.front().is_some_and(follows) {
-            true => (self.dropped + distance(gone.base_sequence, next)).min(AHEAD_MAX),
-            false => 0,
+        self.dropped = if self.batches.front().is_some_and(follows) {
+            (self.dropped + distance(gone.base_sequence, next)).min(AHEAD_MAX)
+        } else {
+            0
         };
     }
 

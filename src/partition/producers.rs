@@ -360,7 +360,8 @@ impl Producers {
             let known = known.or_insert_with(|| Known::new(ProducerEpoch(0)));
             known.state.transaction = Some(lost.first);
         }
-        let (forgotten, torn) = (std::mem::take(&mut self.forgotten), self.torn);
+        let forgotten = std::mem::take(&mut self.forgotten);
+        let torn = self.torn;
         *self = Self {
             torn,
             role: self.role.cut(end),

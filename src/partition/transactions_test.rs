@@ -10,7 +10,8 @@ use crate::{
 const NOW: TimestampMs = TimestampMs(1_000);
 
 fn leader() -> Partition {
-    let (epochs, producers) = (Epochs::default(), Producers::default());
+    let epochs = Epochs::default();
+    let producers = Producers::default();
     let mut partition = Partition::restore(Offset(0), Offset(0), epochs, producers);
     partition.lead(LeaderEpoch(1), Offset(0));
     partition.opened();
@@ -191,7 +192,8 @@ fn markers_have_epochs() {
         };
         partition.admit(&end(7, epoch), Origin::Marker(marker, rule))
     };
-    let (at_least, above) = (MarkerEpoch::AtLeast, MarkerEpoch::Above);
+    let at_least = MarkerEpoch::AtLeast;
+    let above = MarkerEpoch::Above;
     assert_eq!(admit(&partition, 2, at_least, 4), Err(Refusal::Fenced));
     assert_eq!(admit(&partition, 3, above, 4), Err(Refusal::Fenced));
     assert!(admit(&partition, 3, at_least, 4).is_ok());

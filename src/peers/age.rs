@@ -145,9 +145,10 @@ impl Age {
     /// An outdated directory tells no counter until its replicas have started. If it was started by mistake and found
     /// no quorum, the real directory can still come back.
     fn told(&self) -> u64 {
-        match self.stored.is_outdated {
-            true => 0,
-            false => self.stored.counter,
+        if self.stored.is_outdated {
+            0
+        } else {
+            self.stored.counter
         }
     }
 
@@ -177,12 +178,15 @@ impl Age {
             // The cluster may have shrunk while this node was away.
             self.quorum.voters = self.quorum.voters.min(usize::from(claim.voters));
         }
-        let told_max = match claim.heard.process == self.process {
-            true => self.stored.counter.max(self.base),
-            false => self.base,
+        let told_max = if claim.heard.process == self.process {
+            self.stored.counter.max(self.base)
+        } else {
+            self.base
         };
         if claim.heard.counter > told_max {
-            let (node, heard, own) = (hello.node.0, claim.heard.counter, self.stored.counter);
+            let node = hello.node.0;
+            let heard = claim.heard.counter;
+            let own = self.stored.counter;
             tracing::info!(
                 node,
                 heard,

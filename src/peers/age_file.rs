@@ -43,7 +43,8 @@ pub(crate) fn decode(cluster: [u8; 16], bytes: &[u8]) -> Option<Stored> {
     };
     let (mut own, peers) = body.split_at_checked(OWN_BYTES)?;
     let peer = |mut bytes: &[u8]| {
-        let (node, incarnation) = (NodeId(bytes.get_i32_le()), bytes.get_u64_le());
+        let node = NodeId(bytes.get_i32_le());
+        let incarnation = bytes.get_u64_le();
         let mut stamp = Stamp {
             counter: bytes.get_u64_le(),
             process: [0; 3],

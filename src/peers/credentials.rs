@@ -128,9 +128,10 @@ pub(crate) async fn accept<H: Host, S: Stream>(
         return Ok(MaybeTls::Plain(stream));
     };
     let sniffed = sniff(stream).await?;
-    match sniffed.is_tls() {
-        true => sniffed.accept(host, tls.acceptor(), HANDSHAKE_WAIT).await,
-        false => Ok(sniffed.plain()),
+    if sniffed.is_tls() {
+        sniffed.accept(host, tls.acceptor(), HANDSHAKE_WAIT).await
+    } else {
+        Ok(sniffed.plain())
     }
 }
 
@@ -145,9 +146,10 @@ pub(crate) enum Proven {
 impl Proven {
     pub(crate) fn by<S: Stream>(stream: &MaybeTls<S>) -> Self {
         let leaf = stream.peer_certificates().first();
-        match stream.is_tls() {
-            true => Self::Tls(leaf.map_or(Holder::Other, |leaf| Holder::of(leaf))),
-            false => Self::Nothing,
+        if stream.is_tls() {
+            Self::Tls(leaf.map_or(Holder::Other, |leaf| Holder::of(leaf)))
+        } else {
+            Self::Nothing
         }
     }
 
@@ -169,9 +171,10 @@ impl Proven {
     }
 
     pub(crate) fn meets_stage(self, tls: Option<&MutualTls>) -> Result<(), Refusal> {
-        match self == Self::Nothing && tls.is_some_and(|tls| tls.stage() == Stage::Require) {
-            true => Err(Refusal::TlsRequired),
-            false => Ok(()),
+        if self == Self::Nothing && tls.is_some_and(|tls| tls.stage() == Stage::Require) {
+            Err(Refusal::TlsRequired)
+        } else {
+            Ok(())
         }
     }
 

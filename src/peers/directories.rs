@@ -270,7 +270,8 @@ mod tests {
 
     #[test]
     fn a_directory_is_replaced_once_it_is_silent_and_never_comes_back() {
-        let (old, new) = (7, successor(7, 1));
+        let old = 7;
+        let new = successor(7, 1);
         let all = Directories::default();
         // Another core shares them.
         let core = all.clone();

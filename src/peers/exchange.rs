@@ -55,11 +55,9 @@ pub async fn respond<S: Stream>(
     knocked: impl FnOnce(Knock),
 ) -> io::Result<()> {
     let head = receive(stream).await?;
-    let (secret, tls, proven) = (
-        &credentials.secret,
-        credentials.tls.as_ref(),
-        Proven::by(stream),
-    );
+    let secret = &credentials.secret;
+    let tls = credentials.tls.as_ref();
+    let proven = Proven::by(stream);
     if let Err(why) = proven.admits(tls, &head) {
         return stream.send(vec![why.encode().to_vec().into()]).await;
     }

@@ -125,9 +125,10 @@ impl Inner {
     fn compare(&self, side: Side, hello: &Hello, proof: &[u8; HEAD_BYTES]) -> Result<(), Refusal> {
         let claim = Claim::read(proof)?;
         self.age(|age| age.compare(hello, claim, side));
-        match self.is_overtaken() {
-            true => Err(Refusal::Starting),
-            false => Ok(()),
+        if self.is_overtaken() {
+            Err(Refusal::Starting)
+        } else {
+            Ok(())
         }
     }
 
@@ -190,7 +191,8 @@ impl Inner {
         stream: &MaybeTls<TcpStream>,
     ) -> Result<Option<(Hello, [u8; HEAD_BYTES])>, Failed> {
         let theirs = receive(stream).await?;
-        let (tls, certified) = (self.tls.get(), Proven::by(stream));
+        let tls = self.tls.get();
+        let certified = Proven::by(stream);
         let admitted = certified
             .admits(tls, &theirs)
             .and_then(|()| match Kind::of(&theirs) {

@@ -104,9 +104,10 @@ impl Hello {
         known: Option<u64>,
     ) -> Result<(), Refusal> {
         // Who has this node's id and other data is no stranger to be expected elsewhere.
-        let known = match self.node == me.node {
-            true => Some(me.incarnation),
-            false => known,
+        let known = if self.node == me.node {
+            Some(me.incarnation)
+        } else {
+            known
         };
         let is_expected = expected.is_none_or(|expected| expected == (self.node, self.core));
         let lowest = *self.versions.start().max(me.versions.start());

@@ -82,9 +82,10 @@ impl Inbox {
             self.bytes = BytesMut::new();
             self.follows_large = true;
         }
-        match header(&frame).ends_with(&self.checksum) {
-            true => Ok(Some(frame)),
-            false => Err(Bad::Checksum),
+        if header(&frame).ends_with(&self.checksum) {
+            Ok(Some(frame))
+        } else {
+            Err(Bad::Checksum)
         }
     }
 

@@ -11,7 +11,8 @@ fn frame(byte: u8, length: usize) -> Vec<u8> {
 /// that was ever taken for bytes that had not come.
 fn receive(mut sent: &[u8], most: usize) -> Result<(Vec<Bytes>, usize), Bad> {
     let mut inbox = Inbox::new(8 << 20);
-    let (mut frames, mut ahead) = (Vec::new(), 0);
+    let mut frames = Vec::new();
+    let mut ahead = 0;
     let mut fill = |inbox: &mut Inbox, wanted| {
         let mut bytes = inbox.take(wanted);
         let room = bytes.capacity() - bytes.len();

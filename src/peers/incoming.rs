@@ -173,7 +173,8 @@ impl Inner {
         let receiving = self.receive(stream, hello, &pulse);
         let Err(ended) = or(stopped, or(receiving, beating)).await;
         if let Ended::Bad(bad) = ended {
-            let (node, core) = (hello.node, hello.core);
+            let node = hello.node;
+            let core = hello.core;
             tracing::warn!(%node, %core, ?bad, "a peer has sent what is no frame: closed");
         }
         stream.close();

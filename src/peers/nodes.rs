@@ -255,9 +255,10 @@ impl Nodes {
 
     /// The node is lost if no other connection with it is up.
     pub(crate) fn missed(&mut self, node: NodeId) -> Option<Reach> {
-        match self.is_up(node) {
-            true => None,
-            false => self.node(node).reaches(Reach::Lost),
+        if self.is_up(node) {
+            None
+        } else {
+            self.node(node).reaches(Reach::Lost)
         }
     }
 

@@ -71,7 +71,8 @@ impl Inner {
     pub(crate) async fn drive(self: Rc<Self>, to: Target, link: Link) {
         // The log has a line for the present series of failed attempts.
         let mut is_logged = false;
-        let (mut rest, mut failures) = (REST_MIN, 0);
+        let mut rest = REST_MIN;
+        let mut failures = 0;
         while link.wanted().await {
             let closed = async {
                 link.stop.notified().await;
@@ -224,7 +225,8 @@ impl Inner {
         dialed: &Dialed<TcpStream>,
         pulse: &Pulse,
     ) -> Option<Dialed<TcpStream>> {
-        let (stream, next) = (&dialed.stream, Shared::new(None));
+        let stream = &dialed.stream;
+        let next = Shared::new(None);
         let preparing = async {
             if let (Some(tls), Some(_)) = (self.tls.get(), &dialed.plain) {
                 let prepared = self.connect_once_due(to, stream.peer_addr(), tls).await;

@@ -160,7 +160,8 @@ impl Peers {
     pub fn relay(&self, relays: &Relays) {
         assert!(self.0.relays.set(relays.clone()).is_ok());
         relays.open(self.0.me.core);
-        let (inner, relays) = (Rc::clone(&self.0), relays.clone());
+        let inner = Rc::clone(&self.0);
+        let relays = relays.clone();
         self.0.spawn(async move {
             or(inner.no_carrying.notified(), inner.carry(&relays)).await;
         });
@@ -270,9 +271,10 @@ impl Inner {
     pub(crate) fn rise(&self, hello: &Hello, way: Way, pulse: &Pulse) -> Result<u64, Refusal> {
         let (outlived, reach) = self.nodes.with(|nodes| {
             let outlived = nodes.outlived(hello);
-            let reach = match outlived.is_empty() {
-                true => None,
-                false => nodes.missed(hello.node),
+            let reach = if outlived.is_empty() {
+                None
+            } else {
+                nodes.missed(hello.node)
             };
             (outlived, reach)
         });

@@ -72,9 +72,10 @@ impl Pulse {
             state.silent = if heard { 0 } else { state.silent + 1 };
             state.silent == SILENT_MAX
         });
-        match is_silent {
-            true => self.stop.notify(),
-            false => self.wake.notify(),
+        if is_silent {
+            self.stop.notify()
+        } else {
+            self.wake.notify()
         }
         is_silent
     }

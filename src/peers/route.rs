@@ -48,9 +48,10 @@ impl Inner {
         }
         let link = self.link(Target::first(node))?;
         link.want();
-        match link.fails() {
-            true => Err(Dropped::Unreachable),
-            false => Ok(()),
+        if link.fails() {
+            Err(Dropped::Unreachable)
+        } else {
+            Ok(())
         }
     }
 
@@ -70,7 +71,8 @@ impl Inner {
     pub(crate) async fn carry(self: &Rc<Self>, relays: &Relays) {
         loop {
             for parcel in relays.take(self.me.core).await {
-                let (from, node) = (parcel.from, parcel.to.node);
+                let from = parcel.from;
+                let node = parcel.to.node;
                 if let Sent::Dropped(why) = self.enqueue(parcel) {
                     self.dropped(node, 1, why);
                     relays.doubt(from, node);

@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn only_the_same_secret_proves() {
-        let (one, other) = (Secret::new("one"), Secret::new("other"));
+        let one = Secret::new("one");
+        let other = Secret::new("other");
         let proof = one.prove(&[b"abc"]);
         assert!(one.is_proven(&[b"ab", b"c"], &proof));
         assert!(!one.is_proven(&[b"abd"], &proof));

@@ -109,9 +109,10 @@ const DOUBLED_BYTES_MAX: usize = 1 << 20;
 /// The room after this one.
 pub(crate) fn more_room(room: usize, bytes_max: usize) -> usize {
     let doubled = room.saturating_mul(2);
-    match doubled <= DOUBLED_BYTES_MAX {
-        true => doubled.min(bytes_max),
-        false => bytes_max,
+    if doubled <= DOUBLED_BYTES_MAX {
+        doubled.min(bytes_max)
+    } else {
+        bytes_max
     }
 }
 

@@ -45,7 +45,8 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
         INFLATER.with_borrow_mut(|inflater| inflate(inflater, &mut cursor, &mut output))?;
         let mut crc = Crc::new();
         crc.update(output.written(start));
-        let (sum, amount) = (field(&mut cursor)?, field(&mut cursor)?);
+        let sum = field(&mut cursor)?;
+        let amount = field(&mut cursor)?;
         if sum != crc.sum().to_le_bytes() || amount != crc.amount().to_le_bytes() {
             return Err(unsound());
         }
@@ -96,7 +97,8 @@ fn inflate(
     inflater.reset(false);
     loop {
         let piece = output.len().max(PIECE_BYTES_MIN).min(output.room());
-        let (read_before, written_before) = (inflater.total_in(), inflater.total_out());
+        let read_before = inflater.total_in();
+        let written_before = inflater.total_out();
         // At the cap, the stream must be at its end, too.
         let mut beyond = [0];
         let room = match piece {

@@ -22,11 +22,12 @@ pub struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        match layout.align() <= align_of::<usize>() {
+        if layout.align() <= align_of::<usize>() {
             // SAFETY: any size may be asked for.
-            true => unsafe { mi_malloc(layout.size()) }.cast(),
+            unsafe { mi_malloc(layout.size()) }.cast()
+        } else {
             // SAFETY: a layout's alignment is a power of two.
-            false => unsafe { mi_malloc_aligned(layout.size(), layout.align()) }.cast(),
+            unsafe { mi_malloc_aligned(layout.size(), layout.align()) }.cast()
         }
     }
 

@@ -82,9 +82,10 @@ fn aligned(direct: u32, block: u32) -> io::Result<u32> {
              {ALIGNMENT_MAX} is supported"
         )));
     }
-    match block.is_power_of_two() && block <= PHYSICAL_BLOCK_MAX {
-        true => Ok(needed.max(block)),
-        false => Ok(needed),
+    if block.is_power_of_two() && block <= PHYSICAL_BLOCK_MAX {
+        Ok(needed.max(block))
+    } else {
+        Ok(needed)
     }
 }
 

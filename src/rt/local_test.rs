@@ -64,7 +64,8 @@ fn every_closer_hears_that_a_gate_is_empty() {
     block_on(async {
         let gate = Gate::new();
         let pass = gate.enter().unwrap();
-        let (one, other) = (WakeCount::new(), WakeCount::new());
+        let one = WakeCount::new();
+        let other = WakeCount::new();
         let mut first = Box::pin(gate.close());
         let mut second = Box::pin(gate.close());
         assert!(one.poll(first.as_mut()).is_pending());
@@ -120,7 +121,8 @@ fn gate_waits_for_those_inside() {
 fn a_share_counts_in_the_whole_and_its_waiters_hold_up_nobody_else() {
     block_on(async {
         let whole = Credits::new(10);
-        let (one, other) = (whole.share(6), whole.share(6));
+        let one = whole.share(6);
+        let other = whole.share(6);
         let held = one.take(6).await;
         let mut more = Box::pin(one.take(1));
         assert!(poll_once(&mut more).await.is_none());

@@ -14,7 +14,8 @@ pub(crate) fn resolve(host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
     if let Ok(address) = host.parse() {
         return Box::pin(ready(Ok(vec![address])));
     }
-    let (host, (answer, answered)) = (host.to_owned(), flume::bounded(1));
+    let host = host.to_owned();
+    let (answer, answered) = flume::bounded(1);
     let thread = std::thread::Builder::new().name("resolver".into());
     // The caller may have given up.
     let started = thread.spawn(move || drop(answer.send((host, 0).to_socket_addrs())));

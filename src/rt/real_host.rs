@@ -43,7 +43,8 @@ impl Harness for RealHost {
         // The first panic of a main future is brought over to the thread of the test.
         let (caught, panics) = mpsc::channel();
         let main = move |rt| {
-            let (main, caught) = (main(rt), caught.clone());
+            let main = main(rt);
+            let caught = caught.clone();
             async move {
                 if let Err(panic) = AssertUnwindSafe(main).catch_unwind().await {
                     caught.send(panic).unwrap();

@@ -23,7 +23,9 @@ pub struct Task<T> {
 impl<T: 'static> Task<T> {
     /// `task` gets a clone of the runtime.
     pub fn spawn(rt: &Runtime, task: impl AsyncFnOnce(&Runtime) -> T + 'static) -> Self {
-        let ((done, result), (alive, cancelled), own) = (oneshot(), oneshot(), rt.clone());
+        let (done, result) = oneshot();
+        let (alive, cancelled) = oneshot();
+        let own = rt.clone();
         let cancelled = async { cancelled.await.unwrap_or_default() };
         rt.spawn(or(
             cancelled,
@@ -68,9 +70,10 @@ pub async fn join_all(futures: impl IntoIterator<Item = impl Future<Output = ()>
     let mut running: Vec<_> = futures.into_iter().map(Box::pin).collect();
     let all = poll_fn(|cx| {
         running.retain_mut(|future| future.as_mut().poll(cx).is_pending());
-        match running.is_empty() {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if running.is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     });
     all.await;
@@ -84,9 +87,11 @@ impl Listener {
         connections_max: u64,
         task: impl AsyncFnOnce(&Runtime, TcpStream) + Clone + 'static,
     ) {
-        let (places, mut tasks) = (Credits::new(connections_max), Vec::<Task<()>>::new());
+        let places = Credits::new(connections_max);
+        let mut tasks = Vec::<Task<()>>::new();
         loop {
-            let (place, task) = (places.take(1).await, task.clone());
+            let place = places.take(1).await;
+            let task = task.clone();
             let Ok(stream) = self.accept().await else {
                 rt.sleep(ACCEPT_PAUSE).await;
                 continue;
@@ -116,7 +121,8 @@ mod tests {
     /// The first task waits for the second one.
     #[tokio::test(flavor = "local")]
     async fn tasks_run_at_once_and_their_results_keep_the_order() {
-        let (rt, (sender, receiver)) = (Runtime::housekeeping(), flume::bounded(1));
+        let rt = Runtime::housekeeping();
+        let (sender, receiver) = flume::bounded(1);
         let results = Task::for_each(&rt, [1, 2], async move |_, item| {
             match item {
                 1 => receiver.recv_async().await.unwrap(),

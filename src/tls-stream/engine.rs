@@ -117,7 +117,8 @@ impl Engine {
             }
         }
         self.buffers.outgoing.reserve(sealed_bytes_max(left));
-        let (mut gathered, mut no_room) = (Vec::new(), BytesMut::new());
+        let mut gathered = Vec::new();
+        let mut no_room = BytesMut::new();
         while let Some(part) = parts.front_mut().filter(|_| left > 0) {
             let record_bytes = (gathered.len() + left).min(PLAIN_RECORD_BYTES_MAX);
             let count = part.len().min(record_bytes - gathered.len());

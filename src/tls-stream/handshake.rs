@@ -105,9 +105,10 @@ async fn shake<H: Host, S: Stream>(
         };
         (engine, raw) = host.offload(step).await?;
         let outgoing = engine.take_outgoing();
-        let sent = match outgoing.is_empty() {
-            true => Ok(()),
-            false => stream.send(vec![outgoing]).await,
+        let sent = if outgoing.is_empty() {
+            Ok(())
+        } else {
+            stream.send(vec![outgoing]).await
         };
         engine.check().and(sent)?;
         if !engine.state().is_handshaking() {

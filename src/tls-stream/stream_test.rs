@@ -79,7 +79,8 @@ async fn transfer(from: &impl Stream, to: &impl Stream, seed: u64, bytes: usize)
     let mut random = Random::new(seed);
     let mut all = vec![0; bytes];
     random.fill(&mut all);
-    let (mut rest, mut parts) = (Bytes::from(all.clone()), vec![Bytes::new()]);
+    let mut rest = Bytes::from(all.clone());
+    let mut parts = vec![Bytes::new()];
     while !rest.is_empty() {
         parts.push(rest.split_to(size(&mut random).min(rest.len())));
     }
@@ -98,7 +99,8 @@ async fn transfer(from: &impl Stream, to: &impl Stream, seed: u64, bytes: usize)
 }
 
 async fn converse<S: Stream>((client, server): (Opened<S>, Opened<S>), seed: u64, bytes: usize) {
-    let (client, server) = (client.unwrap(), server.unwrap());
+    let client = client.unwrap();
+    let server = server.unwrap();
     let leaf = Certificate::parse(&server.peer_certificates()[0]).unwrap();
     assert_eq!(leaf.subject, "CN=billing");
     let there = transfer(&client, &server, seed, bytes);
@@ -124,7 +126,8 @@ impl Stream for Torn {
     }
 
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
-        let (Self(socket, rt), mut rest) = (self.clone(), Bytes::from(parts.concat()));
+        let Self(socket, rt) = self.clone();
+        let mut rest = Bytes::from(parts.concat());
         async move {
             let mut random = Random::new(rt.random());
             while !rest.is_empty() {
@@ -177,7 +180,8 @@ fn bytes_arrive_in_order_however_they_are_torn_and_a_seed_replays() {
 #[test]
 fn bytes_arrive_in_order_on_the_real_runtimes() {
     for kind in [RuntimeKind::Ring, RuntimeKind::Glommio, RuntimeKind::Epoll] {
-        let (core, cpu) = (CoreId(0), None);
+        let core = CoreId(0);
+        let cpu = None;
         let main = |rt| async move {
             let sides = sides(&options(&TestAuthority::new("root")));
             converse(shake(&rt, &sides, sockets(&rt).await).await, 1, 8 << 20).await;
@@ -319,7 +323,8 @@ fn a_forged_record_ends_the_stream_for_good() {
         let sides = sides(&options(&TestAuthority::new("root")));
         let (near, far) = sockets(&rt).await;
         let (client, server) = shake(&rt, &sides, (near.clone(), far)).await;
-        let (client, server) = (client.unwrap(), server.unwrap());
+        let client = client.unwrap();
+        let server = server.unwrap();
         let forged = [&[0x17, 3, 3, 0, 40][..], &[7; 40]].concat();
         near.send(vec![forged.into()]).await.unwrap();
         client.send(vec![Bytes::from_static(b"x")]).await.unwrap();

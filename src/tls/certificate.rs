@@ -205,7 +205,8 @@ mod tests {
     fn a_certificate_is_valid_between_its_dates() {
         let certificate = names();
         let check = |at: i64| certificate.check_valid(TimestampMs(at));
-        let (first, last) = (certificate.not_before.0, certificate.not_after.0);
+        let first = certificate.not_before.0;
+        let last = certificate.not_after.0;
         assert_eq!((check(first), check(last)), (Ok(()), Ok(())));
         assert!(check(first - 1).unwrap_err().to_string().contains("clock"));
         assert!(

@@ -35,9 +35,10 @@ pub(crate) fn translate(java: &str) -> Result<String, String> {
         flags: String::new(),
     };
     let ours = reader.sequence(0)?;
-    match reader.rest.is_empty() {
-        true => Ok(ours),
-        false => Err("unopened group".into()),
+    if reader.rest.is_empty() {
+        Ok(ours)
+    } else {
+        Err("unopened group".into())
     }
 }
 
@@ -82,9 +83,10 @@ impl<'a> Reader<'a> {
     }
 
     fn quantifier(&mut self, sign: String) -> String {
-        match !self.take("+") && self.take("?") {
-            true => sign + "?",
-            false => sign,
+        if !self.take("+") && self.take("?") {
+            sign + "?"
+        } else {
+            sign
         }
     }
 
@@ -128,7 +130,8 @@ impl<'a> Reader<'a> {
 
     /// Behind its opening bracket.
     fn class(&mut self, depth: usize) -> Result<String, String> {
-        let (negation, mut items) = (if self.take("^") { "^" } else { "" }, String::new());
+        let negation = if self.take("^") { "^" } else { "" };
+        let mut items = String::new();
         loop {
             self.skip_comments();
             items += &match self.letter()? {
@@ -179,9 +182,10 @@ impl<'a> Reader<'a> {
     }
 
     fn folded(&self, class: String) -> String {
-        match self.has('i') && (self.has('u') || self.has('U')) {
-            true => format!("(?i:{class})"),
-            false => class,
+        if self.has('i') && (self.has('u') || self.has('U')) {
+            format!("(?i:{class})")
+        } else {
+            class
         }
     }
 
@@ -190,9 +194,12 @@ impl<'a> Reader<'a> {
             return Ok(Item::Letter(first));
         }
         let name = self.letter()?;
-        let set = |items: &str| match name.is_ascii_uppercase() {
-            true => format!("[^{items}]"),
-            false => format!("[{items}]"),
+        let set = |items: &str| {
+            if name.is_ascii_uppercase() {
+                format!("[^{items}]")
+            } else {
+                format!("[{items}]")
+            }
         };
         Ok(Item::Other(match name {
             'b' | 'B' | 'd' | 'D' | 's' | 'S' | 'w' | 'W' if self.has('U') => format!(r"\{name}"),
@@ -232,9 +239,10 @@ impl<'a> Reader<'a> {
 
     /// Behind `\p`. For within a class.
     fn property(&mut self) -> Result<String, String> {
-        let name = match self.take("{") {
-            true => self.until('}')?.to_owned(),
-            false => self.letter()?.to_string(),
+        let name = if self.take("{") {
+            self.until('}')?.to_owned()
+        } else {
+            self.letter()?.to_string()
         };
         let name = match name.as_str() {
             "Lower" | "Upper" if self.has('i') => "Alpha",
@@ -311,7 +319,8 @@ fn escaped(letter: char) -> String {
 
 /// Escapes each character between `\Q` and `\E`, or up to the end.
 fn without_quotes(java: &str) -> String {
-    let (mut plain, mut letters) = (String::new(), java.chars());
+    let mut plain = String::new();
+    let mut letters = java.chars();
     while let Some(letter) = letters.next() {
         match (letter, letters.as_str().strip_prefix('Q')) {
             ('\\', Some(rest)) => {

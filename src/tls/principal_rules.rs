@@ -76,7 +76,8 @@ impl FromStr for PrincipalRules {
             let rule = format!(r"^(?:DEFAULT|RULE:{part}/{part}/([LU]?))\s*(?:,[,\s]*|$)");
             Regex::new(&rule).expect("the pattern is constant")
         });
-        let (mut rules, mut rest) = (Vec::new(), text.trim().trim_start_matches([',', ' ']));
+        let mut rules = Vec::new();
+        let mut rest = text.trim().trim_start_matches([',', ' ']);
         while !rest.is_empty() {
             let found = NEXT.captures(rest).ok_or_else(|| {
                 format!("has {rest:?} where RULE:pattern/replacement/ or DEFAULT must stand")
@@ -87,9 +88,10 @@ impl FromStr for PrincipalRules {
             });
             rest = &rest[found[0].len()..];
         }
-        Ok(match rules.is_empty() {
-            true => Self::default(),
-            false => Self(rules.into()),
+        Ok(if rules.is_empty() {
+            Self::default()
+        } else {
+            Self(rules.into())
         })
     }
 }
@@ -154,7 +156,9 @@ impl Rule {
 
 /// Unlike the regex crate, Java also replaces an empty match right behind another match. So `.*` matches twice.
 fn replace_all(subject: &str, pattern: &Regex, replacement: &str) -> String {
-    let (mut name, mut copied, mut from) = (String::new(), 0, 0);
+    let mut name = String::new();
+    let mut copied = 0;
+    let mut from = 0;
     while from <= subject.len()
         && let Some(groups) = pattern.captures_at(subject, from)
     {
@@ -172,7 +176,8 @@ fn replace_all(subject: &str, pattern: &Regex, replacement: &str) -> String {
 /// In Java, a backslash quotes, and `$` takes as many digits as name a group. So `$1_a` is group 1 and `_a`.
 /// `group_count` includes group 0.
 fn translate(java: &str, group_count: usize) -> String {
-    let (mut ours, mut letters) = (String::new(), java.chars());
+    let mut ours = String::new();
+    let mut letters = java.chars();
     while let Some(letter) = letters.next() {
         let rest = letters.as_str();
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();

@@ -25,9 +25,10 @@ impl Protocol {
     /// What logs and metrics call one of Kafka's listeners with this protocol. A listener without a name is PLAINTEXT to
     /// clients and settings, whatever its protocol.
     pub fn label(self, listener: &str) -> &str {
-        match listener == Self::Plaintext.name() {
-            true => self.name(),
-            false => listener,
+        if listener == Self::Plaintext.name() {
+            self.name()
+        } else {
+            listener
         }
     }
 

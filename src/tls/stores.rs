@@ -127,7 +127,8 @@ fn gather<T>(
     request: Request<'_>,
     make: fn(Contents) -> Result<T, Error>,
 ) -> Result<Option<T>, Error> {
-    let (mut contents, mut places) = (Contents::default(), Vec::new());
+    let mut contents = Contents::default();
+    let mut places = Vec::new();
     let mut add = |place: String, bytes: &[u8]| {
         contents.extend(formats::read(bytes, request).map_err(|why| why.at(&place))?);
         places.push(place);

@@ -21,9 +21,10 @@ fn text(names: &[&str]) -> String {
 fn stores(settings: &[(&str, &str)]) -> Stores {
     let mut stores = Stores::default();
     for (name, value) in settings {
-        let value = match name.ends_with(".location") {
-            true => fixture(value).display().to_string(),
-            false => (*value).to_owned(),
+        let value = if name.ends_with(".location") {
+            fixture(value).display().to_string()
+        } else {
+            (*value).to_owned()
         };
         assert_eq!(stores.set(name, &value), Ok(true), "{name}");
     }
@@ -153,10 +154,8 @@ fn a_missing_or_wrong_password_names_its_setting() {
 
 #[test]
 fn what_cannot_be_used_is_refused_with_the_remedy() {
-    let (leaf, key) = (
-        ("ssl.keystore.location", "leaf.pem"),
-        ("ssl.key.location", "key.pem"),
-    );
+    let leaf = ("ssl.keystore.location", "leaf.pem");
+    let key = ("ssl.key.location", "key.pem");
     let foreign = TestAuthority::new("other").issue("other", &[]).key_pem;
     check_refused(
         &[leaf, ("ssl.keystore.key", &foreign)],
@@ -199,7 +198,8 @@ fn what_cannot_be_used_is_refused_with_the_remedy() {
 
 #[test]
 fn a_store_that_is_cut_short_is_refused() {
-    let (store, key) = (SecretString::from(STORE.1), SecretString::from(KEY.1));
+    let store = SecretString::from(STORE.1);
+    let key = SecretString::from(KEY.1);
     let keys = Request::Keys {
         store_password: Some(&store),
         key_password: Some(&key),

@@ -57,10 +57,8 @@ impl Clients {
         let (Some(nodes), Ok(parsed)) = (&self.nodes, ParsedCertificate::try_from(leaf)) else {
             return false;
         };
-        let (roots, algorithms) = (
-            nodes.roots(),
-            provider().signature_verification_algorithms.all,
-        );
+        let roots = nodes.roots();
+        let algorithms = provider().signature_verification_algorithms.all;
         matches!(Holder::of(leaf), Holder::Member(_))
             && verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)
                 .is_ok()
@@ -138,10 +136,8 @@ impl ServerCertVerifier for Servers {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (roots, algorithms) = (
-            self.trust.roots(),
-            provider().signature_verification_algorithms.all,
-        );
+        let roots = self.trust.roots();
+        let algorithms = provider().signature_verification_algorithms.all;
         verify(&self.trust, leaf, now, |parsed| {
             verify_server_cert_signed_by_trust_anchor(
                 parsed,

@@ -34,7 +34,9 @@ fn trust(entry: &CertificateDer<'static>) -> Trust {
 /// On both sides. The entry is sent behind the leaf too.
 #[track_caller]
 fn check(entry: &CertificateDer<'static>, leaf: &CertificateDer<'_>, expected: &str) {
-    let (trust, chain, now) = (trust(entry), [entry.clone()], UnixTime::now());
+    let trust = trust(entry);
+    let chain = [entry.clone()];
+    let now = UnixTime::now();
     let client = Clients::new(&trust).verify_client_cert(leaf, &chain, now);
     let servers = Servers {
         trust,

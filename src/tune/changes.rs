@@ -242,7 +242,8 @@ fn merged(mut steps: Vec<(Form, Outcome)>) -> Vec<Outcome> {
                 None => "-".to_owned(),
             }
         };
-        let (before, after) = (cell(|o| &o.before), cell(|o| &o.after));
+        let before = cell(|o| &o.before);
+        let after = cell(|o| &o.after);
         outcomes.push(Outcome {
             before,
             after,

@@ -107,7 +107,8 @@ impl Former {
 
     /// On the disk when it returns. The caller holds the lock.
     pub(crate) fn save(&self, host: &Host) -> Result<(), Error> {
-        let (file, new) = (host.path(FILE), host.path(format!("{FILE}.new")));
+        let file = host.path(FILE);
+        let new = host.path(format!("{FILE}.new"));
         let save = || -> io::Result<()> {
             let mut out = create(&new, 0o644)?;
             out.write_all(&serde_json::to_vec_pretty(self)?)?;

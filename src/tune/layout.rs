@@ -52,9 +52,10 @@ impl Layout {
             !near.is_empty() && near.is_disjoint(&configured) && configured.is_subset(&usable);
         let is_small = topology.cores.len() < CORES_MIN;
         let is_good = exists && (is_small || leaves_some && !shares_a_core && !is_far);
-        let broker = match exists && leaves_some {
-            true => configured.clone(),
-            false => best.clone(),
+        let broker = if exists && leaves_some {
+            configured.clone()
+        } else {
+            best.clone()
         };
         // An interrupt on the other hyperthread of a broker's core is the second choice.
         let mut spare = topology.cpus(|core| core.threads.is_disjoint(&broker));
@@ -72,9 +73,10 @@ impl Layout {
     /// The spare CPUs on a device's NUMA node, or all of them if it has none.
     pub(crate) fn spare_near(&self, topology: &Topology, node: Option<usize>) -> Cpus {
         let near = &self.spare & &topology.cpus(|core| Some(core.node) == node);
-        match near.is_empty() {
-            true => self.spare.clone(),
-            false => near,
+        if near.is_empty() {
+            self.spare.clone()
+        } else {
+            near
         }
     }
 }
@@ -88,9 +90,10 @@ fn propose(topology: &Topology, device_nodes: &BTreeSet<usize>) -> Cpus {
         cores.filter(|core| core.node == *node).collect()
     };
     let is_enough = |node| cores_of(node).len() >= CORES_MIN;
-    let nodes = match device_nodes.len() == 1 && device_nodes.iter().all(is_enough) {
-        true => device_nodes.clone(),
-        false => topology.cores.iter().map(|core| core.node).collect(),
+    let nodes = if device_nodes.len() == 1 && device_nodes.iter().all(is_enough) {
+        device_nodes.clone()
+    } else {
+        topology.cores.iter().map(|core| core.node).collect()
     };
     let taken = nodes.iter().flat_map(|node| {
         let cores = cores_of(node);

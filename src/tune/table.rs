@@ -131,9 +131,10 @@ impl Selection {
                 .filter(|id| id.contains(word))
                 .map(Into::into)
                 .collect();
-            match found.is_empty() || found.contains(word) {
-                true => all.push(word.clone()),
-                false => all.extend(found),
+            if found.is_empty() || found.contains(word) {
+                all.push(word.clone())
+            } else {
+                all.extend(found)
             }
         }
         Self::only(&all)

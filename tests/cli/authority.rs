@@ -40,8 +40,11 @@ fn certificate_count(keys: &Path) -> usize {
 
 #[test]
 fn it_is_replaced_under_a_producer_with_a_kill_in_each_step() {
-    let (keys, old, (mut nodes, join)) = (scratch(), scratch(), nodes(3));
-    let (keys, brokers) = (keys.path(), nodes[0].kafka());
+    let keys = scratch();
+    let old = scratch();
+    let (mut nodes, join) = nodes(3);
+    let keys = keys.path();
+    let brokers = nodes[0].kafka();
     let secured = Secured::init(BINARY, keys);
     fs::copy(keys.join("authority.key"), old.path().join("authority.key")).unwrap();
     for (index, node) in nodes.iter_mut().enumerate() {

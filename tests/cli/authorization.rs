@@ -6,7 +6,8 @@ use super::*;
 
 /// Runs commands against one start of a broker. Gives how they ended, and the broker's log.
 fn session(dir: &Path, settings: &[&str], commands: &[&[&str]]) -> (Vec<Ended>, String) {
-    let (address, path) = (free_address(), dir.join("stderr"));
+    let address = free_address();
+    let path = dir.join("stderr");
     let log = fs::File::create(&path).unwrap();
     let settings = settings.iter().flat_map(|setting| ["-s", setting]);
     let serve = Serve::new(BINARY).kafka(&address).args(settings);
@@ -22,14 +23,10 @@ fn session(dir: &Path, settings: &[&str], commands: &[&[&str]]) -> (Vec<Ended>, 
 fn nothing_is_allowed_but_to_super_users_and_all_is_audited() {
     let dir = scratch();
     let audit = dir.path().join("data/audit.log");
-    let (create, produce) = (
-        &["topic", "create", "orders"][..],
-        &["produce", "orders"][..],
-    );
-    let (delete, health) = (
-        &["topic", "delete", "orders"][..],
-        &["cluster", "health"][..],
-    );
+    let create = &["topic", "create", "orders"][..];
+    let produce = &["produce", "orders"][..];
+    let delete = &["topic", "delete", "orders"][..];
+    let health = &["cluster", "health"][..];
 
     let (ended, log) = session(dir.path(), &[], &[create]);
     assert_eq!(ended[0].0, 0, "{ended:?}");
@@ -77,10 +74,8 @@ fn nothing_is_allowed_but_to_super_users_and_all_is_audited() {
 #[test]
 fn acls_and_the_audit_log_outlast_their_setting_until_a_command_ends_them() {
     let dir = scratch();
-    let (create, lower) = (
-        &["topic", "create", "orders"][..],
-        &["acl", "enforcement", "per-node"][..],
-    );
+    let create = &["topic", "create", "orders"][..];
+    let lower = &["acl", "enforcement", "per-node"][..];
     let audit = || fs::read_to_string(dir.path().join("data/audit.log")).unwrap();
     session(dir.path(), &["acl.enforce=true"], &[]);
 

@@ -118,7 +118,9 @@ fn what_cannot_be_run_says_why() {
 
 #[test]
 fn a_short_run_explains_itself_and_other_replicas_are_refused() {
-    let (data, kafka, native) = (scratch(), free_address(), free_address());
+    let data = scratch();
+    let kafka = free_address();
+    let native = free_address();
     let serve = Serve::new(BINARY).kafka(&kafka).native(&native);
     let _broker = serve.data(data.path()).start();
     for (driver, address) in [("kafka", &kafka), ("native", &native)] {
@@ -318,7 +320,8 @@ fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
 
 #[test]
 fn two_clusters_get_one_load_in_turns() {
-    let (old, new) = (Broker::start(), Broker::start());
+    let old = Broker::start();
+    let new = Broker::start();
     let dir = tempfile::tempdir().unwrap();
     let load = [
         "bench", "run", "--topic", "turns", "--rate", "500", "--mode", "produce",

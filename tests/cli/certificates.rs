@@ -14,7 +14,8 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new() -> Self {
-        let (dir, port) = (scratch(), free_ports());
+        let dir = scratch();
+        let port = free_ports();
         Self { dir, port }
     }
 
@@ -104,7 +105,8 @@ impl Site {
 #[test]
 fn clients_are_told_the_name_that_the_certificate_has() {
     for is_named_in_join in [false, true] {
-        let (site, authority) = (Site::new(), TestAuthority::new("root"));
+        let site = Site::new();
+        let authority = TestAuthority::new("root");
         site.put(
             "broker.pem",
             &authority.issue("broker", &["localhost"]).pem(),
@@ -125,11 +127,10 @@ fn clients_are_told_the_name_that_the_certificate_has() {
 
 #[test]
 fn a_client_in_the_trust_store_signs_for_nobody_else() {
-    let (site, root) = (Site::new(), TestAuthority::new("root"));
-    let (billing, shop) = (
-        TestAuthority::end_entity("billing"),
-        TestAuthority::new("shop"),
-    );
+    let site = Site::new();
+    let root = TestAuthority::new("root");
+    let billing = TestAuthority::end_entity("billing");
+    let shop = TestAuthority::new("shop");
     site.put(
         "broker.pem",
         &root.issue("broker", &["localhost", "127.0.0.1"]).pem(),
@@ -161,7 +162,8 @@ fn a_client_in_the_trust_store_signs_for_nobody_else() {
 #[test]
 fn only_the_key_of_this_cluster_s_node_passes_a_listener_with_certificates() {
     const REQUIRED: &str = "protocol=SSL\nssl.client.auth=required";
-    let (site, other) = (Site::new(), Site::new());
+    let site = Site::new();
+    let other = Site::new();
     other.secure();
     let mut node = other.serve(REQUIRED);
     other.check("acl allow billing --read orders", 0, "billing");
@@ -202,13 +204,15 @@ fn the_audit_log_calls_a_listener_without_a_name_by_its_protocol() {
 fn a_key_without_backslashes_is_read_and_never_printed() {
     let site = Site::new();
     let issued = TestAuthority::new("root").issue("broker", &["127.0.0.1"]);
-    let (key, chain) = (issued.key_pem, issued.chain_pem);
+    let key = issued.key_pem;
+    let chain = issued.chain_pem;
     let settings = format!(
         "listeners=SSL://127.0.0.1:{}\nssl.keystore.key={key}ssl.keystore.certificate.chain={chain}",
         site.port
     );
     site.put("server.properties", &settings);
     let (code, out, error) = site.run("config explain server.properties");
-    let (said, secret) = (out + &error, key.lines().nth(1).unwrap());
+    let said = out + &error;
+    let secret = key.lines().nth(1).unwrap();
     assert!(code == 0 && !said.contains(secret), "{said}");
 }

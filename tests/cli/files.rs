@@ -48,7 +48,8 @@ fn check_warned(node: &Node, expected: &[i64]) {
 #[test]
 fn a_node_that_joins_with_another_retention_deletes_nothing() {
     let (mut nodes, _) = nodes(2);
-    let (first, address) = (nodes[0].name(), nodes[0].kafka());
+    let first = nodes[0].name();
+    let address = nodes[0].kafka();
     let at_once = "broker.log.retention.check.interval.ms=1";
     start(&mut nodes[0], &first, &[FOR_EVER, at_once]);
     start(

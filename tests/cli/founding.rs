@@ -49,7 +49,8 @@ impl Node {
 
     /// Like `join`, with a listener for the native protocol. Returns its address.
     pub(super) fn join_with_native(&mut self, join: &str) -> String {
-        let (name, native) = (self.name(), format!("127.0.0.1:{}", self.port + 3));
+        let name = self.name();
+        let native = format!("127.0.0.1:{}", self.port + 3);
         let arguments = ["--join", join, "--listen-peers", &name];
         self.spawn(Serve::new(BINARY).native(&native), &arguments);
         native
@@ -217,7 +218,8 @@ pub(super) fn cluster(count: usize) -> (Vec<Node>, String, String) {
 pub(super) fn stopped_at_level(count: usize, level: i64) -> (Vec<Node>, String) {
     let (mut nodes, join) = nodes(count);
     for node in &mut nodes {
-        let (name, level) = (node.name(), level.to_string());
+        let name = node.name();
+        let level = level.to_string();
         let serve = Serve::new(BINARY).with(|command| command.env("PLANTED_LEVEL_MAX", level));
         node.spawn(serve, &["--join", &join, "--listen-peers", &name]);
     }
@@ -232,7 +234,8 @@ pub(super) fn stopped_at_level(count: usize, level: i64) -> (Vec<Node>, String) 
 #[test]
 fn a_node_waits_for_the_name_on_which_it_is_to_listen() {
     // The label is too long for DNS, so no name server is asked.
-    let (mut node, host) = (Node::new(), "x".repeat(64));
+    let mut node = Node::new();
+    let host = "x".repeat(64);
     node.start(&["--listen-peers", &format!("{host}:9292")]);
     node.says(&format!("waits for the name {host}"));
     node.signal("-TERM");

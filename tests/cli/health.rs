@@ -77,7 +77,8 @@ fn two_replicas_are_a_warning_and_a_lost_quorum_names_its_command() {
         created.and_then(|mut outcomes| outcomes.remove(0).1)
     };
     // On a busy machine the client's own timeout may come before the broker's answer.
-    let (runtime, deadline) = (runtime.unwrap(), Instant::now() + super::until::WAIT_MAX);
+    let runtime = runtime.unwrap();
+    let deadline = Instant::now() + super::until::WAIT_MAX;
     loop {
         let refused = runtime.block_on(create()).unwrap_err().to_string();
         if refused.contains(message) {
@@ -107,7 +108,8 @@ fn nodes_that_advertise_one_address_are_a_problem() {
 fn every_node_names_the_full_disk_of_one() {
     let (mut nodes, join, brokers) = cluster(3);
     assert_eq!(run(&brokers, &["produce", "orders"], "a\n").0, 0);
-    let (id, name) = (nodes[2].identity().1, nodes[2].name());
+    let id = nodes[2].identity().1;
+    let name = nodes[2].name();
     nodes[2].stop();
     let peers = ["--join", &join, "--listen-peers", &name];
     let reserve = ["--set", "log.disk_reserve_bytes=1000000000000000"];

@@ -29,10 +29,8 @@ fn a_directory_provides_a_whole_file() {
 
 #[test]
 fn a_password_beyond_ascii_passes_as_written_and_as_java_reads_it() {
-    let (site, plain) = (
-        Site::new(),
-        format!("{MODULES}.plain.PlainLoginModule required"),
-    );
+    let site = Site::new();
+    let plain = format!("{MODULES}.plain.PlainLoginModule required");
     let _node = site.serve(&format!(
         "protocol=SASL_PLAINTEXT\ninsecure=true\n{plain} user_ann=\"Köln\" user_bob=\"K\\u00c3\\u00b6ln\";"
     ));
@@ -55,7 +53,8 @@ fn a_password_beyond_ascii_passes_as_written_and_as_java_reads_it() {
 
 /// Answers one request, whose scope ends with `_end`. Returns it.
 fn give_token(endpoint: &TcpListener) -> String {
-    let (mut stream, mut request) = (endpoint.accept().unwrap().0, String::new());
+    let mut stream = endpoint.accept().unwrap().0;
+    let mut request = String::new();
     while !request.ends_with("_end") {
         let mut byte = [0];
         stream.read_exact(&mut byte).unwrap();

@@ -56,8 +56,10 @@ pub(super) fn token(keys: &Path, more: &[&str]) -> String {
 
 #[test]
 fn the_key_follows_the_admission_and_a_token_is_used_up_or_revoked() {
-    let (keys, [mut first, mut second, mut third]) = (scratch(), [(); 3].map(|()| Node::new()));
-    let (keys, name) = (keys.path(), first.name());
+    let keys = scratch();
+    let [mut first, mut second, mut third] = [(); 3].map(|()| Node::new());
+    let keys = keys.path();
+    let name = first.name();
     let secured = Secured::init(BINARY, keys);
     start_secured(&mut first, &name, secured.setting(0));
     first.is_ready();
@@ -109,7 +111,8 @@ fn the_key_follows_the_admission_and_a_token_is_used_up_or_revoked() {
 
 #[test]
 fn without_a_quorum_a_member_gets_the_key_and_a_revocation_holds() {
-    let (keys, (mut nodes, join)) = (scratch(), nodes(2));
+    let keys = scratch();
+    let (mut nodes, join) = nodes(2);
     let keys = keys.path();
     let secured = Secured::init(BINARY, keys);
     let unlisted = token(keys, &["--valid-for", "2h"]);

@@ -63,7 +63,8 @@ fn a_node_that_was_removed_is_told_so_and_may_join_as_a_new_one() {
 #[tokio::test]
 async fn a_large_batch_of_a_single_node_gets_a_second_replica() {
     let (mut nodes, _) = nodes(2);
-    let (name, broker) = (nodes[0].name(), nodes[0].kafka());
+    let name = nodes[0].name();
+    let broker = nodes[0].kafka();
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
     let large = "max.message.bytes=100000000";
@@ -109,7 +110,8 @@ pub(super) fn released(version: &str) -> TempDir {
 /// Lets others join the first node, gives these topics three copies, and kills the first node once all copies are
 /// there. A producer writes to `orders` until just before the kill. Gives how many records it has written.
 fn grow_and_lose_the_first(nodes: &mut [Node], join: &str, topics: &[&str]) -> usize {
-    let (address, cluster) = (nodes[0].kafka(), nodes[0].identity().0);
+    let address = nodes[0].kafka();
+    let cluster = nodes[0].identity().0;
     let ends = AtomicBool::new(false);
     // Where a node fails to join, the writer must end all the same.
     let deadline = Instant::now() + WAIT_MAX;
@@ -165,7 +167,8 @@ fn offsets(address: &str, groups: &[&str]) -> Vec<[Value; 3]> {
 #[test]
 fn a_single_node_becomes_a_cluster_of_three_under_load() {
     let (mut nodes, join) = nodes(3);
-    let (name, first) = (nodes[0].name(), nodes[0].kafka());
+    let name = nodes[0].name();
+    let first = nodes[0].kafka();
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
     until(&first, &["topic", "create", "orders", "-p", "2"]);
@@ -176,7 +179,8 @@ fn a_single_node_becomes_a_cluster_of_three_under_load() {
     assert_eq!(read.sum::<i64>(), 70);
 
     let written = 100 + grow_and_lose_the_first(&mut nodes, &join, &["orders"]);
-    let (second, third) = (nodes[1].kafka(), nodes[2].kafka());
+    let second = nodes[1].kafka();
+    let third = nodes[2].kafka();
     assert_eq!(consume(&third, "orders"), written);
     assert_eq!(offsets(&second, &["readers"]), committed);
     until(&second, &["topic", "create", "safe", "-p", "1", "-r", "3"]);
@@ -191,7 +195,8 @@ fn a_single_node_becomes_a_cluster_of_three_under_load() {
 fn a_node_with_the_data_of_the_first_release_grows() {
     let (mut nodes, join) = nodes(3);
     nodes[0].put_data(released("c3bd72d"));
-    let (name, first) = (nodes[0].name(), nodes[0].kafka());
+    let name = nodes[0].name();
+    let first = nodes[0].kafka();
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
     let listed = json(&first, &["topic", "list"]);
@@ -208,12 +213,15 @@ fn a_node_with_the_data_of_the_first_release_grows() {
     let count_orders = ["consume", "orders", "-e", "-f", "%o\\n"];
     let orders = |address: &str| until(address, &count_orders).lines().count();
     let groups = ["classic", "classic-static", "consumer"];
-    let (had, had_orders, committed) = (records(&first), orders(&first), offsets(&first, &groups));
+    let had = records(&first);
+    let had_orders = orders(&first);
+    let committed = offsets(&first, &groups);
     assert_eq!(had.iter().filter(|r| r.starts_with("bulk ")).count(), 255);
     assert_eq!(committed.len(), 7);
 
     let written = grow_and_lose_the_first(&mut nodes, &join, &topics);
-    let (second, third) = (nodes[1].kafka(), nodes[2].kafka());
+    let second = nodes[1].kafka();
+    let third = nodes[2].kafka();
     let has = records(&third);
     assert!(has == had, "{} records, not {}", has.len(), had.len());
     assert_eq!(orders(&second), had_orders + written);

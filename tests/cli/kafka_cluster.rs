@@ -111,7 +111,8 @@ fn a_node_with_data_stays_alone_until_the_others_join_it() {
     kafka.nodes[0].is_ready();
     order(&kafka.nodes[0], "b\n");
     kafka.nodes[0].stop();
-    let (join, name) = (names(&kafka.nodes), kafka.nodes[0].name());
+    let join = names(&kafka.nodes);
+    let name = kafka.nodes[0].name();
     kafka.start(0, &["--join", &join, "--listen-peers", &name]);
     (1..3).for_each(|at| kafka.start(at, &[]));
     kafka.check_one_cluster("a\nb\n");

@@ -85,7 +85,8 @@ fn login(port: u16, credentials: &Credentials) -> Option<TcpStream> {
 }
 
 fn admin(hash: Hash, password: &str) -> Credentials {
-    let (user, password) = ("admin".into(), password.into());
+    let user = "admin".into();
+    let password = password.into();
     Credentials::Scram {
         hash,
         user,
@@ -143,7 +144,8 @@ fn small_journal() -> String {
 
 #[test]
 fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
-    let (dir, port) = (scratch(), free_ports());
+    let dir = scratch();
+    let port = free_ports();
     let file = dir.path().join("password");
     let settings = [
         format!("sasl.admin_password_file={}", file.display()),
@@ -155,7 +157,8 @@ fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
     let mut socket = login(port, &admin(Hash::Sha512, "first-pass word")).unwrap();
     create_topic(&mut socket);
     let basic = |password| format!("Basic {}", STANDARD.encode(format!("admin:{password}")));
-    let (right, wrong) = (basic("first-pass word"), basic("wrong-pass"));
+    let right = basic("first-pass word");
+    let wrong = basic("wrong-pass");
     for (path, header, expected) in [
         ("/live", None, 200),
         ("/metrics", None, 200),
@@ -203,7 +206,8 @@ fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
 
 #[test]
 fn a_key_set_is_needed_at_the_start_and_read_again() {
-    let (dir, port) = (scratch(), free_ports());
+    let dir = scratch();
+    let port = free_ports();
     let file = dir.path().join("keys.json");
     let settings = [
         format!("sasl.oauth.jwks_url=file:{}", file.display()),
@@ -225,7 +229,8 @@ fn a_key_set_is_needed_at_the_start_and_read_again() {
     );
     let [old, new] = [1, 2].map(|seed| TestIssuer::new(seed).token("dave", TimestampMs(1 << 50)));
     let passes = |token: &str| {
-        let (token, extensions) = (token.into(), Vec::new());
+        let token = token.into();
+        let extensions = Vec::new();
         login(port, &Credentials::Bearer { token, extensions }).is_some()
     };
     fs::write(&file, TestIssuer::new(1).key_set()).unwrap();

@@ -8,7 +8,8 @@ use super::until::WAIT_MAX;
 use super::*;
 
 fn ask(address: &str, request: &str) -> String {
-    let (mut http, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
+    let mut http = TcpStream::connect(address).unwrap();
+    let mut answer = String::new();
     let request = format!("{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     http.write_all(request.as_bytes()).unwrap();
     http.read_to_string(&mut answer).unwrap();
@@ -61,7 +62,8 @@ fn metrics_tell_what_clients_have_done() {
     assert_eq!(broker.run(&["consume", "orders", "-e"], "").0, 0);
     assert_eq!(broker.run(&["topic", "create", "orders"], "").0, 1);
 
-    let (orders, billing) = ("topic=\"orders\"", "group=\"billing\"");
+    let orders = "topic=\"orders\"";
+    let billing = "group=\"billing\"";
     let refused = "api=\"CreateTopics\",error=\"TOPIC_ALREADY_EXISTS\"";
     let text = scrape_until(&address, |text| {
         value(text, "group_lag_seconds", billing) > Some(2.0)
@@ -149,10 +151,8 @@ fn alerts_dashboard_and_manual_use_only_metrics_that_exist() {
             known.insert(metric.name);
         }
     }
-    let (alerts, dashboard) = (
-        run("", &["generate", "alerts"], ""),
-        run("", &["generate", "grafana"], ""),
-    );
+    let alerts = run("", &["generate", "alerts"], "");
+    let dashboard = run("", &["generate", "grafana"], "");
     assert_eq!((alerts.0, dashboard.0), (0, 0));
     assert_eq!(alerts.1.matches("- alert: ").count(), 14);
     let panels = serde_json::from_str::<Value>(&dashboard.1).unwrap()["panels"].take();

@@ -57,7 +57,8 @@ fn trim_mirror(broker: &Broker, start: i64) {
 #[test]
 fn records_that_the_mirror_has_deleted_are_named_by_every_command() {
     const LOST: &str = "the destination has deleted offsets 0 to 0";
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     write(&a, "b");
     let link = Link::between(&a, &b);
     let mirror = link.mirror();
@@ -99,7 +100,8 @@ fn records_that_the_mirror_has_deleted_are_named_by_every_command() {
 #[test]
 fn a_group_is_safe_only_with_its_complete_changelog() {
     const CHANGELOG: &str = "shop-counts-changelog";
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     until(&a.address, &["topic", "create", CHANGELOG, "-p", "1"]);
     commit(&a, "shop", 1);
     let link = Link::between(&a, &b);
@@ -115,7 +117,8 @@ fn a_group_is_safe_only_with_its_complete_changelog() {
 
 #[test]
 fn a_transaction_that_the_switch_cannot_abort_is_named_before_the_fence() {
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     open_transaction(&a);
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
@@ -131,7 +134,8 @@ fn a_transaction_that_the_switch_cannot_abort_is_named_before_the_fence() {
 
 #[test]
 fn a_full_primary_is_named_before_the_fence() {
-    let (mut a, b) = (source(), Broker::start());
+    let mut a = source();
+    let b = Broker::start();
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.await_ready("promote t");
@@ -146,7 +150,8 @@ fn a_full_primary_is_named_before_the_fence() {
 
 #[test]
 fn a_timeout_blames_no_producer_of_an_idle_source() {
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.await_ready("promote t");
@@ -159,7 +164,8 @@ fn a_timeout_blames_no_producer_of_an_idle_source() {
 
 #[test]
 fn a_way_back_needs_each_partition_of_the_source() {
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     let link = Link::between(&a, &b);
     let mirror = link.mirror();
     await_records(&b, "0:a");
@@ -174,7 +180,8 @@ fn a_way_back_needs_each_partition_of_the_source() {
 
 #[test]
 fn a_plan_names_a_missing_user_and_a_consumer_without_membership() {
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     ok(&a, &["user", "create", "billing"], "");
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
@@ -199,7 +206,8 @@ fn a_plan_names_a_missing_user_and_a_consumer_without_membership() {
 fn new_offsets_name_tombstones_that_may_have_expired() {
     const RETURN: &str = "deleted keys may return";
     const PLAN: &str = "failback t --new-offsets --dry-run";
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     await_records(&b, "0:a");
@@ -220,7 +228,8 @@ fn new_offsets_name_tombstones_that_may_have_expired() {
 
 #[test]
 fn new_offsets_name_returned_records_that_the_source_has_deleted() {
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     let link = Link::between(&a, &b);
     let mirror = link.mirror();
     link.switch("promote t --reverse");

@@ -152,11 +152,10 @@ impl Offsets {
 
 #[test]
 fn offsets_follow_and_a_group_that_has_moved_is_not_set_back() {
-    let (mut source, destination) = (Broker::start(), Broker::start());
-    let (old, new) = (
-        Offsets::of(&source.address),
-        Offsets::of(&destination.address),
-    );
+    let mut source = Broker::start();
+    let destination = Broker::start();
+    let old = Offsets::of(&source.address);
+    let new = Offsets::of(&destination.address);
     fill(&source.address, "orders", 10);
     fill(&source.address, "emptied", 10);
     ok(&source.address, "topic trim emptied -o 10 -p 0");
@@ -207,7 +206,8 @@ fn offsets_follow_and_a_group_that_has_moved_is_not_set_back() {
 /// KAFKA-12635.
 #[test]
 fn an_offset_never_lies_beyond_the_end_of_a_throttled_mirror() {
-    let (source, destination) = (Broker::start(), Broker::start());
+    let source = Broker::start();
+    let destination = Broker::start();
     fill(&source.address, "orders", 10);
     fill(&source.address, "orders", 9990);
     Offsets::of(&source.address).set("g", "orders", 10_000);
@@ -228,8 +228,10 @@ fn an_offset_never_lies_beyond_the_end_of_a_throttled_mirror() {
 /// strimzi#5533.
 #[test]
 fn offsets_go_on_after_their_coordinator_is_killed() {
-    let ((mut nodes, _, brokers), destination) = (cluster(3), Broker::start());
-    let (old, new) = (Offsets::of(&brokers), Offsets::of(&destination.address));
+    let (mut nodes, _, brokers) = cluster(3);
+    let destination = Broker::start();
+    let old = Offsets::of(&brokers);
+    let new = Offsets::of(&destination.address);
     fill(&brokers, "orders", 10);
     old.set("g", "orders", 3);
     until_healthy(&brokers);
@@ -249,8 +251,10 @@ fn offsets_go_on_after_their_coordinator_is_killed() {
 
 #[test]
 fn acls_follow_and_missing_users_are_named() {
-    let (source, destination) = (Broker::start_with(ENFORCING), Broker::start_with(ENFORCING));
-    let (old, new) = (&source.address, &destination.address);
+    let source = Broker::start_with(ENFORCING);
+    let destination = Broker::start_with(ENFORCING);
+    let old = &source.address;
+    let new = &destination.address;
     fill(old, "orders", 1);
     ok(old, "user create billing");
     ok(old, "acl allow billing --read orders");
@@ -270,7 +274,8 @@ fn acls_follow_and_missing_users_are_named() {
 
 #[test]
 fn a_wrong_address_password_or_acl_is_named() {
-    let (source, destination) = (SecureNode::start(&[]), Broker::start());
+    let source = SecureNode::start(&[]);
+    let destination = Broker::start();
     source.ok("topic create orders");
     let password = source.create_user("mirror");
     let settings = fs::read_to_string(source.path("mirror.java")).unwrap();
@@ -310,7 +315,8 @@ fn switch(destination: &Broker, line: &str, expected_code: i32) -> String {
 
 #[test]
 fn resets_deletions_and_settings_follow_in_both_directions() {
-    let (source, destination) = (Broker::start(), Broker::start());
+    let source = Broker::start();
+    let destination = Broker::start();
     let old = Offsets::of(&source.address);
     let new = Offsets::of(&destination.address);
     fill(&source.address, "orders", 10);
@@ -343,7 +349,8 @@ fn resets_deletions_and_settings_follow_in_both_directions() {
 
 #[test]
 fn each_topic_of_a_group_moves_on_its_own_and_a_seek_at_the_destination_stays() {
-    let (source, destination) = (Broker::start(), Broker::start());
+    let source = Broker::start();
+    let destination = Broker::start();
     let old = Offsets::of(&source.address);
     let new = Offsets::of(&destination.address);
     for topic in ["orders", "emptied"] {
@@ -384,7 +391,8 @@ fn each_topic_of_a_group_moves_on_its_own_and_a_seek_at_the_destination_stays() 
 
 #[test]
 fn a_group_below_the_log_start_of_the_mirror_is_not_safe() {
-    let (source, destination) = (Broker::start(), Broker::start());
+    let source = Broker::start();
+    let destination = Broker::start();
     fill(&source.address, "orders", 10);
     Offsets::of(&source.address).set("slow", "orders", 2);
     let _mirror = service(&source.address, &destination, &[]);
@@ -400,7 +408,8 @@ fn a_group_below_the_log_start_of_the_mirror_is_not_safe() {
 
 #[test]
 fn a_forbidden_group_is_a_warning_and_keeps_its_offsets() {
-    let (source, destination) = (SecureNode::start(&[]), Broker::start());
+    let source = SecureNode::start(&[]);
+    let destination = Broker::start();
     source.ok("topic create orders -p 1");
     source.create_user("mirror");
     source.ok("acl allow mirror --operation all --topic orders --cluster --transactional-id *");
@@ -467,7 +476,8 @@ fn a_group_whose_coordinator_is_offline_blocks_a_promotion() {
 
 #[test]
 fn commits_that_a_failover_has_left_behind_are_named_before_they_are_replaced() {
-    let (source, destination) = (Broker::start(), Broker::start());
+    let source = Broker::start();
+    let destination = Broker::start();
     let old = Offsets::of(&source.address);
     fill(&source.address, "orders", 10);
     old.set("further", "orders", 1);

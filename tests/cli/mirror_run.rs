@@ -79,7 +79,9 @@ fn until_setting(pair: &Pair, key: &str, value: &str) {
 
 /// As [`pair_with`], with the address of the source's native listener.
 fn native_pair() -> (Pair, String) {
-    let (dir, address, native) = (scratch(), free_address(), free_address());
+    let dir = scratch();
+    let address = free_address();
+    let native = free_address();
     let process = Serve::new(BINARY)
         .kafka(&address)
         .native(&native)
@@ -211,7 +213,8 @@ fn the_start_of_an_idle_log_is_followed_on_request_and_outlives_a_restart() {
 
 #[test]
 fn elections_keep_a_start_within_a_batch() {
-    let (pair, (mut nodes, join, brokers)) = (pair_with(&["a\n", "b\nc\nd\ne\n"]), cluster(3));
+    let pair = pair_with(&["a\n", "b\nc\nd\ne\n"]);
+    let (mut nodes, join, brokers) = cluster(3);
     trim(&pair, "2");
     let _mirror = pair.mirror_to(
         &brokers,

@@ -25,7 +25,8 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn between(from: &Broker, to: &Broker) -> Self {
-        let (to, dir) = (to.address.clone(), scratch());
+        let to = to.address.clone();
+        let dir = scratch();
         fs::write(
             dir.path().join("source"),
             format!("bootstrap.servers={}\n", from.address),
@@ -132,7 +133,8 @@ pub(super) fn await_records(broker: &Broker, expected: &str) {
 
 fn batch_of(value: &str) -> BatchBuilder {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
-    let (mut batch, value) = (BatchBuilder::new(Codec::None), Some(value.as_bytes()));
+    let mut batch = BatchBuilder::new(Codec::None);
+    let value = Some(value.as_bytes());
     batch
         .push(TimestampMs(now.try_into().unwrap()), value, value, &[])
         .unwrap();
@@ -216,7 +218,8 @@ fn fail_over(broker: &Broker) -> String {
 
 #[test]
 fn a_topic_goes_there_and_back_at_the_same_offsets() {
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     await_records(&b, "0:a");
@@ -250,7 +253,8 @@ fn a_topic_goes_there_and_back_at_the_same_offsets() {
 
 #[test]
 fn a_killed_promotion_is_undone_or_finished_by_the_next() {
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     let link = Link::between(&a, &b);
     let kill_behind_the_fence = |value, end| {
         let mirror = link.mirror();
@@ -279,7 +283,8 @@ fn a_killed_promotion_is_undone_or_finished_by_the_next() {
 
 #[test]
 fn a_failover_names_what_is_aborted_and_stranded() {
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     open_transaction(&a);
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
@@ -304,7 +309,8 @@ fn a_failover_names_what_is_aborted_and_stranded() {
 
 #[test]
 fn a_record_that_the_source_has_aborted_goes_back() {
-    let (a, b) = (Broker::start(), Broker::start());
+    let a = Broker::start();
+    let b = Broker::start();
     // Records are then compared without their timestamps.
     let times = "message.timestamp.type=LogAppendTime";
     until(
@@ -359,7 +365,8 @@ fn new_offsets_keep_metadata_and_spare_a_group_that_stayed_at_the_source() {
 #[test]
 fn a_record_that_the_source_has_lost_goes_back() {
     let older = scratch();
-    let (mut a, b) = (source(), Broker::start());
+    let mut a = source();
+    let b = Broker::start();
     assert!(a.stop());
     let mut copy = Command::new("cp");
     copy.arg("-a").arg(a.dir.path().join(".")).arg(older.path());
@@ -382,7 +389,8 @@ fn a_record_that_the_source_has_lost_goes_back() {
 
 #[test]
 fn a_failback_fails_if_the_sources_topic_is_created_again_meanwhile() {
-    let (a, b) = (source(), Broker::start());
+    let a = source();
+    let b = Broker::start();
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.switch("promote t --reverse");
@@ -408,9 +416,12 @@ fn a_failback_fails_if_the_sources_topic_is_created_again_meanwhile() {
 
 #[test]
 fn a_mirrored_producer_id_writes_again_along_a_chain() {
-    let (a, b, mut c) = (source(), Broker::start(), Broker::start());
+    let a = source();
+    let b = Broker::start();
+    let mut c = Broker::start();
     write_as_one_producer(&a, "x");
-    let (first, second) = (Link::between(&a, &b), Link::between(&b, &c));
+    let first = Link::between(&a, &b);
+    let second = Link::between(&b, &c);
     let _first = first.mirror();
     await_records(&b, "0:a 1:x");
     let _second = second.mirror();
@@ -428,7 +439,8 @@ fn a_mirrored_producer_id_writes_again_along_a_chain() {
 
 #[test]
 fn a_compacted_log_with_a_gap_at_its_end_is_promoted() {
-    let (a, b) = (Broker::start(), Broker::start());
+    let a = Broker::start();
+    let b = Broker::start();
     let source = TopicId([7; 16]);
     let topic = with_client(&a, async |client| {
         let configs = vec![("cleanup.policy".to_owned(), "compact".to_owned())];

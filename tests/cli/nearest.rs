@@ -65,7 +65,8 @@ fn a_consumer_reads_in_its_rack() {
         let mut others = partition.replicas.iter().filter(|node| **node != leader);
         let near = *others.next().unwrap();
         let rack_of = |node: &NodeId| metadata.brokers[node].rack.clone().unwrap();
-        let (rack, none) = (rack_of(&near), ErrorCode::NONE);
+        let rack = rack_of(&near);
+        let none = ErrorCode::NONE;
         assert_eq!(fetch(&client, leader, &rack).await, (none, false, near.0));
         assert_eq!(fetch(&client, near, &rack).await, (none, true, -1));
         // It reads from the leader if that is as near, if no copy is, and if it doesn't say where it is.

@@ -22,7 +22,8 @@ fn give_away(path: &Path) -> bool {
 fn host() -> Option<(TempDir, PathBuf)> {
     // Other users may not get to the folder of the build.
     let top = tempfile::tempdir().unwrap();
-    let (etc, secret) = (top.path().join("etc/corelog"), top.path().join("secret"));
+    let etc = top.path().join("etc/corelog");
+    let secret = top.path().join("secret");
     Secured::init(BINARY, &etc);
     fs::write(&secret, "only_for_root = 1\n").unwrap();
     for (path, mode) in [(top.path(), 0o755), (&secret, 0o600)] {
@@ -36,17 +37,16 @@ fn root_reads_the_settings_of_the_service_as_its_user() {
     let Some((top, etc)) = host() else {
         return say_skipped("reading as another user", "needs root");
     };
-    let (root, nobody) = (top.path().to_str().unwrap(), free_address());
+    let root = top.path().to_str().unwrap();
+    let nobody = free_address();
     let is_denied = |arguments: &[&str], words: &str| {
         let (code, out, error) = run_at(&etc, &nobody, arguments);
         assert!(code == 2 && error.contains(words), "{arguments:?}: {error}");
         assert!(!(out + &error).contains("only_for_root"));
     };
     let provider = "config.providers=d\nconfig.providers.d.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider";
-    let (file, denied) = (
-        format!("{root}/etc/corelog/client.properties"),
-        "Permission denied",
-    );
+    let file = format!("{root}/etc/corelog/client.properties");
+    let denied = "Permission denied";
     for (lines, words) in [
         (
             format!("{provider}\nsasl.username=${{d:{root}:secret}}\nsasl.password=x"),
@@ -91,7 +91,8 @@ fn the_folder_of_the_settings_becomes_roots_once_no_earlier_version_can_start() 
     assert!(owner(&etc) == SERVICE_USER && !to.exists());
 
     let mut node = Node::new();
-    let (name, flags) = (node.name(), ["--security-dir", etc.to_str().unwrap()]);
+    let name = node.name();
+    let flags = ["--security-dir", etc.to_str().unwrap()];
     start(&mut node, &name, &flags);
     node.is_ready();
     until_done(|| {

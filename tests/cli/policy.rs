@@ -103,10 +103,8 @@ fn counts(node: &Node) -> [usize; 3] {
         permission_type: 1,
         ..Default::default()
     };
-    let (users, quotas) = (
-        DescribeUserScramCredentialsRequest::default(),
-        DescribeClientQuotasRequest::default(),
-    );
+    let users = DescribeUserScramCredentialsRequest::default();
+    let quotas = DescribeClientQuotasRequest::default();
     [
         ask(node, 0, &users, |response| response.results.len()),
         ask(node, 3, &every_acl, |response| response.resources.len()),

@@ -8,9 +8,11 @@ use super::*;
 
 #[test]
 fn check_refuses_what_serve_refuses() {
-    let (dir, same) = (scratch(), free_address());
+    let dir = scratch();
+    let same = free_address();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    let (file, kafkas) = (path("meta.properties"), path(""));
+    let file = path("meta.properties");
+    let kafkas = path("");
     fs::write(&file, "version=1\n").unwrap();
     let join = "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3";
     let cases: [(&[&str], &str); 6] = [

@@ -19,9 +19,10 @@ fn recovers(node: &Node, arguments: &[&str]) -> Command {
 /// What `corelog log recover` says, if it succeeds.
 fn recover(node: &Node, arguments: &[&str]) -> Result<String, String> {
     let output = recovers(node, arguments).output().unwrap();
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout).unwrap()),
-        false => Err(String::from_utf8(output.stderr).unwrap()),
+    if output.status.success() {
+        Ok(String::from_utf8(output.stdout).unwrap())
+    } else {
+        Err(String::from_utf8(output.stderr).unwrap())
     }
 }
 
@@ -70,9 +71,10 @@ fn bytes(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
         let path = entry.path();
-        match path.is_dir() {
-            true => all.extend(bytes(&path)),
-            false => drop(all.insert(path.clone(), fs::read(path).unwrap())),
+        if path.is_dir() {
+            all.extend(bytes(&path))
+        } else {
+            drop(all.insert(path.clone(), fs::read(path).unwrap()))
         }
     }
     all
@@ -88,7 +90,8 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
     // Only the others have these.
     writer.write();
     nodes[1..].iter_mut().for_each(Node::kill);
-    let (old, before) = (nodes[1].lose_data(), nodes[0].identity());
+    let old = nodes[1].lose_data();
+    let before = nodes[0].identity();
     nodes[2].lose_data();
 
     let files = bytes(nodes[0].data());
@@ -163,7 +166,8 @@ fn a_majority_that_was_given_up_by_mistake_serves_on() {
     for node in &nodes[1..] {
         node.says("a member was recovered with `corelog log recover`");
     }
-    let (one, others) = (nodes[0].kafka(), nodes[1].kafka());
+    let one = nodes[0].kafka();
+    let others = nodes[1].kafka();
     assert_eq!(run(&one, &["produce", "orders"], "here\n").0, 0);
     assert_eq!(run(&others, &["produce", "orders"], "there\nthere\n").0, 0);
     // Also when all start again, and with them a node that has joined since.
@@ -229,7 +233,8 @@ fn a_recovery_that_is_killed_is_repeated() {
     nodes.iter_mut().for_each(Node::kill);
     let before = copy(nodes[0].data());
     let file = |name: &str| fs::read_to_string(nodes[0].data().join(name)).unwrap();
-    let (identity, mut kills) = (file("node.json"), 0);
+    let identity = file("node.json");
+    let mut kills = 0;
     let is_begun = || file("member.json").contains("recovers");
     let is_named = || file("node.json") != identity;
     let ends: [&dyn Fn() -> bool; 2] = [&is_begun, &is_named];

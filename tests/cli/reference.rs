@@ -139,7 +139,8 @@ fn broker_row(definition: &Definition) -> Vec<String> {
             meaning += &format!(" It is the default of the {kind} setting `{}`.", other.name);
         }
     }
-    let (name, changes) = (code(definition.name), format!("{scope}, {when}"));
+    let name = code(definition.name);
+    let changes = format!("{scope}, {when}");
     vec![
         name,
         default(definition),
@@ -170,10 +171,8 @@ fn settings() {
         .into_iter()
         .map(|d| vec![code(d.name), d.documentation.to_owned()]);
     let told = table(&["setting", "meaning"], told);
-    let (topic, group) = (
-        settings_table(topic_definitions()),
-        settings_table(group_definitions()),
-    );
+    let topic = settings_table(topic_definitions());
+    let group = settings_table(group_definitions());
     let page = format!(
         "# Settings
 
@@ -361,7 +360,8 @@ ConsumerGroupHeartbeat, InitTransactions an InitProducerId, and EndTransaction a
 #[test]
 fn metrics() {
     let rows = corelog_node::metrics().into_iter().map(|metric| {
-        let (kind, help) = (metric.kind.name().to_owned(), format!("{}.", metric.help));
+        let kind = metric.kind.name().to_owned();
+        let help = format!("{}.", metric.help);
         vec![code(&metric.name), kind, codes(metric.labels), help]
     });
     let page = format!(

@@ -7,15 +7,11 @@ use super::*;
 
 #[test]
 fn found_credentials_go_only_where_the_authority_vouches() {
-    let (node, mut foreign, open) = (
-        SecureNode::start(&[]),
-        SecureNode::start(&[]),
-        Broker::start(),
-    );
-    let (elsewhere, plain) = (
-        format!("-b {}", foreign.address),
-        format!("-b {}", open.address),
-    );
+    let node = SecureNode::start(&[]);
+    let mut foreign = SecureNode::start(&[]);
+    let open = Broker::start();
+    let elsewhere = format!("-b {}", foreign.address);
+    let plain = format!("-b {}", open.address);
     node.fails(
         &format!("topic list {elsewhere}"),
         1,
@@ -78,7 +74,8 @@ fn the_benchmark_logs_in_again_with_each_driver() {
             ("native", &node.native),
             ("client", &node.address),
         ] {
-            let (node, password) = (&node, &password);
+            let node = &node;
+            let password = &password;
             scope.spawn(move || {
                 let (_, _, error) = node.run(&format!(
                     "bench run --driver {driver} -b {address} --topic {driver} --out {driver} --rate 4 --size 40kB \
@@ -108,7 +105,8 @@ async fn the_native_client_logs_in_and_names_what_does_not_fit() {
         let builder = Client::builder().bootstrap(address).security(security);
         builder.retry_for(Duration::from_secs(3600)).connect().await
     };
-    let (dir, open) = (scratch(), free_address());
+    let dir = scratch();
+    let open = free_address();
     let _open = Serve::new(BINARY).native(&open).data(dir.path()).start();
     for (address, key, value, expected) in [
         (
@@ -155,7 +153,8 @@ async fn write_and_read_until_deleted(node: &SecureNode, client: &Client) {
         .build()
         .await
         .unwrap();
-    let (began, value) = (Instant::now(), vec![7; 100_000]);
+    let began = Instant::now();
+    let value = vec![7; 100_000];
     let mut pace = tokio::time::interval(Duration::from_millis(200));
     while began.elapsed() < Duration::from_secs(4) {
         pace.tick().await;

@@ -19,7 +19,9 @@ pub(super) struct SecureNode {
 
 impl SecureNode {
     pub(super) fn start(arguments: &[&str]) -> Self {
-        let (dir, address, native) = (scratch(), free_address(), free_address());
+        let dir = scratch();
+        let address = free_address();
+        let native = free_address();
         let secured = Secured::init(BINARY, dir.path().join("security"));
         let log = File::create(dir.path().join("log")).unwrap();
         let serve = Serve::new(BINARY).kafka(&address).native(&native);

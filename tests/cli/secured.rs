@@ -67,7 +67,8 @@ pub(super) fn is_refused(node: &mut Node, words: &str, code: i32) {
 
 #[test]
 fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
-    let (keys, (mut nodes, join)) = (scratch(), nodes(3));
+    let keys = scratch();
+    let (mut nodes, join) = nodes(3);
     let secured = Secured::init(BINARY, keys.path());
     // It waits for the node that has the authority, and is killed meanwhile.
     start_secured(&mut nodes[1], &join, secured.setting(1));
@@ -104,7 +105,8 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     // Commands on a machine that has joined log in by its node's key.
     let listed = until_done(|| run_at(&kept, &nodes[2].kafka(), &["topic", "list"]));
     assert!(listed.contains("orders"), "{listed}");
-    let (mut fourth, file) = (Node::new(), keys.path().join("token"));
+    let mut fourth = Node::new();
+    let file = keys.path().join("token");
     fs::write(&file, security(&kept, &["token"]).1).unwrap();
     start(
         &mut fourth,
@@ -139,7 +141,8 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
 
 #[test]
 fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
-    let (keys, other_keys) = (scratch(), scratch());
+    let keys = scratch();
+    let other_keys = scratch();
     let secured = Secured::init(BINARY, keys.path());
     let before = fs::read(keys.path().join("authority.key")).unwrap();
     let (code, _, error) = security(keys.path(), &["init"]);
@@ -149,7 +152,8 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     );
     assert!(fs::read(keys.path().join("authority.key")).unwrap() == before);
     let brief = security(keys.path(), &["token", "--valid-for", "1s"]).1;
-    let (mut first, mut second) = (Node::new(), Node::new());
+    let mut first = Node::new();
+    let mut second = Node::new();
     let name = first.name();
     // It listens for 2.5 s before it forms a cluster, so the brief token has expired by then.
     start_secured(&mut first, &name, secured.setting(0));
@@ -176,7 +180,8 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     start(&mut second, &name, &["--set", "security.dir=off"]);
     is_refused(&mut second, "one node requires TLS", 1);
 
-    let (third, data) = (Node::new(), scratch());
+    let third = Node::new();
+    let data = scratch();
     let serve = Serve::new(BINARY).data(data.path());
     let serve = serve.args(["--join", &name, "--listen-peers", &third.name()]);
     let _third = serve
@@ -188,7 +193,8 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn certificates_renew_themselves() {
-    let (keys, (mut nodes, join)) = (scratch(), nodes(2));
+    let keys = scratch();
+    let (mut nodes, join) = nodes(2);
     let secured = Secured::init(BINARY, keys.path());
     for (index, node) in nodes.iter_mut().enumerate() {
         let (key, value) = secured.setting(index);
@@ -279,7 +285,8 @@ fn stop_in_turn(node: &mut Node) {
 
 #[test]
 fn a_running_cluster_turns_security_on_under_a_producer() {
-    let (keys, (mut nodes, join, brokers)) = (scratch(), cluster(3));
+    let keys = scratch();
+    let (mut nodes, join, brokers) = cluster(3);
     until(&brokers, &CREATE);
     let is_done = AtomicBool::new(false);
     let (written, secure) = std::thread::scope(|scope| {

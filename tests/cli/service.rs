@@ -27,7 +27,8 @@ fn told_until(socket: &UnixDatagram, last: &str) -> Vec<String> {
 
 #[test]
 fn systemd_is_told_when_clients_are_served() {
-    let (dir, address) = (scratch(), free_address());
+    let dir = scratch();
+    let address = free_address();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket
@@ -65,7 +66,8 @@ fn init_by_root(dir: &Path) -> std::process::Output {
 #[test]
 fn root_makes_the_authority_for_the_owner_of_the_directory() {
     let top = scratch();
-    let (dir, secret) = (top.path().join("etc"), top.path().join("secret"));
+    let dir = top.path().join("etc");
+    let secret = top.path().join("secret");
     fs::create_dir(&dir).unwrap();
     if chown(&dir, Some(SERVICE_USER), Some(SERVICE_USER)).is_err() {
         return say_skipped("security init for another user", "needs root");

@@ -75,7 +75,8 @@ fn check(path: &Path, text: &str, arguments: &[&str], variables: &[(String, Stri
 
 /// A broker with these settings, but on ports and in a folder of its own.
 fn start(arguments: &[&str], variables: &[(String, String)]) {
-    let (dir, address) = (scratch(), free_address());
+    let dir = scratch();
+    let address = free_address();
     let started = Serve::new(BINARY)
         .kafka(&address)
         .args(["--advertise-kafka", &address])
@@ -115,7 +116,9 @@ fn compose_files_start_or_say_why_not() {
 
 #[test]
 fn clients_are_told_the_address_of_their_listener() {
-    let (dir, inside, outside) = (scratch(), free_address(), free_address());
+    let dir = scratch();
+    let inside = free_address();
+    let outside = free_address();
     let listen = format!("INSIDE://{inside},OUTSIDE://{outside}");
     let told = format!(
         "OUTSIDE://localhost:{}",
@@ -180,7 +183,8 @@ fn kafkas_own_data_is_left_alone() {
 #[test]
 fn a_producer_says_why_nothing_is_written() {
     let dir = scratch();
-    let (address, nobody) = (free_address(), free_address());
+    let address = free_address();
+    let nobody = free_address();
     let mut broker = serve(dir.path(), &address, &["--advertise-kafka", &nobody]);
     let mut producer = Command::new(BINARY)
         .args(["produce", "greetings", "-b", &address])

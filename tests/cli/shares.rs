@@ -135,7 +135,8 @@ fn records_of_every_partition_are_shared_once() {
             if index == 0 {
                 begin_early(&client, leader, "g").await;
             }
-            let (soon, now) = (Duration::from_secs(30), Duration::ZERO);
+            let soon = Duration::from_secs(30);
+            let now = Duration::ZERO;
             let (given, _) = fetch(&client, leader, place, ("g", "m", 0), soon).await;
             assert_eq!(given, [(0, 0)], "partition {index}");
             let (given, accepted) = fetch(&client, leader, place, ("g", "m", 1), now).await;
@@ -166,7 +167,8 @@ fn a_group_starts_by_a_setting_that_the_leader_has_not_applied_yet() {
         let metadata = client.metadata(TopicFilter::Named(&["orders"]));
         let topic = &metadata.await.unwrap().topics["orders"];
         for round in 0..9 {
-            let (group, index) = (format!("g{round}"), round % 3);
+            let group = format!("g{round}");
+            let index = round % 3;
             let leader = topic.partitions[&PartitionIndex(index)].replicas[0];
             let id = |node: &Node| NodeId(i32::try_from(node.identity().1).unwrap());
             let late = nodes.iter().find(|node| id(node) == leader).unwrap();
@@ -203,7 +205,8 @@ async fn reject_first(client: &Client, index: i32, gone: Option<NodeId>) {
             }
         }
     };
-    let (soon, now) = (Duration::from_secs(30), Duration::ZERO);
+    let soon = Duration::from_secs(30);
+    let now = Duration::ZERO;
     let (given, _) = fetch(client, leader, place, ("g", "m", 0), soon).await;
     assert_eq!(given, [(0, 0)], "partition {index}");
     let rejected = fetch_with(client, leader, place, ("g", "m", 1), (REJECT, now));

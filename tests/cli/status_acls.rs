@@ -27,7 +27,8 @@ struct Secured {
 
 impl Secured {
     fn start() -> Self {
-        let (dir, port) = (scratch(), corelog_faults::free_ports());
+        let dir = scratch();
+        let port = corelog_faults::free_ports();
         let file = dir.path().join("password");
         fs::write(&file, PASSWORD).unwrap();
         let admin = format!("sasl.admin_password_file={}", file.display());
@@ -182,7 +183,8 @@ fn with_records() -> Secured {
     ] {
         node.until("admin", command, |(code, ..)| *code == 0);
     }
-    let (login, mut produce) = (login("admin"), vec!["produce", "open"]);
+    let login = login("admin");
+    let mut produce = vec!["produce", "open"];
     produce.extend(login.iter().flat_map(|x| ["-X", x]));
     let numbers: Vec<String> = (0..2000).map(|n| n.to_string()).collect();
     let written = run(&node.address, &produce, &(numbers.concat() + "\nNeedle\n"));
@@ -192,7 +194,8 @@ fn with_records() -> Secured {
 
 #[test]
 fn each_read_of_records_is_checked_but_few_are_audited() {
-    let (node, started) = (with_records(), Instant::now());
+    let node = with_records();
+    let started = Instant::now();
     let queries = ["text=needle", "record=1", "offset=1"];
     for query in queries.repeat(4) {
         let body = node.check_page("viewer", &format!("/api/records?topic=open&{query}"), 200);
@@ -216,7 +219,8 @@ fn each_read_of_records_is_checked_but_few_are_audited() {
 
 #[test]
 fn a_search_uses_the_fetch_quota_even_if_it_finds_nothing() {
-    let (node, path) = (with_records(), "/api/records?topic=open&text=nothing");
+    let node = with_records();
+    let path = "/api/records?topic=open&text=nothing";
     node.until("admin", "quota set viewer --fetch 1", |(code, ..)| {
         *code == 0
     });

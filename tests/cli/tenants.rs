@@ -9,7 +9,8 @@ use super::*;
 
 #[test]
 fn health_warns_of_an_audit_log_that_cannot_be_written() {
-    let (dir, address) = (scratch(), free_address());
+    let dir = scratch();
+    let address = free_address();
     let folder = dir.path().join("logs");
     fs::create_dir(&folder).unwrap();
     let setting = format!("audit.file={}/audit.log", folder.display());
@@ -30,7 +31,9 @@ fn health_warns_of_an_audit_log_that_cannot_be_written() {
 
 #[test]
 fn each_refused_connection_is_counted_and_few_are_logged() {
-    let (dir, address, http) = (scratch(), free_address(), free_address());
+    let dir = scratch();
+    let address = free_address();
+    let http = free_address();
     let path = dir.path().join("stderr");
     let log = fs::File::create(&path).unwrap();
     let setting = "broker.max.connections.per.ip.overrides=localhost:0";

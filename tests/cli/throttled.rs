@@ -178,7 +178,8 @@ impl Drop for Drain {
 #[test]
 fn a_drain_whose_target_dies_says_so_and_is_taken_back() {
     let mut four = Four::start(1_000);
-    let (source, target) = (four.source, four.target);
+    let source = four.source;
+    let target = four.target;
     let drain = Drain::start(&four);
     let cancel = format!("cancel with `corelog cluster undrain {source}`");
     let line = drain.says(&format!(" MiB to copy; {cancel}"));
@@ -240,7 +241,8 @@ fn an_asked_move_is_cancelled_while_its_target_is_dead() {
 #[test]
 fn a_move_ends_although_its_source_stays_dead() {
     let mut four = Four::start(100_000);
-    let (source, target) = (four.source, four.target);
+    let source = four.source;
+    let target = four.target;
     let drain = Drain::start(&four);
     let line = drain.says("iB/s, done in ");
     let left = format!("node {source}: 1 of 1 partition left, ");

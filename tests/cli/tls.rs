@@ -131,7 +131,8 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
 
 #[test]
 fn wrong_client_certificates_are_refused_and_probes_need_none() {
-    let (authority, keys) = (TestAuthority::new("root"), scratch());
+    let authority = TestAuthority::new("root");
+    let keys = scratch();
     let path = keys.path().join("broker.pem");
     fs::write(&path, authority.issue("broker", &["127.0.0.1"]).pem()).unwrap();
     let node = start(&[
@@ -175,11 +176,10 @@ fn wrong_client_certificates_are_refused_and_probes_need_none() {
 
 #[test]
 fn a_renewed_certificate_is_served_and_open_connections_stay() {
-    let (authority, keys) = (TestAuthority::new("root"), scratch());
-    let (path, soon) = (
-        keys.path().join("broker.pem"),
-        TimestampMs(corelog_tls::now().0 + 86_400_000),
-    );
+    let authority = TestAuthority::new("root");
+    let keys = scratch();
+    let path = keys.path().join("broker.pem");
+    let soon = TimestampMs(corelog_tls::now().0 + 86_400_000);
     fs::write(
         &path,
         authority.issue_until("old", &["127.0.0.1"], soon).pem(),
@@ -239,7 +239,8 @@ fn a_node_s_own_certificate_needs_no_setting_and_follows_its_renewal() {
         stream.conn.complete_io(&mut stream.sock).ok()?;
         Some(stream.conn.peer_certificates()?[0].clone())
     };
-    let (deadline, mut seen) = (Instant::now() + super::until::WAIT_MAX, Vec::new());
+    let deadline = Instant::now() + super::until::WAIT_MAX;
+    let mut seen = Vec::new();
     while seen.len() < 2 {
         assert!(
             Instant::now() < deadline,
@@ -259,7 +260,8 @@ fn a_node_s_own_certificate_needs_no_setting_and_follows_its_renewal() {
 fn a_store_that_cannot_be_read_stops_the_start_and_the_check() {
     let data = scratch();
     let store = format!("ssl.keystore.location={}", fixture("keytool.jks"));
-    let (data, listen) = (data.path().to_str().unwrap(), free_address());
+    let data = data.path().to_str().unwrap();
+    let listen = free_address();
     let settings = [
         "--data",
         data,

@@ -45,7 +45,8 @@ fn check_new_clients(site: &Site) {
 
 #[test]
 fn old_and_new_clients_are_served_until_anonymous_loses_its_acls() {
-    let (site, secure) = (Site::new(), free_address());
+    let site = Site::new();
+    let secure = free_address();
     site.secure();
     site.put("old", "");
     site.put("only-tls", "ssl.ca.location=security/authority.pem");

@@ -8,7 +8,8 @@ use super::*;
 
 #[test]
 fn a_broker_serves_although_nobody_hears_it() {
-    let (dir, address) = (scratch(), free_address());
+    let dir = scratch();
+    let address = free_address();
     let mut process = Serve::new(BINARY)
         .kafka(&address)
         // The start says that this has no effect.

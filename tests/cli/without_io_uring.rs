@@ -26,7 +26,8 @@ fn log(dir: &Path) -> String {
 
 #[test]
 fn it_starts_says_why_and_loses_nothing_to_kills() {
-    let (dir, address) = (scratch(), free_address());
+    let dir = scratch();
+    let address = free_address();
     let start = |error| broker(dir.path(), error).kafka(&address).cores(2).start();
     let mut process = start("EPERM");
     assert_eq!(run(&address, &["topic", "create", "t"], "").0, 0);

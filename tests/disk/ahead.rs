@@ -30,7 +30,9 @@ fn end(count: u64) -> i64 {
 
 /// Reads all in steps of at most `bytes_max`; the tail, which is in memory, comes with the last.
 async fn read_through(log: &Log, upto: i64, bytes_max: usize) -> (Vec<u8>, usize) {
-    let (mut next, mut bytes, mut steps) = (Offset(0), Vec::new(), 0);
+    let mut next = Offset(0);
+    let mut bytes = Vec::new();
+    let mut steps = 0;
     while next < Offset(upto) {
         let read = log.read(GROUP, next, Offset(upto), bytes_max as u32, true);
         let parts = match read.unwrap() {
@@ -39,7 +41,8 @@ async fn read_through(log: &Log, upto: i64, bytes_max: usize) -> (Vec<u8>, usize
         };
         let found = parts.concat();
         let batches = corelog_record::batches(&found).map(Result::unwrap);
-        let (mut count, mut last) = (0, next);
+        let mut count = 0;
+        let mut last = next;
         for (header, _) in batches {
             (count, last) = (count + 1, header.next_offset());
         }
@@ -128,7 +131,8 @@ fn two_who_read_the_same_wait_for_the_same_bytes() {
         let log = settled(&rt, &path, 2700, 1500).await;
         let written = all(2700, 1500);
         let mut readers = [0, 1].map(|_| {
-            let (log, sent) = (log.clone(), oneshot());
+            let log = log.clone();
+            let sent = oneshot();
             rt.spawn(async move {
                 let (bytes, _) = read_through(&log, end(2700), MIB).await;
                 let _ = sent.0.send(bytes);

@@ -67,7 +67,8 @@ async fn reopen(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
 async fn write(rt: &Runtime, path: &Path) -> PathBuf {
     open(rt, path, true).await.close().await.unwrap();
     let log = reopen(rt, path, 0).await;
-    let (topic, partition) = (crate::TOPIC, crate::PARTITION);
+    let topic = crate::TOPIC;
+    let partition = crate::PARTITION;
     log.create_group(GROUP, topic, partition, config()).unwrap();
     write_from(&log, 1, 200).await;
     log.settle_all(GROUP).await.unwrap();

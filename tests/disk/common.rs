@@ -31,7 +31,8 @@ pub(crate) fn in_folder<F: Future<Output = ()> + 'static>(
         vec![plan],
         Default::default(),
         move |rt| {
-            let (body, sender) = (body(rt, path.clone()), sender.clone());
+            let body = body(rt, path.clone());
+            let sender = sender.clone();
             async move {
                 body.await;
                 sender.send(()).unwrap();

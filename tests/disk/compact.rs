@@ -78,9 +78,10 @@ pub(crate) async fn open_with(rt: &Runtime, options: Options, is_first: bool) ->
     let log = Log::open(rt.clone(), options, share, Box::new(NoCheckpoints))
         .await
         .unwrap();
-    match is_first {
-        true => log.create_group(GROUP, TOPIC, PARTITION, config()).unwrap(),
-        false => log.configure(GROUP, config()),
+    if is_first {
+        log.create_group(GROUP, TOPIC, PARTITION, config()).unwrap()
+    } else {
+        log.configure(GROUP, config())
     }
     log
 }
@@ -144,7 +145,8 @@ async fn read(log: &Log, from: Offset, upto: Offset) -> Vec<Bytes> {
 
 /// Every record, by its offset.
 pub(crate) async fn read_all(log: &Log) -> BTreeMap<i64, Vec<u8>> {
-    let (mut from, end) = (Offset(0), Offset(ENTRIES as i64 * RECORDS));
+    let mut from = Offset(0);
+    let end = Offset(ENTRIES as i64 * RECORDS);
     let mut found = BTreeMap::new();
     while from < end {
         let bytes = read(log, from, end).await.concat();

@@ -49,9 +49,10 @@ fn a_lost_frame_costs_what_was_in_it() {
             let mut lost = Vec::new();
             for (at, bytes, _) in &frames {
                 let mut changed = written.clone();
-                let old = match stale {
-                    true => written[..*bytes].to_vec(),
-                    false => vec![0; *bytes],
+                let old = if stale {
+                    written[..*bytes].to_vec()
+                } else {
+                    vec![0; *bytes]
                 };
                 changed[*at..*at + *bytes].copy_from_slice(&old);
                 if changed != written {
@@ -89,7 +90,8 @@ fn a_lost_frame_is_missed_if_only_a_record_follows() {
         log.close().await.unwrap();
         drop(log);
         // From the frame with the last entry of that group up to the seals behind it.
-        let (from, (at, bytes, _)) = (before[before.len() - 3].0, before[before.len() - 1]);
+        let from = before[before.len() - 3].0;
+        let (at, bytes, _) = before[before.len() - 1];
         let mut changed = fs::read(&journal).unwrap();
         changed[from..at + bytes].fill(0);
         fs::write(&journal, changed).unwrap();

@@ -222,7 +222,8 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             let path = path.join(format!("{is_whole} {has_map}"));
             let log = log(&rt, &path).await;
             let folder = segments(&path)[0].1.parent().unwrap().to_path_buf();
-            let (old, kept) = (folder.with_extension("old"), folder.with_extension("kept"));
+            let old = folder.with_extension("old");
+            let kept = folder.with_extension("kept");
             log.commit(GROUP, LogIndex(ENTRIES));
             log.set_lost_state(GROUP, true);
             let start = LogStart::default();
@@ -329,7 +330,8 @@ fn nothing_is_added_to_a_damaged_chunk() {
         write_from(&log, 31, 30).await;
         log.close().await.unwrap();
         let log = open(&rt, &path, false).await;
-        let (from, end) = (30 * RECORDS, 60 * RECORDS);
+        let from = 30 * RECORDS;
+        let end = 60 * RECORDS;
         assert!(!crate::read_all(&log, from, end).await.is_empty());
         log.close().await.unwrap();
     });
@@ -363,7 +365,8 @@ fn a_segment_that_is_gone_is_not_whole() {
     in_folder(|rt, path| async move {
         log(&rt, &path).await.close().await.unwrap();
         let found = segments(&path);
-        let (lost, next) = (found[1].0, found[2].0);
+        let lost = found[1].0;
+        let next = found[2].0;
         fs::remove_file(found[1].1.with_extension("map")).unwrap();
         let log = open(&rt, &path, false).await;
         let error = log.holes(GROUP, lost..END).await.unwrap_err();

@@ -131,7 +131,8 @@ fn a_start_names_what_is_gone_of_segments() {
     in_folder(|rt, path| async move {
         written(&rt, &path).await.close().await.unwrap();
         let found = segments(&path);
-        let (third, fourth) = (found[2].0, found[3].0);
+        let third = found[2].0;
+        let fourth = found[3].0;
         for (_, file) in &found[..2] {
             fs::remove_file(file.with_extension("map")).unwrap();
             fs::remove_file(file).unwrap();
@@ -203,7 +204,8 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
             let path = path.join(lost.concat());
             written(&rt, &path).await.close().await.unwrap();
             let found = segments(&path);
-            let (gap, file) = (found[2].0..found[3].0, &found[2].1);
+            let gap = found[2].0..found[3].0;
+            let file = &found[2].1;
             for ending in lost {
                 fs::remove_file(file.with_extension(ending)).unwrap();
             }
@@ -211,7 +213,8 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
                 let log = start(&rt, &path).await;
                 assert_eq!(missed(&log, gap.start).await, std::slice::from_ref(&gap));
                 // All ends are known, so a sound log would ask for a new start index now.
-                let (now, end) = (TimestampMs(i64::MAX / 2), Offset(i64::MAX));
+                let now = TimestampMs(i64::MAX / 2);
+                let end = Offset(i64::MAX);
                 assert_eq!(log.compact(GROUP, now, end), None);
                 let listed = log.segments_to_copy(GROUP).await;
                 assert_eq!(listed.unwrap_err().range, Some(gap.clone()));

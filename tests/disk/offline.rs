@@ -21,9 +21,10 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut all = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => all.extend(files(&path)),
-            false => all.push((path.clone(), fs::read(path).unwrap())),
+        if path.is_dir() {
+            all.extend(files(&path))
+        } else {
+            all.push((path.clone(), fs::read(path).unwrap()))
         }
     }
     all.sort();

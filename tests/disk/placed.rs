@@ -171,7 +171,8 @@ fn what_map_and_journal_had_is_in_the_file_when_they_are_given_up() {
         };
         log.give_up_batches(GROUP, checkpoint).await.unwrap();
         log.close().await.unwrap();
-        let (found, sound) = (fs::read(file).unwrap(), data(1..=LAST));
+        let found = fs::read(file).unwrap();
+        let sound = data(1..=LAST);
         for end in [data(1..=1).len(), data(1..=SMALL).len()] {
             assert_eq!(found[end - 16..end], sound[end - 16..end]);
         }

@@ -111,7 +111,8 @@ fn damage_in_a_segment_that_went_meanwhile_counts_for_nothing() {
         log.close().await.unwrap();
         drop(log);
         let found = segments(&path);
-        let (first, second) = (&found[0].1, found[1].0);
+        let first = &found[0].1;
+        let second = found[1].0;
         let bytes = fs::metadata(first).unwrap().len() as usize;
         flip(first, &[bytes / 4 * 3]);
         let log = open_at(&rt, &path, 4 << 20).await;

@@ -74,9 +74,10 @@ impl Cluster {
 
     /// The address of a node, by its number from 1.
     pub(crate) fn host(run: &Run, number: u8) -> String {
-        match run.has_networks {
-            true => Network::host(number),
-            false => format!("127.0.0.{}", 1 + number),
+        if run.has_networks {
+            Network::host(number)
+        } else {
+            format!("127.0.0.{}", 1 + number)
         }
     }
 

@@ -76,11 +76,13 @@ impl Findings {
     pub(crate) fn apply(&mut self, event: &Event) {
         self.now.0 += 1;
         self.anomalies = None;
-        let (process, view) = (event.process, VIEW);
+        let process = event.process;
+        let view = VIEW;
         let (open, action, ok) = match (&event.op, event.kind) {
             (Op::Send(place), _) => self.send(event, place),
             (Op::Poll { partition, records }, Kind::Ok) => {
-                let (key, records) = (key(*partition), self.poll(process, *partition, records));
+                let key = key(*partition);
+                let records = self.poll(process, *partition, records);
                 (None, Action::Poll { key, view }, Outcome::Read { records })
             }
             (&Op::Assign { partition, offset }, Kind::Ok) => {
@@ -92,7 +94,8 @@ impl Findings {
                     Kind::Invoke => self.wholes.insert((process, partition), Vec::new()),
                     _ => self.wholes.remove(&(process, partition)),
                 };
-                let (key, records) = (key(partition), records.unwrap_or_default());
+                let key = key(partition);
+                let records = records.unwrap_or_default();
                 let open = Some(Open::Whole { process, partition });
                 (
                     open,

@@ -60,7 +60,8 @@ fn frame(path: &Path, position: usize, bytes: &[u8]) -> Option<Frame> {
     };
     let u64_at = |at: usize| Some(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
     bytes.starts_with(MAGIC).then_some(())?;
-    let (mut at, mut records) = (HEADER, 0);
+    let mut at = HEADER;
+    let mut records = 0;
     for _ in 0..u32_at(76)? {
         if *bytes.get(at + 52)? == BATCH {
             let span = u64_at(at + 40)?.checked_sub(u64_at(at + 32)?)?;

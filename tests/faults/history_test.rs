@@ -278,7 +278,8 @@ fn a_history_that_was_written_is_checked_from_its_file() {
         history.add(process, kind, op);
     }
     let (found, counts) = history.findings();
-    let (found, before) = (found.clone(), counts);
+    let found = found.clone();
+    let before = counts;
     let (again, counts) = History::check(&path).unwrap();
     assert_eq!((again.names(), counts), (found.names(), before));
     assert_eq!(again.count(Name::LostWrite), 1);

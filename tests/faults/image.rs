@@ -219,7 +219,8 @@ impl Image {
         served.ends.insert(partition, end);
         // What is refused is refused again at once: there is no point in trying long.
         let client = self.bench.client(Duration::from_millis(30)).await?;
-        let (mut at, mut unnamed) = (0, 0);
+        let mut at = 0;
+        let mut unnamed = 0;
         while at < end {
             let mut consumer = self.bench.consumer(&client, &[(partition, at)]).await?;
             let error = loop {

@@ -206,10 +206,12 @@ impl Bench {
         for partition in 0..self.partitions {
             writer.send_to(partition).await;
         }
-        let (taken, all) = (writer.finish().await, self.partitions.unsigned_abs());
-        match taken == all {
-            true => Ok(()),
-            false => Err(format!("{taken} of {all} partitions take a record")),
+        let taken = writer.finish().await;
+        let all = self.partitions.unsigned_abs();
+        if taken == all {
+            Ok(())
+        } else {
+            Err(format!("{taken} of {all} partitions take a record"))
         }
     }
 
@@ -260,7 +262,8 @@ impl Bench {
     ) -> Result<Consumer, Error> {
         let consumer = self.consumer(client, positions).await?;
         for (partition, offset) in positions {
-            let (partition, offset) = (*partition, *offset);
+            let partition = *partition;
+            let offset = *offset;
             let op = Op::Assign { partition, offset };
             self.history().add(process, Kind::Ok, op);
         }

@@ -90,7 +90,8 @@ impl Network {
     /// If `nft` refuses.
     pub(crate) fn cut(&self, cuts: &[Cut]) -> Result<(), String> {
         cuts.iter().try_for_each(|cut| {
-            let (name, host) = (Self::name(cut.to), Self::host(cut.from));
+            let name = Self::name(cut.to);
+            let host = Self::host(cut.from);
             run(&format!(
                 "ip netns exec {name} nft add element ip cut from {{ {host} }}"
             ))

@@ -254,7 +254,8 @@ impl fmt::Display for Outcome {
             write!(f, " {name} {value}")?;
         }
         if !self.recoveries.is_empty() {
-            let (p50, p99) = (self.percentile(50), self.percentile(99));
+            let p50 = self.percentile(50);
+            let p99 = self.percentile(99);
             write!(f, " recovery p50 {p50} ms p99 {p99} ms")?;
         }
         let verdict = if self.is_clean() { "PASSED" } else { "FAILED" };

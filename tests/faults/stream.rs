@@ -35,7 +35,8 @@ pub(crate) async fn add_stream(
     let client = bench.client(Duration::from_secs(30)).await;
     let client = client.map_err(|e| format!("start the stream: {e}"))?;
     let mut writer = Writer::new(bench.clone(), &client, Style::Idempotent, 0);
-    let (before, partitions) = (bulk_bytes(brokers).await, bench.partitions);
+    let before = bulk_bytes(brokers).await;
+    let partitions = bench.partitions;
     for number in 0..FIRST_RECORDS {
         writer.send_streamed(number % partitions).await;
         if number % partitions == 0 {

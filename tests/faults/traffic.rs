@@ -42,7 +42,8 @@ impl Traffic {
             ..Options::default()
         };
         let client = Client::connect(brokers, options).await;
-        let (client, batch) = (client.map_err(|e| e.to_string())?, self.batch()?);
+        let client = client.map_err(|e| e.to_string())?;
+        let batch = self.batch()?;
         for partition in partitions {
             for _ in 0..self.in_flight {
                 tasks.spawn(self.write(client.clone(), *partition, batch.clone()));
@@ -54,7 +55,8 @@ impl Traffic {
     fn batch(self) -> Result<Bytes, String> {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         let now = TimestampMs(i64::try_from(now.as_millis()).unwrap_or(0));
-        let (mut builder, value) = (BatchBuilder::new(self.codec), vec![b'.'; self.value_bytes]);
+        let mut builder = BatchBuilder::new(self.codec);
+        let value = vec![b'.'; self.value_bytes];
         for _ in 0..self.records {
             let pushed = builder.push(now, None, Some(&value), &[]);
             pushed.map_err(|e| e.to_string())?;

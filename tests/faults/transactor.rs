@@ -104,9 +104,10 @@ impl Way {
 }
 
 fn good(code: ErrorCode) -> Result<(), Refused> {
-    match code.is_none() {
-        true => Ok(()),
-        false => Err(Some(code)),
+    if code.is_none() {
+        Ok(())
+    } else {
+        Err(Some(code))
     }
 }
 

@@ -66,7 +66,8 @@ impl Fuzz {
         let make = |random: &mut Random| match fixed.next() {
             Some(seed) => seed.bytes.clone(),
             None => {
-                let (one, other) = (pick(random, seeds), pick(random, seeds));
+                let one = pick(random, seeds);
+                let other = pick(random, seeds);
                 mutate(random, one, other)
             }
         };
@@ -96,7 +97,9 @@ impl Fuzz {
             seen.inputs += 1;
         }
         if let Limit::Mutations(_) = self.limit {
-            let (inputs, excess, took) = (seen.inputs, seen.excess_bytes, start.elapsed());
+            let inputs = seen.inputs;
+            let excess = seen.excess_bytes;
+            let took = start.elapsed();
             eprintln!("{name}: {inputs} inputs, 4 x input + {excess} bytes at most, {took:.1?}");
         }
         seen.inputs

@@ -19,6 +19,8 @@ pub fn time<T>(name: &str, mut code: impl FnMut() -> T) {
     }
     let mut times = [(); ROUNDS].map(|()| round(calls) / calls);
     times.sort();
-    let (least, median, most) = (times[0], times[ROUNDS / 2], times[ROUNDS - 1]);
+    let least = times[0];
+    let median = times[ROUNDS / 2];
+    let most = times[ROUNDS - 1];
     println!("{name}: {median:.1?} ({least:.1?} to {most:.1?})");
 }

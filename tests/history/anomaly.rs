@@ -61,7 +61,8 @@ pub struct Anomaly {
 
 impl std::fmt::Display for Anomaly {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (kind, key) = (self.kind.name(), self.key.0);
+        let kind = self.kind.name();
+        let key = self.key.0;
         write!(f, "{kind} in partition {key}: {}", self.details)
     }
 }

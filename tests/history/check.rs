@@ -22,7 +22,9 @@ pub fn check(history: &History) -> Vec<Anomaly> {
     for (key, facts) in &mut checker.keys {
         facts.is_compacted = history.compacts(*key);
         if facts.last(View::All).is_none() && !facts.sent.is_empty() {
-            let (kind, key, details) = (Kind::NoFinalRead, *key, String::new());
+            let kind = Kind::NoFinalRead;
+            let key = *key;
+            let details = String::new();
             found.push(Anomaly { kind, key, details });
         }
     }
@@ -171,7 +173,8 @@ impl Facts {
                 batches.sort_by_key(|batch| batch.first);
             }
             for pair in batches.windows(2) {
-                let (one, two) = (pair[0], pair[1]);
+                let one = pair[0];
+                let two = pair[1];
                 let is_after = is_ordered || two.invoked >= one.completed;
                 let same_life = self.life(one.completed) == self.life(two.completed);
                 if is_after && same_life && two.base <= one.last {
@@ -233,7 +236,8 @@ impl<'a> Promised<'a> {
     }
 
     fn check_losses(&self, whole: &Whole, report: &mut impl FnMut(Kind, String)) {
-        let (facts, highest) = (self.facts, whole.highest());
+        let facts = self.facts;
+        let highest = whole.highest();
         let survivors = self.survivors(whole);
         let mut lose = |value: Value, kind, details| {
             let is_torn = self.view == View::Committed && self.fates.was_seen(facts.within(value));
@@ -250,9 +254,10 @@ impl<'a> Promised<'a> {
             {
                 continue;
             }
-            let kind = match *offset < highest {
-                true => Kind::LostWrite,
-                false => Kind::Unseen,
+            let kind = if *offset < highest {
+                Kind::LostWrite
+            } else {
+                Kind::Unseen
             };
             lose(
                 *value,

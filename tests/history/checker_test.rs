@@ -337,9 +337,10 @@ fn an_idempotent_process_writes_in_order() {
 #[test]
 fn after_a_doubt_a_batch_may_have_been_written_before() {
     let script = |doubts: bool, read| {
-        let script = match doubts {
-            true => Script::default().op(0, Action::Doubt { key: KEY }, Outcome::Done),
-            false => Script::default(),
+        let script = if doubts {
+            Script::default().op(0, Action::Doubt { key: KEY }, Outcome::Done)
+        } else {
+            Script::default()
         };
         script
             .sent(1, &[10], 3)

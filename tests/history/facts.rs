@@ -148,7 +148,8 @@ impl Facts {
         match &operation.action {
             Action::Send { values, within, .. } => self.add_send(operation, values, *within),
             Action::Seek { offset, .. } => {
-                let (offset, life) = (*offset, self.losses.len());
+                let offset = *offset;
+                let life = self.losses.len();
                 self.positions
                     .insert(process, Position::Sought { offset, life });
             }

@@ -47,7 +47,8 @@ impl Fates {
     /// A record outside of transactions counts at once. A commit is also known from the first read of one of its records.
     pub(crate) fn of(&self, within: Option<Transaction>) -> Fate {
         let Some(transaction) = within else {
-            let (invoked, known) = (Monotonic(0), Monotonic(0));
+            let invoked = Monotonic(0);
+            let known = Monotonic(0);
             return Fate::Committed { invoked, known };
         };
         let told = *self.told.get(&transaction).unwrap_or(&Fate::Aborted);

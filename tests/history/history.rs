@@ -24,9 +24,10 @@ impl Value {
     /// The key of its record: of those with the same one, compaction keeps the last. Every third record has
     /// a key of its own.
     pub fn record_key(self) -> u64 {
-        match self.shares_its_key() {
-            true => self.0 % RECORD_KEYS,
-            false => RECORD_KEYS + self.0,
+        if self.shares_its_key() {
+            self.0 % RECORD_KEYS
+        } else {
+            RECORD_KEYS + self.0
         }
     }
 
@@ -238,7 +239,8 @@ fn read(f: &mut fmt::Formatter<'_>, name: &str, key: Key, view: View) -> fmt::Re
 
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (process, invoked) = (self.process.0, self.invoked.0);
+        let process = self.process.0;
+        let invoked = self.invoked.0;
         write!(f, r#"{{"process":{process},"invoked":{invoked},"#)?;
         match &self.action {
             Action::Send {

@@ -70,9 +70,10 @@ async fn run(arguments: Arguments) -> Result<Report, String> {
         port: arguments.port,
         seed: arguments.seed,
         tls: arguments.tls,
-        size: match arguments.short {
-            true => Size::Short,
-            false => Size::Long,
+        size: if arguments.short {
+            Size::Short
+        } else {
+            Size::Long
         },
     };
     let report = arguments.name.run(&plan).await?;

@@ -46,7 +46,8 @@ impl Process {
     pub(crate) fn turns(self) -> Result<(Duration, Duration), String> {
         let path = format!("/proc/{}/task", self.0);
         let threads = fs::read_dir(&path).map_err(|e| format!("{path}: {e}"))?;
-        let (mut ran, mut waited) = (0, 0);
+        let mut ran = 0;
+        let mut waited = 0;
         for thread in threads.flatten() {
             // A thread that ends meanwhile is left out.
             let line = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();

@@ -120,7 +120,8 @@ impl Stage {
     /// # Errors
     /// If one of them does not answer in time, or not with 200.
     pub async fn ask_http(&self) -> Result<(String, Duration), String> {
-        let (mut slowest, mut text) = (Duration::ZERO, String::new());
+        let mut slowest = Duration::ZERO;
+        let mut text = String::new();
         for path in ["/live", "/ready", "/metrics"] {
             let began = Instant::now();
             let (status, body) = get(self.http_port(), path, HTTP_WAIT).await?;
@@ -172,9 +173,10 @@ impl Stage {
     /// this take most of the CPUs, everything may last longer by as much.
     pub(crate) fn judge(&mut self, wait_max: Duration) -> Latency {
         let (ran, waited) = self.process().turns().unwrap_or_default();
-        let wait_max = match waited > ran {
-            true => wait_max.mul_f64(1.0 + waited.as_secs_f64() / ran.as_secs_f64().max(0.001)),
-            false => wait_max,
+        let wait_max = if waited > ran {
+            wait_max.mul_f64(1.0 + waited.as_secs_f64() / ran.as_secs_f64().max(0.001))
+        } else {
+            wait_max
         };
         let seen = self.healthy.take();
         let report = &mut self.report;
@@ -186,7 +188,8 @@ impl Stage {
             ("metadata", &seen.metadata),
         ];
         for (name, waits) in kinds {
-            let (p99, max) = (waits.per_mille(990), waits.per_mille(1000));
+            let p99 = waits.per_mille(990);
+            let max = waits.per_mille(1000);
             let figure = format!("p99 {p99:.1?} max {max:.1?} of {}", waits.count());
             report.figure(name, figure);
             report.require(max <= wait_max, format_args!("{name} took {max:?}"));
@@ -194,7 +197,8 @@ impl Stage {
             let is_seen = waits.count() > 0 || name == "metadata";
             report.require(is_seen, format_args!("no {name} at all"));
         }
-        let (failed, error) = (seen.failed, seen.error.clone().unwrap_or_default());
+        let failed = seen.failed;
+        let error = seen.error.clone().unwrap_or_default();
         report.require(
             failed == 0,
             format_args!("{failed} requests failed: {error}"),
@@ -226,9 +230,10 @@ impl Stage {
     pub(crate) async fn kill(self) -> Result<(), String> {
         self.healthy.stop().await?;
         self.broker.kill();
-        match self.report.is_clean() {
-            true => Ok(()),
-            false => Err(self.report.to_string()),
+        if self.report.is_clean() {
+            Ok(())
+        } else {
+            Err(self.report.to_string())
         }
     }
 

@@ -24,9 +24,11 @@ pub(crate) fn connector(port: u16) -> Option<Connector> {
 
 /// Makes a certificate if the plan has TLS. Gives the settings for the broker.
 pub(crate) fn prepare(plan: &Plan) -> Result<Vec<(&'static str, String)>, String> {
-    let (mut connector, mut settings) = (None, Vec::new());
+    let mut connector = None;
+    let mut settings = Vec::new();
     if plan.tls {
-        let (authority, path) = (TestAuthority::new("hostile"), plan.dir.join("broker.pem"));
+        let authority = TestAuthority::new("hostile");
+        let path = plan.dir.join("broker.pem");
         let file = OpenOptions::new()
             .write(true)
             .create_new(true)

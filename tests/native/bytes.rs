@@ -125,7 +125,8 @@ async fn both_doors_have_the_same_batches() {
     let topic = native.topic(TOPIC).await.unwrap();
     let address = broker.native.clone();
     let over_native = tokio::task::spawn_blocking(move || over_native(&address, topic.id.0));
-    let (over_native, over_kafka) = (over_native.await.unwrap(), over_kafka(&kafka).await);
+    let over_native = over_native.await.unwrap();
+    let over_kafka = over_kafka(&kafka).await;
     assert!(over_native == over_kafka);
     let mut records = 0;
     for batch in corelog_record::batches(&over_native) {

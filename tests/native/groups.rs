@@ -43,10 +43,8 @@ async fn the_next_member_resumes_at_the_commit() {
     sent(consumer.close()).await.unwrap();
     assert_eq!(describe(&broker)["total_lag"], 20);
 
-    let (mut consumer, zero) = (
-        join(member(&client).commit(Commit::Manual)).await,
-        at(TOPIC, 0),
-    );
+    let mut consumer = join(member(&client).commit(Commit::Manual)).await;
+    let zero = at(TOPIC, 0);
     expect(&mut consumer, 10..15).await;
     sent(consumer.commit()).await.unwrap();
     let described = describe(&broker);

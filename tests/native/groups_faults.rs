@@ -66,7 +66,8 @@ async fn a_member_needs_the_acls_of_its_group_and_topics() {
     let secured = Secured::init(BINARY, keys.path());
     let broker = broker_with(5000, |serve| serve.secured(&secured, 0));
     let path = |name: &str| keys.path().join(name).display().to_string();
-    let (settings, password) = (path("client.properties"), path("password"));
+    let settings = path("client.properties");
+    let password = path("password");
     let connect = async |security: Security| {
         let builder = broker.builder().security(security);
         until("a login", async || builder.clone().connect().await.is_ok()).await;

@@ -23,7 +23,8 @@ pub(crate) fn broker() -> Broker {
 
 /// A session lasts for ten heartbeats.
 pub(crate) fn broker_with(heartbeat_ms: u32, change: impl FnOnce(Serve) -> Serve) -> Broker {
-    let (kafka, native) = (free_address(), free_address());
+    let kafka = free_address();
+    let native = free_address();
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut serve = Serve::new(BINARY).kafka(&kafka).native(&native).cores(2);
     for (name, value) in [

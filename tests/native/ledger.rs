@@ -65,13 +65,15 @@ fn judge(records: &[(i64, i64)], count: usize) -> Result<(), String> {
 
 impl Traffic {
     pub(crate) async fn start(client: &Client, partitions: i32) -> Self {
-        let (acknowledged, consumed) = (Ledger::new(partitions), Ledger::new(partitions));
+        let acknowledged = Ledger::new(partitions);
+        let consumed = Ledger::new(partitions);
         // Each record is a batch, so several are under way when a node dies.
         let producer = client.producer(TOPIC).batch_bytes(1);
         let producer = soon("a producer", producer.build()).await.unwrap();
         let is_over = Arc::new(AtomicBool::new(false));
         let writers = (0..partitions).map(PartitionIndex).map(|partition| {
-            let (producer, is_over) = (producer.clone(), Arc::clone(&is_over));
+            let producer = producer.clone();
+            let is_over = Arc::clone(&is_over);
             tokio::spawn(write(producer, partition, acknowledged.clone(), is_over))
         });
         Self {

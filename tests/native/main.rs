@@ -41,7 +41,8 @@ fn free_address() -> String {
 
 impl Broker {
     fn start() -> Self {
-        let (kafka, native) = (free_address(), free_address());
+        let kafka = free_address();
+        let native = free_address();
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         Self {
             process: serve(&dir, &kafka, &native, "2"),

@@ -162,7 +162,8 @@ pub(crate) async fn together(facts: &Value, variant: &str) {
     )
     .await;
     for away in MEMBERS {
-        let (name, other) = (format!("{name} without node {away}"), away % 3 + 1);
+        let name = format!("{name} without node {away}");
+        let other = away % 3 + 1;
         running.remove(&away).unwrap().stop();
         let mut served = expected.clone();
         keep_topics(&mut served, |nodes| {
@@ -234,7 +235,8 @@ async fn check_cluster(name: &str, node: &Node, expected: &Value) {
     let metadata = node.client.metadata(TopicFilter::All).await.unwrap();
     assert_eq!(expected["cluster_id"], json!(metadata.cluster_id), "{name}");
     for id in MEMBERS.map(|id| NodeId(id.into())) {
-        let (key, rack) = (id.to_string(), &metadata.brokers[&id].rack);
+        let key = id.to_string();
+        let rack = &metadata.brokers[&id].rack;
         assert_eq!(expected["racks"][&key], json!(rack), "{name}");
         let made = node.settings_of(id).await;
         assert_eq!(expected["broker_settings"][&key], made, "{name} node {id}");

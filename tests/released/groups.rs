@@ -156,7 +156,8 @@ async fn take(node: &Node, group: &str, topic: &str, count: usize) -> (Vec<i64>,
     while !join(node, group, topic, &mut epoch).await {
         corelog_faults::poll_pause();
     }
-    let (mut acquired, mut session) = (Vec::new(), 0);
+    let mut acquired = Vec::new();
+    let mut session = 0;
     while acquired.len() < count {
         acquired.extend(acquire(node, group, (id, session), Vec::new()).await);
         session += 1;

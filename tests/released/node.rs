@@ -117,7 +117,8 @@ impl Node {
             ErrorCode::COORDINATOR_NOT_AVAILABLE,
             ErrorCode::NOT_COORDINATOR,
         ];
-        let (since, wait) = (Instant::now(), Duration::from_secs(30));
+        let since = Instant::now();
+        let wait = Duration::from_secs(30);
         loop {
             let node = self.find(to).await;
             let asked = self.client.call_node(node, versions.clone(), request, wait);

@@ -191,7 +191,8 @@ fn latest(records: &[ConsumedRecord]) -> Sum {
 
 async fn check_epochs(name: &str, node: &Node, partition: &TopicPartition, expected: &Value) {
     for row in expected.as_array().into_iter().flatten() {
-        let (epoch, end) = (row[0].as_i64().unwrap(), row[1].as_i64().unwrap());
+        let epoch = row[0].as_i64().unwrap();
+        let end = row[1].as_i64().unwrap();
         let asked = OffsetForLeaderPartition {
             partition: partition.partition.0,
             leader_epoch: i32::try_from(epoch).unwrap(),

@@ -31,7 +31,8 @@ struct Clients<'a> {
 
 pub(crate) async fn check(facts: &Value, variant: &str) {
     let unpacked = unpack(facts, &[variant]);
-    let (dir, expected) = (unpacked.path().join(variant), &facts["variants"][variant]);
+    let dir = unpacked.path().join(variant);
+    let expected = &facts["variants"][variant];
     let mut running = MEMBERS.map(|node| start(facts, &dir, node));
     assert!(running.iter_mut().all(Process::is_started));
     let keys = dir.join("security1");
@@ -64,7 +65,8 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
 
 fn start(facts: &Value, dir: &Path, node: u16) -> Process {
     let name = |node: u16| facts["secure"][node.to_string()]["name"].as_str().unwrap();
-    let (own, join) = (name(node), MEMBERS.map(name).join(","));
+    let own = name(node);
+    let join = MEMBERS.map(name).join(",");
     let line =
         format!("--cores 1 --listen-peers {own} --join {join} -s log.journal_file_bytes=2MiB");
     let [data, keys] = ["node", "security"].map(|kind| dir.join(format!("{kind}{node}")));

@@ -33,7 +33,8 @@ impl Harness for Simulated {
         let ended = Rc::new(Cell::new(0));
         for core in (0..cores).map(CoreId) {
             let rt = host.runtime(core);
-            let (rt2, ended) = (rt.clone(), ended.clone());
+            let rt2 = rt.clone();
+            let ended = ended.clone();
             let main = main(rt.clone());
             rt.spawn(async move {
                 main.await;

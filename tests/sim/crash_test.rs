@@ -38,7 +38,8 @@ async fn talk(rt: Runtime, other: std::net::SocketAddr) {
 
 fn two_hosts(seed: u64) -> u64 {
     let sim = Sim::new(seed, Options::default());
-    let (a, b) = (sim.add_host(), sim.add_host());
+    let a = sim.add_host();
+    let b = sim.add_host();
     b.start(2, |rt| async move {
         let listener = rt.listen("10.0.0.2:9092".parse().unwrap()).await.unwrap();
         while let Ok(stream) = listener.accept().await {
@@ -75,7 +76,8 @@ fn a_seed_replays() {
 /// Writes one page and commits another, is interrupted at a random time, and says what is there.
 fn interrupted(seed: u64, power: bool) -> (Option<u8>, Option<u8>) {
     let sim = Sim::new(seed, Options::default());
-    let (driver, host) = (sim.add_host(), sim.add_host());
+    let driver = sim.add_host();
+    let host = sim.add_host();
     let path = Path::new("/f");
     let rt = host.runtime(CoreId(0));
     let file = {
@@ -97,9 +99,10 @@ fn interrupted(seed: u64, power: bool) -> (Option<u8>, Option<u8>) {
     });
     let mut random = sim.fork_random();
     sim.run_for(Duration::from_micros(random.below(30_000)));
-    match power {
-        true => host.power_loss(),
-        false => host.kill(),
+    if power {
+        host.power_loss()
+    } else {
+        host.kill()
     }
     let rt = host.runtime(CoreId(0));
     let found = sim.block_on(&driver, async move { rt.read_small(path).await.unwrap() });
@@ -130,7 +133,8 @@ fn commits_survive_everything_and_writes_survive_a_kill() {
 #[test]
 fn a_dead_process_does_nothing_more() {
     let sim = Sim::new(1, Options::default());
-    let (driver, host) = (sim.add_host(), sim.add_host());
+    let driver = sim.add_host();
+    let host = sim.add_host();
     let old = host.runtime(CoreId(0));
     host.kill();
     let told = corelog_rt::Shared::new(false);

@@ -148,12 +148,16 @@ impl Sim {
         message: M,
         deliver: impl Fn(M) + Clone + 'static,
     ) {
-        let fates = self.0.with(|world| match world.links.is_cut(from, to) {
-            true => Vec::new(),
-            false => world.links.fates(&mut world.random),
+        let fates = self.0.with(|world| {
+            if world.links.is_cut(from, to) {
+                Vec::new()
+            } else {
+                world.links.fates(&mut world.random)
+            }
         });
         for delay in fates {
-            let (message, deliver) = (message.clone(), deliver.clone());
+            let message = message.clone();
+            let deliver = deliver.clone();
             let call = move |sim: &Sim| {
                 if !sim.links(|links| links.is_cut(from, to)) {
                     deliver(message);

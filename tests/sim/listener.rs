@@ -33,7 +33,8 @@ struct Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        let (rt, port) = (&self.rt, self.address.port());
+        let rt = &self.rt;
+        let port = self.address.port();
         rt.sim.0.with(|world| {
             let host = world.host(rt.host);
             if host.life == rt.life
@@ -99,7 +100,8 @@ impl ListenerBackend for SimListener {
     }
 
     fn accept(&self) -> impl Future<Output = io::Result<SimStream>> + 'static {
-        let (rt, backlog) = (self.0.rt.clone(), self.0.backlog.clone());
+        let rt = self.0.rt.clone();
+        let backlog = self.0.backlog.clone();
         poll_fn(move |cx| {
             if rt.sim.0.with(|world| world.host(rt.host).descriptors_gone) {
                 return Poll::Ready(Err(no_descriptors()));

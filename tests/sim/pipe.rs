@@ -115,7 +115,8 @@ impl End {
                 ..Pipe::default()
             })
         };
-        let (there, back) = (pipe(hosts[0], hosts[1]), pipe(hosts[1], hosts[0]));
+        let there = pipe(hosts[0], hosts[1]);
+        let back = pipe(hosts[1], hosts[0]);
         let lives = sim.0.with(|world| {
             let wires = &mut world.links.wires;
             wires.retain(|wire| wire.0[0].upgrade().is_some());
@@ -164,9 +165,12 @@ impl End {
 
     /// Takes some of `part` on its way; what was taken is cut off.
     pub(crate) fn push(&self, part: &mut Bytes, cx: &Context<'_>) -> Poll<io::Result<()>> {
-        let most = self.sim.0.with(|world| match world.random.chance(100) {
-            true => 1 + world.random.below(1000) as usize,
-            false => 64 << 10,
+        let most = self.sim.0.with(|world| {
+            if world.random.chance(100) {
+                1 + world.random.below(1000) as usize
+            } else {
+                64 << 10
+            }
         });
         let taken = self.out.with(|pipe| {
             if pipe.reset {

@@ -221,9 +221,10 @@ fn carry_out(
                 disk.flush_in_vain(*file, upto, random);
                 return Err(broken());
             }
-            match disk.faults.forgets_flushes {
-                true => disk.write(*file, data.clone()).map(done),
-                false => disk.commit(*file, data).map(done),
+            if disk.faults.forgets_flushes {
+                disk.write(*file, data.clone()).map(done)
+            } else {
+                disk.commit(*file, data).map(done)
             }
         }
         Request::Flush { file, upto } => {
@@ -359,7 +360,8 @@ impl SimRuntime {
                     *upto = world.host(rt.host).disk.completed(*file);
                 }
                 let slowness = world.host(rt.host).disk.faults.slowness.max(1);
-                let (now, latency) = (world.now, latency(world, &request));
+                let now = world.now;
+                let latency = latency(world, &request);
                 let disk = &mut world.host(rt.host).disk;
                 let latency = disk.latency_max.map_or(latency, |most| latency.min(most));
                 let latency = fixed_latency(disk, &request).unwrap_or(latency);

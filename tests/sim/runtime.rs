@@ -191,7 +191,8 @@ impl RuntimeBackend for SimRuntime {
 
     #[track_caller]
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         self.clone().done(Request::Rename { from, to })
     }
 
@@ -267,9 +268,10 @@ impl RuntimeBackend for SimRuntime {
     }
 
     fn source_address(&self, to: IpAddr) -> io::Result<IpAddr> {
-        Ok(match to.is_loopback() {
-            true => Ipv4Addr::LOCALHOST.into(),
-            false => self.host().address(),
+        Ok(if to.is_loopback() {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            self.host().address()
         })
     }
 

@@ -25,9 +25,10 @@ impl SimStream {
     pub(crate) fn pair(rt: &SimRuntime, host: usize, address: SocketAddr) -> (Self, Self) {
         let [near, far] = End::pair(&rt.sim, [rt.host, host]);
         let port = rt.sim.0.with(|world| world.random.below(20_000)) as u16 + 1024;
-        let ip = match address.ip().is_loopback() {
-            true => Ipv4Addr::LOCALHOST,
-            false => host_address(rt.host),
+        let ip = if address.ip().is_loopback() {
+            Ipv4Addr::LOCALHOST
+        } else {
+            host_address(rt.host)
         };
         let socket = |end, peer| Self(Rc::new(Socket { end, peer }));
         let far = socket(far, SocketAddr::from((ip, port)));
@@ -59,9 +60,10 @@ impl Stream for SimStream {
         async move {
             let room = buf.capacity() - buf.len();
             assert!(room > 0, "a receive needs room");
-            let most = match end.sim.0.with(|world| world.random.chance(100)) {
-                true => room.min(7),
-                false => room,
+            let most = if end.sim.0.with(|world| world.random.chance(100)) {
+                room.min(7)
+            } else {
+                room
             };
             let got = poll_fn(|cx| end.into.with(|pipe| pipe.receive(cx, most))).await;
             wake([end.into.with(Pipe::sender)]);

@@ -28,7 +28,8 @@ fn address() -> SocketAddr {
 /// Two hosts; the second one listens, and does so for ever.
 fn hosts() -> (Sim, Host, Host) {
     let sim = Sim::new(7, Options::default());
-    let (one, other) = (sim.add_host(), sim.add_host());
+    let one = sim.add_host();
+    let other = sim.add_host();
     (sim, one, other)
 }
 
@@ -94,7 +95,8 @@ async fn hear(stream: TcpStream, bytes: usize) -> Result<usize, ErrorKind> {
 #[test]
 fn a_cut_delays_and_loses_nothing() {
     let pair = connected();
-    let (near, far) = (pair.near.clone(), pair.far.clone());
+    let near = pair.near.clone();
+    let far = pair.far.clone();
     pair.sim.links(|links| links.cut(0, 1));
     pair.sim
         .block_on(&pair.one, async move { say(&near, 1000).await })
@@ -110,7 +112,8 @@ fn a_cut_delays_and_loses_nothing() {
 #[test]
 fn without_acknowledgements_little_arrives() {
     let pair = connected();
-    let (near, far) = (pair.near.clone(), pair.far.clone());
+    let near = pair.near.clone();
+    let far = pair.far.clone();
     pair.sim.links(|links| links.cut(1, 0));
     pair.sim
         .block_on(&pair.one, async move { say(&near, 200_000).await })
@@ -124,7 +127,8 @@ fn without_acknowledgements_little_arrives() {
 #[test]
 fn a_reset_is_an_error_at_both_ends() {
     let pair = connected();
-    let (near, far) = (pair.near.clone(), pair.far.clone());
+    let near = pair.near.clone();
+    let far = pair.far.clone();
     let rt = pair.one.runtime(CoreId(0));
     let (tx, rx) = corelog_rt::oneshot();
     rt.spawn(async move { tx.send(hear(near, 1).await).unwrap() });
@@ -143,7 +147,8 @@ fn a_reset_is_an_error_at_both_ends() {
 #[test]
 fn a_killed_process_closes_and_a_dark_machine_does_not() {
     let pair = connected();
-    let (near, far) = (pair.near.clone(), pair.far);
+    let near = pair.near.clone();
+    let far = pair.far;
     // The process owned it.
     pair.other.runtime(CoreId(0)).spawn(async move {
         std::future::pending::<()>().await;
@@ -188,7 +193,8 @@ fn a_slow_link_keeps_its_pace() {
     let pair = connected();
     pair.sim.links(|links| links.slow(0, 1, 1 << 20));
     let began = pair.sim.now();
-    let (near, far) = (pair.near.clone(), pair.far.clone());
+    let near = pair.near.clone();
+    let far = pair.far.clone();
     pair.one
         .runtime(CoreId(0))
         .spawn(async move { say(&near, 2 << 20).await.unwrap() });
@@ -200,7 +206,8 @@ fn a_slow_link_keeps_its_pace() {
     assert!((SECOND * 2..SECOND * 21 / 10).contains(&took), "{took:?}");
     // The way back is as fast as before.
     let began = pair.sim.now();
-    let (near, far) = (pair.near.clone(), pair.far.clone());
+    let near = pair.near.clone();
+    let far = pair.far.clone();
     pair.other
         .runtime(CoreId(0))
         .spawn(async move { say(&far, 2 << 20).await.unwrap() });

@@ -58,13 +58,15 @@ mod tests {
     #[test]
     fn a_watcher_sees_the_bytes_that_go_and_a_snapshot_brings_them_back() {
         let sim = Sim::new(1, Options::default());
-        let (host, seen) = (sim.add_host(), Shared::new(Vec::new()));
+        let host = sim.add_host();
+        let seen = Shared::new(Vec::new());
         let told = seen.clone();
         host.watch_removals(move |removal| {
             let first = removal.file.pages().next().map(|page| page[0]);
             told.with(|told| told.extend(first));
         });
-        let (rt, machine) = (host.runtime(CoreId(0)), host.clone());
+        let rt = host.runtime(CoreId(0));
+        let machine = host.clone();
         let snapshot = sim.block_on(&host, async move {
             rt.create_dir_all(Path::new("/d/e")).await.unwrap();
             for (path, byte) in [("/d/a", 1), ("/d/b", 2), ("/d/c", 3), ("/d/e/f", 4)] {

@@ -52,7 +52,8 @@ impl Connection {
                 queues: Shared::new(Queues::default()),
                 queued: Notify::new(),
             };
-            let (stream, queues) = (connection.stream.clone(), connection.queues.clone());
+            let stream = connection.stream.clone();
+            let queues = connection.queues.clone();
             let queued = connection.queued.clone();
             rt.clone().spawn(async move {
                 let sending = send(&stream, &queues, &queued);
@@ -87,7 +88,8 @@ impl Connection {
         request: &M,
         read: impl FnOnce(&Bytes) -> T + 'static,
     ) -> Call<T> {
-        let (api, (sender, receiver)) = (M::API, oneshot());
+        let api = M::API;
+        let (sender, receiver) = oneshot();
         let id = self.queues.with(|queues| {
             queues.correlation_id += 1;
             if !queues.has_ended {

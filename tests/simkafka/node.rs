@@ -80,7 +80,8 @@ struct Serve {
 impl SimNode {
     /// Gives the host its name at the name server.
     pub fn new(host: Host) -> Self {
-        let (name, addresses) = (format!("node{}", host.index()), vec![host.address()]);
+        let name = format!("node{}", host.index());
+        let addresses = vec![host.address()];
         host.sim()
             .names(|names| names.addresses.insert(name, addresses));
         Self {
@@ -126,7 +127,8 @@ impl SimNode {
 
     /// As [`SimNode::serve`], for a caller that chooses all settings.
     pub fn spawn(&self, settings: Settings) {
-        let (board, sigterm) = (Rc::new(Board::new()), Notify::new());
+        let board = Rc::new(Board::new());
+        let sigterm = Notify::new();
         let process = Process {
             node: self.clone(),
             settings,
@@ -182,7 +184,8 @@ impl SimNode {
     }
 
     fn end(&self, stage: Stage, how: fn(&Host)) {
-        let (brokers, now) = (self.brokers(), self.host.sim().now());
+        let brokers = self.brokers();
+        let now = self.host.sim().now();
         let (running, watcher) = self.state.with(|state| {
             state.stage = stage.clone();
             state.ends.entry(state.life).or_insert(now);
@@ -301,7 +304,8 @@ impl SimNode {
         command: impl AsyncFnOnce(&Runtime) -> Result<T, String> + 'static,
     ) -> Task<Result<T, String>> {
         assert!(!self.is_running(), "the node has the lock");
-        let (host, rt) = (self.host.clone(), self.host.runtime(CoreId(0)));
+        let host = self.host.clone();
+        let rt = self.host.runtime(CoreId(0));
         let running = on(&rt.clone(), async move { command(&rt).await });
         Box::pin(async move {
             let done = running.await.ok_or("the command was killed")?;
@@ -361,7 +365,8 @@ impl Machine for Process {
                     }
                 });
             };
-            let (host, core) = (self.node.host.clone(), rt.core());
+            let host = self.node.host.clone();
+            let core = rt.core();
             let running = main(rt, Box::new(keep));
             async move {
                 running.await;
@@ -397,7 +402,8 @@ impl Machine for Process {
     }
 
     fn restart(&self) -> BoxFuture<'_, io::Error> {
-        let (node, settings) = (self.node.clone(), self.settings.clone());
+        let node = self.node.clone();
+        let settings = self.settings.clone();
         // In a task of its own: the calling task would run on after the kill, until its next wait.
         self.node.host.runtime(HOUSEKEEPING).spawn(async move {
             node.kill();

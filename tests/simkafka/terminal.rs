@@ -129,10 +129,8 @@ impl Terminal {
         body: impl AsyncFnOnce(Client) -> Result<T, Error> + 'static,
     ) -> Outcome<T> {
         let body = |client| async { body(client).await.map_err(|error| error.to_string()) };
-        let (rt, running) = (
-            self.rt.clone(),
-            command(self.rt.clone(), self.bootstrap, body),
-        );
+        let rt = self.rt.clone();
+        let running = command(self.rt.clone(), self.bootstrap, body);
         Box::pin(async move {
             let ended = timeout(&rt, 2 * REQUEST_TIMEOUT, running).await;
             ended.map_err(|_| "interrupted")?

@@ -84,7 +84,8 @@ struct File {
 
 impl Crate {
     fn new(sources: &[Source], root: &str) -> Self {
-        let (mut files, mut exports) = (Vec::new(), BTreeMap::new());
+        let mut files = Vec::new();
+        let mut exports = BTreeMap::new();
         for source in sources {
             let Some(name) = source.path.strip_prefix(root) else {
                 continue;

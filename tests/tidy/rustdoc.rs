@@ -18,7 +18,8 @@ fn async_calls_state_their_cancel_safety() {
 
 /// The lines of the public async functions whose doc comment lacks the word.
 fn unstated(source: &Source) -> Vec<usize> {
-    let (mut found, mut is_stated) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut is_stated = false;
     for ((number, code), text) in source.product_lines().zip(source.text.lines()) {
         let code = code.trim();
         if text.trim().starts_with("///") {

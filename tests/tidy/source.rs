@@ -120,9 +120,10 @@ fn walk(dir: &Path, visit: &mut impl FnMut(&Path)) {
         if name == "target" || name == ".git" || name == "corelog-data" {
             continue;
         }
-        match path.is_dir() {
-            true => walk(&path, visit),
-            false => visit(&path),
+        if path.is_dir() {
+            walk(&path, visit)
+        } else {
+            visit(&path)
         }
     }
 }
@@ -148,7 +149,9 @@ pub(crate) fn blank(text: &str) -> String {
 /// Every string literal with its quotes, and the line on which it starts.
 pub(crate) fn strings(text: &str) -> Vec<(usize, &str)> {
     let mut found = Vec::new();
-    let (mut rest, mut line, mut before) = (text, 1, None);
+    let mut rest = text;
+    let mut line = 1;
+    let mut before = None;
     while let Some(first) = rest.chars().next() {
         let (length, is_code) = token(rest, before);
         let (token, after) = rest.split_at(length.max(first.len_utf8()));

@@ -138,7 +138,9 @@ fn places(words: &[(usize, String)], pattern: &str) -> Vec<std::ops::Range<usize
 /// of a clause is `.`, and what programs read is `_`.
 fn words(text: &str) -> Vec<(usize, String)> {
     let in_word = |c: char| c.is_alphanumeric() || "_-'/=".contains(c);
-    let (mut words, mut line, mut rest) = (Vec::new(), 0, text);
+    let mut words = Vec::new();
+    let mut line = 0;
+    let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let run = rest.find(|c| !in_word(c)).unwrap_or(rest.len());
         let closed = |by: char, inside: &dyn Fn(char) -> bool| {

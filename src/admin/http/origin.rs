@@ -43,9 +43,10 @@ impl Origin {
         }
         // The sidecar of a service mesh connects from loopback to the machine's own address.
         let is_passed_on = !local.to_canonical().is_loopback();
-        match is_passed_on || FORWARDED.iter().any(|name| headers.contains_key(*name)) {
-            true => Self::Network,
-            false => Self::Loopback,
+        if is_passed_on || FORWARDED.iter().any(|name| headers.contains_key(*name)) {
+            Self::Network
+        } else {
+            Self::Loopback
         }
     }
 }
@@ -70,7 +71,8 @@ mod tests {
         for (name, value) in headers {
             map.insert(*name, value.parse().unwrap());
         }
-        let (peer, local) = (peer.parse().unwrap(), [127, 0, 0, 1].into());
+        let peer = peer.parse().unwrap();
+        let local = [127, 0, 0, 1].into();
         assert_eq!(Origin::of(Ends { peer, local }, &map), expected);
         let local = [192, 0, 2, 1].into();
         assert_ne!(Origin::of(Ends { peer, local }, &map), Origin::Loopback);

@@ -56,7 +56,8 @@ impl From<TcpListener> for Port {
 impl Peer {
     /// Where a request with these headers comes from.
     pub(super) fn origin(&self, headers: &HeaderMap) -> Origin {
-        let (peer, local) = (self.address.ip(), self.local.ip());
+        let peer = self.address.ip();
+        let local = self.local.ip();
         Origin::of(Ends { peer, local }, headers)
     }
 
@@ -82,7 +83,8 @@ pub(super) async fn open(
     tls: Option<ListenerTls>,
     wait: Duration,
 ) -> io::Result<(Pipe, Peer)> {
-    let (address, local) = (stream.peer_addr()?, stream.local_addr()?);
+    let address = stream.peer_addr()?;
+    let local = stream.local_addr()?;
     let sniffed = sniff(TokioSocket::new(stream, address)).await?;
     let accepted = match (&tls, sniffed.is_tls()) {
         // A browser opens many connections, so these are no logins for the audit log. What they ask for is audited.

@@ -22,7 +22,8 @@ use super::guard::Guard;
 pub async fn serve_metrics(listener: TcpListener, board: Arc<Board>, wait: Duration) -> ! {
     let mut guard = Guard::new(listener, wait);
     loop {
-        let (stream, board) = (TokioIo::new(guard.accept().await), Arc::clone(&board));
+        let stream = TokioIo::new(guard.accept().await);
+        let board = Arc::clone(&board);
         tokio::spawn(async move {
             let service = service_fn(|asked| ready(Ok::<_, Infallible>(answer(&board, &asked))));
             let served = http1::Builder::new().serve_connection(stream, service);

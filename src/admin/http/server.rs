@@ -48,12 +48,14 @@ pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> 
     let mut guard = Guard::new(listener, wait);
     loop {
         let guarded = guard.accept().await;
-        let (board, tls) = (Arc::clone(&board), tls.clone());
+        let board = Arc::clone(&board);
+        let tls = tls.clone();
         tokio::spawn(async move {
             let Ok((stream, peer)) = guarded.open(|stream| open(stream, tls, wait)).await else {
                 return;
             };
-            let (board, peer) = (&board, &peer);
+            let board = &board;
+            let peer = &peer;
             let service = service_fn(|mut asked: Request<Incoming>| async move {
                 if let Some(why) = peer.refusal(asked.uri().path()) {
                     return Ok(forbidden(why));
@@ -61,9 +63,10 @@ pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> 
                 if let Some(logins) = board.logins()
                     && let Err(refusal) = log_in(&logins, peer, &mut asked).await
                 {
-                    return match takes_anonymous && !asked.headers().contains_key(AUTHORIZATION) {
-                        true => route_anonymous(board, asked, peer).await,
-                        false => Ok(refused(refusal)),
+                    return if takes_anonymous && !asked.headers().contains_key(AUTHORIZATION) {
+                        route_anonymous(board, asked, peer).await
+                    } else {
+                        Ok(refused(refusal))
                     };
                 }
                 if let Err(refusal) = check_scrape(board, &asked, peer).await {
@@ -142,7 +145,8 @@ async fn route(
     asked: Request<Incoming>,
     peer: &Peer,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
-    let (method, uri) = (asked.method(), asked.uri());
+    let method = asked.method();
+    let uri = asked.uri();
     let visit = Visit {
         uri,
         origin: peer.origin(asked.headers()),

@@ -151,7 +151,8 @@ pub(super) fn alter_reassignments(call: &Call, why: &str) -> Result<Reply, Malfo
 
 pub(super) fn elect_leaders(call: &Call, why: &str) -> Result<Reply, Malformed> {
     let request = wire::ElectLeadersRequest::decode(call.version, call.body())?;
-    let (topics, mut reasons) = (request.topic_partitions.unwrap_or_default(), reasons(why));
+    let topics = request.topic_partitions.unwrap_or_default();
+    let mut reasons = reasons(why);
     let results = topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut reasons);
         let partitions =

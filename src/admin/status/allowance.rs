@@ -28,7 +28,8 @@ impl Desk {
     ) -> Result<String, Refusal> {
         self.admit(viewer, QuotaKind::Request).await?;
         let (account, now) = self.account(viewer).await?;
-        let (mut request, began) = (pin!(request), Instant::now());
+        let mut request = pin!(request);
+        let began = Instant::now();
         account.charge_quietly(now, QuotaKind::Request, REQUEST_OVERHEAD.as_secs_f64());
         // Each step is charged at once, because the viewer may leave before the answer.
         poll_fn(move |cx| {
@@ -82,8 +83,10 @@ impl Desk {
     }
 
     async fn account(&self, viewer: &Viewer) -> Result<(Account, Monotonic), Refusal> {
-        let (image, now) = (self.image().await?, self.ask(Errand::Now).await?);
-        let (account, ledger) = (Account::default(), &self.attached()?.ledger);
+        let image = self.image().await?;
+        let now = self.ask(Errand::Now).await?;
+        let account = Account::default();
+        let ledger = &self.attached()?.ledger;
         account.update(now, image.quotas(), ledger, viewer.principal.clone());
         Ok((account, now))
     }

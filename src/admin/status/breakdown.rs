@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_partition_has_the_mean_of_ten_intervals_and_its_latest_size() {
-        let (topic, mut all) = (TopicId([1; 16]), Breakdowns::default());
+        let topic = TopicId([1; 16]);
+        let mut all = Breakdowns::default();
         let key = |index| PartitionKey {
             topic,
             partition: PartitionIndex(index),

@@ -60,7 +60,9 @@ impl Desk {
         let topic = topic(&image, name)?;
         let mut rows = JoinSet::new();
         for partition in topic.partitions().iter().skip(first).take(PARTITIONS_MAX) {
-            let (desk, image, partition) = (self.clone(), Arc::clone(&image), partition.clone());
+            let desk = self.clone();
+            let image = Arc::clone(&image);
+            let partition = partition.clone();
             let key = PartitionKey {
                 topic: topic.id,
                 partition: partition.index,

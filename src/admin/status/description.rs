@@ -78,7 +78,8 @@ pub(super) async fn describe(broker: &Broker, id: &str) -> Result<Coordination> 
 
 impl Description {
     fn of(reply: Reply) -> Self {
-        let (mut members, mut begun) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut begun = Vec::new();
         let mut add = |id, instance_id, client: Client, assigned| {
             let host = client.host.trim_start_matches('/').to_owned();
             members.push(Member {

@@ -50,9 +50,10 @@ fn node(image: &Image, health: &NodeHealth) -> Node {
     let known = &health.node;
     Node {
         id: known.id.0,
-        address: match known.host.contains(':') {
-            true => format!("[{}]:{}", known.host, known.port),
-            false => format!("{}:{}", known.host, known.port),
+        address: if known.host.contains(':') {
+            format!("[{}]:{}", known.host, known.port)
+        } else {
+            format!("{}:{}", known.host, known.port)
         },
         rack: known.rack.clone(),
         is_voter: image.voters().iter().any(|voter| voter.node == known.id),

@@ -51,7 +51,8 @@ impl Listing {
                 ));
             }
         };
-        let (total, search) = (rows.len(), self.search.to_lowercase());
+        let total = rows.len();
+        let search = self.search.to_lowercase();
         rows.retain(|row| {
             let name = name(row).to_lowercase();
             search.split_whitespace().all(|word| name.contains(word))

@@ -68,9 +68,10 @@ impl Desk {
         for (node, text) in others? {
             answers.extend(serde_json::from_slice::<Answer>(&text).map(|answer| (node, answer)));
         }
-        let silence = match image.level() < LEVEL_OF_LOOKUPS {
-            true => "can't be asked until the upgrade is finalized",
-            false => "has not answered",
+        let silence = if image.level() < LEVEL_OF_LOOKUPS {
+            "can't be asked until the upgrade is finalized"
+        } else {
+            "has not answered"
         };
         let mut all = Gathered::default();
         for node in image.nodes().map(|node| node.id) {
@@ -89,11 +90,12 @@ impl Desk {
             Ok(lookup) => self.find(lookup).await,
             Err(_) => Err("its version does not know this question".to_owned()),
         });
-        match answer.len() <= ANSWER_BYTES_MAX {
-            true => answer,
-            false => encode(&Answer::Err(
+        if answer.len() <= ANSWER_BYTES_MAX {
+            answer
+        } else {
+            encode(&Answer::Err(
                 "the answer is too large to send, so open that node's page".to_owned(),
-            )),
+            ))
         }
     }
 

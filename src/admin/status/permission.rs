@@ -75,22 +75,24 @@ impl Permissions<'_> {
 
     /// Only a refusal is audited, because a page asks every few seconds.
     fn check(&self, want: Want<'_>, route: &'static str, needed: &str) -> Result<(), Refusal> {
-        match self.allows(want) {
-            true => Ok(()),
-            false => self.audited(want, route, needed),
+        if self.allows(want) {
+            Ok(())
+        } else {
+            self.audited(want, route, needed)
         }
     }
 
     fn audited(&self, want: Want<'_>, route: &'static str, needed: &str) -> Result<(), Refusal> {
         let principal = self.viewer.principal.as_str();
-        match self
+        if self
             .access
             .demand(self.image, self.viewer, want, route, wall())
         {
-            true => Ok(()),
-            false => Err(Refusal::Forbidden(format!(
+            Ok(())
+        } else {
+            Err(Refusal::Forbidden(format!(
                 "{principal} needs an ACL for {needed}"
-            ))),
+            )))
         }
     }
 

@@ -33,9 +33,10 @@ impl Readers {
             viewer.address.ip(),
             topic.to_owned(),
         );
-        match minute.logged.len() < READERS_MAX {
-            true => minute.logged.insert(reader),
-            false => !minute.logged.contains(&reader),
+        if minute.logged.len() < READERS_MAX {
+            minute.logged.insert(reader)
+        } else {
+            !minute.logged.contains(&reader)
         }
     }
 }

@@ -92,7 +92,8 @@ impl Scan {
                 return;
             }
             if let Err(error) = self.take_batch(&header, batch) {
-                let (first, last) = (header.base_offset, header.last_offset());
+                let first = header.base_offset;
+                let last = header.last_offset();
                 self.skipped
                     .push(format!("offsets {first} to {last} are not shown: {error}"));
                 // It may have been decompressed up to the limit.
@@ -136,7 +137,8 @@ impl Scan {
 
 fn shown(record: &Record<'_>, field_bytes_max: usize) -> Value {
     let headers = record.headers().take(HEADERS_MAX).map(|header| {
-        let (key, value) = (Some(header.key), header.value);
+        let key = Some(header.key);
+        let value = header.value;
         json!({ "key": field(key, HEADER_BYTES_MAX), "value": field(value, HEADER_BYTES_MAX) })
     });
     json!({

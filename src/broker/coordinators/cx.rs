@@ -64,7 +64,8 @@ impl Topics for ImageTopics<'_> {
             principal: &viewer.principal,
             address: viewer.address,
         };
-        let (acls, describe) = (self.0.acls(), AclOperation::Describe);
+        let acls = self.0.acls();
+        let describe = AclOperation::Describe;
         let decision = acls.authorize(who, describe, ResourceType::Topic, name);
         viewer.is_super_user || decision.is_allowed()
     }

@@ -33,7 +33,8 @@ fn commit() -> Request {
 
 /// A clock in whose time nothing happens.
 fn with_cx(look: impl FnOnce(&mut Cx<'_>)) -> Effects {
-    let (image, mut fx) = (Image::default(), Effects::default());
+    let image = Image::default();
+    let mut fx = Effects::default();
     look(&mut Cx {
         at: At {
             now: Monotonic(1),

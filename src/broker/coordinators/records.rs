@@ -36,7 +36,8 @@ pub(super) fn batches(
     let mut open: Option<BatchBuilder> = None;
     for record in records {
         let builder = open.get_or_insert_with(|| builder(producer));
-        let (key, value) = (&record.key[..], record.value.as_deref());
+        let key = &record.key[..];
+        let value = record.value.as_deref();
         let pushed = builder.push(now, Some(key), value, &[]);
         pushed.expect("a coordinator's records are bounded by the requests that they come from");
         if builder.uncompressed_bytes() >= BATCH_BYTES

@@ -11,7 +11,9 @@ use crate::remote::{Frame, LeaderNews};
 fn a_leader_that_the_replica_never_followed_is_forgotten_with_its_node() {
     check(3, |bench| async move {
         let (_, spec) = bench.create_replicated("t");
-        let (here, group, node) = (&bench.here, spec.group, NodeId(2));
+        let here = &bench.here;
+        let group = spec.group;
+        let node = NodeId(2);
         let leader = || here.view(|view| view.leadership(group).leader);
         let leadership = Leadership {
             leader: Some(node),

@@ -48,9 +48,10 @@ pub(super) fn answer(shard: &Shard, reply: Reply) -> Option<(Answer, Traffic)> {
 /// The batches of a read for dead letters. If there are none, the letter is written without its original.
 fn originals(read: Fetched) -> Result<Bytes> {
     let read = read.known()?;
-    match read.bytes() <= ORIGINAL_BYTES_MAX as u64 {
-        true => Ok(read.batches.concat().into()),
-        false => Err(Error::TooLarge),
+    if read.bytes() <= ORIGINAL_BYTES_MAX as u64 {
+        Ok(read.batches.concat().into())
+    } else {
+        Err(Error::TooLarge)
     }
 }
 
@@ -62,7 +63,8 @@ mod tests {
 
     #[test]
     fn a_new_leader_does_not_say_that_an_original_is_gone() {
-        let (leader, epoch) = (None, LeaderEpoch(3));
+        let leader = None;
+        let epoch = LeaderEpoch(3);
         let read = Fetched {
             unready: Some(epoch),
             ..Fetched::default()

@@ -68,10 +68,8 @@ pub(super) fn hear(here: &Rc<Core>, from: NodeId, bulletin: Bulletin) {
             tell(here, slot, core, here.bulletin.with(|own| own.text.clone()))
         }
         Bulletin::Lookup(slot, core, question) => {
-            let (asked, lookups) = (
-                Rc::clone(here),
-                here.bulletin.with(|own| own.lookups.clone()),
-            );
+            let asked = Rc::clone(here);
+            let lookups = here.bulletin.with(|own| own.lookups.clone());
             here.rt.spawn(async move {
                 let text = match lookups {
                     Some(answer) => answer(question).await,
@@ -90,9 +88,10 @@ pub(super) fn hear(here: &Rc<Core>, from: NodeId, bulletin: Bulletin) {
 
 /// Behind records a bulletin is late just when a node is slow. But a long one must not delay votes and heartbeats.
 fn traffic(bytes: usize) -> Traffic {
-    match bytes <= URGENT_BYTES_MAX {
-        true => Traffic::Urgent,
-        false => Traffic::Bulk,
+    if bytes <= URGENT_BYTES_MAX {
+        Traffic::Urgent
+    } else {
+        Traffic::Bulk
     }
 }
 

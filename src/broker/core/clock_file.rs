@@ -45,7 +45,8 @@ pub(super) async fn load(rt: &Runtime, dir: &Path) -> SteadyClock {
 /// Writes the file until the node stops.
 pub(super) async fn keep(here: Rc<Core>) {
     let path = here.shard.with(|shard| shard.site().dir.join(NAME));
-    let (mut pause, mut fails) = (PAUSE_MIN, false);
+    let mut pause = PAUSE_MIN;
+    let mut fails = false;
     // Only a directory without a time has its start share the disk with this write.
     if read(&here.rt, &path).await.is_ok() {
         here.rt.sleep(pause).await;

@@ -115,9 +115,10 @@ impl Core {
 
     /// None if a request for that core would have to wait.
     pub(crate) fn admit(&self, to: CoreId) -> Option<Admitted> {
-        Some(Admitted(match to == self.rt.core() {
-            true => None,
-            false => Some((to, self.lane_credits[usize::from(to.0)].try_take(1)?)),
+        Some(Admitted(if to == self.rt.core() {
+            None
+        } else {
+            Some((to, self.lane_credits[usize::from(to.0)].try_take(1)?))
         }))
     }
 

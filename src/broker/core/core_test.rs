@@ -275,7 +275,8 @@ fn a_share_groups_place_is_soon_asked_for_again() {
 fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
     check(3, |bench| async move {
         let (_, spec) = bench.create_replicated("t");
-        let (here, group) = (&bench.here, spec.group);
+        let here = &bench.here;
+        let group = spec.group;
         let node = Node {
             id: NodeId(3),
             cores: 1,
@@ -283,7 +284,8 @@ fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
         };
         bench.hear([Fresh::Records(vec![Record::Node(node)])]);
         let peer = |node: i32| {
-            let (mut peer, restored) = (Consensus::new(2, NodeId(node)), Restored::default());
+            let mut peer = Consensus::new(2, NodeId(node));
+            let restored = Restored::default();
             let me = node.unsigned_abs().into();
             let spec = Spec { me, ..spec.clone() };
             peer.step(
@@ -293,7 +295,8 @@ fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
             );
             peer
         };
-        let (mut second, mut third) = (peer(2), peer(3));
+        let mut second = peer(2);
+        let mut third = peer(3);
         let behind = || here.view(|view| view.status.behind(group).to_vec());
         for _ in 0..3_000 {
             bench.answer_as_all([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
@@ -431,7 +434,9 @@ fn a_partition_that_is_written_anew_still_gets_its_copies() {
 
 /// Its log is to begin at offset 50, as node 2 says in term 3. Records from `offset` on are copied before.
 fn install_snapshot(here: &Rc<Core>, group: GroupId, offset: i64, forgot: StateLoss) {
-    let (term, vote, commit) = (Term(3), 0, LogIndex(8));
+    let term = Term(3);
+    let vote = 0;
+    let commit = LogIndex(8);
     let job = InstallSnapshotJob {
         group,
         number: 1,

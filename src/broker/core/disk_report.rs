@@ -71,9 +71,10 @@ async fn measure(here: &Rc<Core>) -> Option<DiskReport> {
     let (dir, reserve_bytes) = here.shard.with(|shard| shard.data_dir());
     let space = here.rt.space(&dir).await.ok()?;
     // A quota may refuse records while the file system has room.
-    let free_bytes = match here.log.core_stats().disk_full {
-        true => 0,
-        false => space.free_bytes.saturating_sub(reserve_bytes),
+    let free_bytes = if here.log.core_stats().disk_full {
+        0
+    } else {
+        space.free_bytes.saturating_sub(reserve_bytes)
     };
     sizes.retain(|size| size.bytes > 0);
     sizes.cold_sort_by_key(|size| Reverse(size.bytes));

@@ -24,7 +24,8 @@ pub(super) fn carry_out(here: &Rc<Core>, effects: &mut Effects) {
     });
     drain(&mut effects.nodes, |node| here.peers.know(&node));
     if !effects.removed.is_empty() || !effects.deleted.is_empty() {
-        let (nodes, groups) = (take(&mut effects.removed), take(&mut effects.deleted));
+        let nodes = take(&mut effects.removed);
+        let groups = take(&mut effects.deleted);
         here.shard.with(|shard| {
             shard.status_mut().forget(&nodes, &groups);
             shard.findings_mut().forget(&groups);
@@ -34,7 +35,8 @@ pub(super) fn carry_out(here: &Rc<Core>, effects: &mut Effects) {
         here.post_to_others(|| Message::Metadata(update.clone()))
     });
     if !effects.leaders.is_empty() {
-        let (leaders, resigned) = (take(&mut effects.leaders), &effects.resigned);
+        let leaders = take(&mut effects.leaders);
+        let resigned = &effects.resigned;
         here.post_to_others(|| Message::Leaders(leaders.clone()));
         announce::tell_nodes(here, &leaders);
         if !resigned.is_empty() {
@@ -44,9 +46,10 @@ pub(super) fn carry_out(here: &Rc<Core>, effects: &mut Effects) {
     }
     effects.resigned.clear();
     drain(&mut effects.applied, |(to, version)| {
-        match to == here.rt.core() {
-            true => here.run(|shard, fx| applied(shard, to, version, fx)),
-            false => here.post(to, Message::MetadataApplied { version }),
+        if to == here.rt.core() {
+            here.run(|shard, fx| applied(shard, to, version, fx))
+        } else {
+            here.post(to, Message::MetadataApplied { version })
         }
     });
     drain(&mut effects.replies, |(to, reply)| here.deliver(to, reply));

@@ -145,7 +145,8 @@ fn a_move_that_meets_corrupt_records_of_the_only_voter_is_named() {
         bench.hear([Fresh::Records(vec![grows()])]);
         bench.here.rt.sleep(2 * SECOND).await;
         assert_eq!(finding(&bench, "reassignment_stuck"), None);
-        let (group, range) = (GROUP, Offset(0)..Offset(1));
+        let group = GROUP;
+        let range = Offset(0)..Offset(1);
         bench
             .here
             .run(|shard, fx| log_events(shard, vec![Event::Unreadable { group, range }], fx));

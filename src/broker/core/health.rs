@@ -124,7 +124,8 @@ struct AskedCores {
 }
 
 async fn ask_cores(here: &Rc<Core>) -> AskedCores {
-    let (until, mut answers) = (here.rt.now() + CORES_MAX, Vec::new());
+    let until = here.rt.now() + CORES_MAX;
+    let mut answers = Vec::new();
     for core in (0..here.cores).map(CoreId) {
         let left = until.since(here.rt.now());
         let asked = timeout(&here.rt, left, here.ask(core, Request::Report));

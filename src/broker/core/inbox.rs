@@ -129,9 +129,10 @@ fn hear_leaders(here: &Core, from: NodeId, news: &[LeaderNews]) {
 /// A connection of this core to a broker came up, or the last one went down.
 pub(crate) fn peer_changed(here: &Rc<Core>, node: NodeId, is_reachable: bool) {
     here.run(|_, fx| {
-        fx.inputs.push(match is_reachable {
-            true => In::Reachable { node },
-            false => In::Unreachable { node },
+        fx.inputs.push(if is_reachable {
+            In::Reachable { node }
+        } else {
+            In::Unreachable { node }
         });
     });
     here.told.with(|told| told.remove(&node));

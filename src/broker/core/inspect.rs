@@ -23,10 +23,8 @@ pub(crate) async fn ask(
     inspection: Inspection,
 ) -> Option<Inspected> {
     if node == here.node {
-        let (core, request) = (
-            core_of(group, here.cores),
-            Request::Inspect(group, inspection),
-        );
+        let core = core_of(group, here.cores);
+        let request = Request::Inspect(group, inspection);
         return match here.ask_within(core, request, ANSWER_MAX).await {
             Ok(Reply::Inspected(told)) => told,
             _ => None,

@@ -14,7 +14,8 @@ use crate::message::{Reply, Request};
 fn requests_that_wait_at_another_core_leave_the_lane_to_others() {
     check(3, |bench| async move {
         let asked = bench.on_second_core(async |here| {
-            let (second, mut waiting) = (Duration::from_secs(1), Vec::new());
+            let second = Duration::from_secs(1);
+            let mut waiting = Vec::new();
             let until = here.rt.now() + 60 * second;
             for _ in 0..3 * LANE_CREDITS {
                 let asked = here.ask(CoreId(0), Request::Follow(LogIndex(1_000), until));

@@ -21,7 +21,8 @@ const TICK: Duration = Duration::from_millis(50);
 const UPKEEP: Duration = Duration::from_secs(1);
 
 pub(super) fn spawn(here: &Rc<Core>) {
-    let (rt, core) = (&here.rt, || Rc::clone(here));
+    let rt = &here.rt;
+    let core = || Rc::clone(here);
     if rt.core() == METADATA_CORE {
         if here.view(|view| view.boot.has_peers()) {
             let core = core();

@@ -26,9 +26,10 @@ pub(crate) enum Unanswered {
 
 pub(crate) fn send_raft(here: &Core, to: NodeId, message: PeerMessage) {
     let core = core_there(here, to, message.group());
-    let traffic = match message.is_of_log() {
-        true => Traffic::Bulk,
-        false => Traffic::Urgent,
+    let traffic = if message.is_of_log() {
+        Traffic::Bulk
+    } else {
+        Traffic::Urgent
     };
     // Raft sends again what is lost.
     here.peers

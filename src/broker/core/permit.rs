@@ -117,7 +117,8 @@ async fn read(here: &Rc<Core>) -> Option<Permit> {
     if !is_confirmed(&quorum, &witnesses) || !catch_up(here, &quorum, started).await {
         return None;
     }
-    let (now, wall) = (here.rt.now(), here.rt.wall());
+    let now = here.rt.now();
+    let wall = here.rt.wall();
     let time = here
         .shard
         .with(|shard| shard.site().clock.read_agreed(now, wall));
@@ -182,9 +183,10 @@ async fn ask_all(here: &Rc<Core>, is_enough: Enough) -> Vec<Witness> {
             }
             answer.is_pending()
         });
-        match asked.is_empty() || here.view(|view| is_enough(view.image, &witnesses)) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if asked.is_empty() || here.view(|view| is_enough(view.image, &witnesses)) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     });
     let _ = timeout(&here.rt, until.since(here.rt.now()), answers).await;

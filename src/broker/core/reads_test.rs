@@ -35,7 +35,8 @@ async fn high_watermark(broker: &Broker, key: PartitionKey, wait_max: Duration) 
 #[test]
 fn a_node_without_a_replica_names_the_leader() {
     check(3, |bench| async move {
-        let (broker, key) = (Broker(bench.here.clone()), bench.learn(&[2])[0]);
+        let broker = Broker(bench.here.clone());
+        let key = bench.learn(&[2])[0];
         let part = OffsetPart {
             key,
             isolation: Isolation::Uncommitted,
@@ -59,8 +60,10 @@ fn a_node_without_a_replica_names_the_leader() {
 fn a_new_leader_names_no_high_watermark_until_it_knows_it() {
     check(3, |bench| async move {
         let (key, spec) = bench.create_replicated("t");
-        let (broker, rt) = (Broker(bench.here.clone()), bench.here.rt.clone());
-        let (mut peer, restored) = (Consensus::new(2, NodeId(2)), Restored::default());
+        let broker = Broker(bench.here.clone());
+        let rt = bench.here.rt.clone();
+        let mut peer = Consensus::new(2, NodeId(2));
+        let restored = Restored::default();
         peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
         while broker.leadership(key).leader != Some(NODE) {
             bench.answer_as(&mut peer);

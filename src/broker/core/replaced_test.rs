@@ -19,7 +19,8 @@ const STEP: Duration = Duration::from_millis(10);
 fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
     check(3, |bench| async move {
         let (key, spec) = bench.create_replicated(Kind::Transactions.topic());
-        let (rt, restored) = (&bench.here.rt, Restored::default());
+        let rt = &bench.here.rt;
+        let restored = Restored::default();
         let mut peer = Consensus::new(2, NodeId(2));
         peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
         let mut follow = async |steps| {
@@ -29,7 +30,8 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
             }
         };
         let ask = |request| {
-            let (broker, (tx, rx)) = (Broker(bench.here.clone()), oneshot());
+            let broker = Broker(bench.here.clone());
+            let (tx, rx) = oneshot();
             rt.spawn(async move {
                 let asked = broker.coordinate_at(key, Asked::Transaction(request), 200 * STEP);
                 assert!(tx.send(asked.await).is_ok());
@@ -68,7 +70,8 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
 fn a_join_while_the_followers_stand_still_is_answered_once_they_go_on() {
     check(3, |bench| async move {
         let (key, spec) = bench.create_replicated(Kind::Groups.topic());
-        let (rt, restored) = (&bench.here.rt, Restored::default());
+        let rt = &bench.here.rt;
+        let restored = Restored::default();
         let mut peer = Consensus::new(2, NodeId(2));
         peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
         let mut follow = async |steps| {
@@ -93,7 +96,8 @@ fn a_join_while_the_followers_stand_still_is_answered_once_they_go_on() {
                 skips_assignment: false,
             },
         });
-        let (broker, (tx, rx)) = (Broker(bench.here.clone()), oneshot());
+        let broker = Broker(bench.here.clone());
+        let (tx, rx) = oneshot();
         rt.spawn(async move {
             let told = broker
                 .coordinate_at(key, Asked::Group(join), 200 * STEP)

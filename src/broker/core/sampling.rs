@@ -49,7 +49,8 @@ async fn cluster(here: &Core, slices: &mut Slices) -> ClusterSample {
 }
 
 pub(crate) async fn groups(here: &Core) -> GroupsSample {
-    let (mut sample, mut slices) = (GroupsSample::default(), Slices::default());
+    let mut sample = GroupsSample::default();
+    let mut slices = Slices::default();
     let mut elsewhere = BTreeSet::new();
     let hosts: Vec<GroupId> = here.shard.with(|shard| shard.coordinators_mut().hosts());
     for host in hosts {

@@ -76,9 +76,11 @@ async fn submit(bench: &Bench, key: PartitionKey) -> u64 {
 fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_asking_anybody() {
     check(3, |bench| async move {
         let (key, spec) = bench.create_replicated("t");
-        let (broker, rt) = (Broker(bench.here.clone()), bench.here.rt.clone());
+        let broker = Broker(bench.here.clone());
+        let rt = bench.here.rt.clone();
         register_three(&bench);
-        let (mut peer, restored) = (Consensus::new(2, NodeId(2)), Restored::default());
+        let mut peer = Consensus::new(2, NodeId(2));
+        let restored = Restored::default();
         peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
         while broker.leadership(key).leader != Some(NODE) {
             run(&bench, &mut peer, 1).await;
@@ -157,7 +159,8 @@ fn a_sample_of_ten_thousand_partitions_holds_the_core_for_short_slices_only() {
         });
         bench.hear([Fresh::Complete, Fresh::Records(vec![created])]);
         let broker = Broker(bench.here.clone());
-        let (mut sampling, mut all) = (pin!(broker.sample()), 0);
+        let mut sampling = pin!(broker.sample());
+        let mut all = 0;
         let sample = loop {
             let before = corelog_base::lookups();
             let polled = sampling

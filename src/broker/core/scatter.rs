@@ -133,9 +133,10 @@ async fn ask_all<I, T>(
         };
         // Whatever another node says or leaves out, its parts may be done.
         let is_answer = reply.as_ref().is_ok_and(|r| r.len() == indexes.len());
-        let reply = match place.node.is_some() && !is_answer {
-            true => Err(Error::TimedOut),
-            false => reply,
+        let reply = if place.node.is_some() && !is_answer {
+            Err(Error::TimedOut)
+        } else {
+            reply
         };
         spread(&mut outcomes, &indexes, reply);
     }

@@ -88,7 +88,8 @@ impl Opened {
         let restored = setup.share.groups().to_vec();
         let metadata = setup.share.group(GroupId::METADATA);
         let metadata = metadata.map(|found| Box::new(found.clone()));
-        let (dir, disk_reserve_bytes) = (setup.log.dir.clone(), setup.log.disk_reserve_bytes);
+        let dir = setup.log.dir.clone();
+        let disk_reserve_bytes = setup.log.disk_reserve_bytes;
         let clock = clock_file::load(&rt, &dir).await;
         let source = CheckpointSource::default();
         let checkpoints = Box::new(source.clone());

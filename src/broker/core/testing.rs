@@ -100,7 +100,8 @@ pub(crate) fn lone_topic(name: &str) -> Record {
 }
 
 fn topic(name: &str, replicas: Vec<Member>) -> Record {
-    let (group, partition) = (GroupId(100), PartitionIndex(0));
+    let group = GroupId(100);
+    let partition = PartitionIndex(0);
     Record::TopicCreated(TopicCreated {
         id: TOPIC,
         name: name.into(),
@@ -208,7 +209,8 @@ impl Bench {
     }
 
     fn create(&self, name: &str, replicas: Vec<Member>) -> (PartitionKey, Spec) {
-        let (group, partition) = (GroupId(100), PartitionIndex(0));
+        let group = GroupId(100);
+        let partition = PartitionIndex(0);
         let spec = Spec {
             group,
             me: 2,
@@ -270,7 +272,8 @@ impl Bench {
                             peer.step(now, stored, &mut out);
                         }
                         if let Some(last) = entries.last() {
-                            let (index, term) = (last.index, last.term);
+                            let index = last.index;
+                            let term = last.term;
                             peer.step(now, In::Persisted { group, index, term }, &mut out);
                         }
                     }

@@ -32,9 +32,10 @@ pub(super) async fn run(here: Rc<Core>) {
             let lost = lost.filter(|(_, at)| view.now().since(*at) >= ROUND_EVERY);
             lost.map(|(node, _)| node).collect()
         });
-        let answers = match lost.is_empty() {
-            true => Vec::new(),
-            false => ask_all(&here, &lost).await,
+        let answers = if lost.is_empty() {
+            Vec::new()
+        } else {
+            ask_all(&here, &lost).await
         };
         move_controller(&here, &mut controller, &answers);
         let mut witnessed = Witnessed::default();
@@ -57,14 +58,16 @@ fn move_controller(
     answers: &[(NodeId, Testimony)],
 ) {
     let better = here.view(|view| {
-        let voters = match view.leads_metadata() {
-            true => view.image.voters(),
-            false => &[],
+        let voters = if view.leads_metadata() {
+            view.image.voters()
+        } else {
+            &[]
         };
         controller.look(view.now(), voters, answers)
     });
     if let Some(better) = better {
-        let (group, node) = (GroupId::METADATA, better.node);
+        let group = GroupId::METADATA;
+        let node = better.node;
         tracing::info!(
             "asking node {node} to become the controller: it reaches nodes that this one can't"
         );

@@ -79,7 +79,8 @@ impl Broker {
 
     /// What time it may be: from [`Broker::steady_time`] to what this node stamps with.
     pub fn time_range(&self) -> RangeInclusive<TimestampMs> {
-        let (now, wall) = (self.0.rt.now(), self.0.rt.wall());
+        let now = self.0.rt.now();
+        let wall = self.0.rt.wall();
         self.0.shard.with(|shard| {
             let clock = &shard.site().clock;
             clock.read(now, wall)..=clock.stamp(now, wall)
@@ -158,9 +159,12 @@ impl Broker {
     /// at a time.
     pub async fn ready(&self) {
         loop {
-            let notify = self.0.view(|view| match view.boot.is_ready() {
-                true => None,
-                false => Some(view.boot.became_ready.clone()),
+            let notify = self.0.view(|view| {
+                if view.boot.is_ready() {
+                    None
+                } else {
+                    Some(view.boot.became_ready.clone())
+                }
             });
             match notify {
                 None => return,

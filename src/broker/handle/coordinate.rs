@@ -118,9 +118,10 @@ impl Broker {
         if let Some(question) = from_leader(group, &request)
             && let Some(leader) = led_elsewhere(here, partition)
         {
-            let limit = match request.only_reads() {
-                true => limit.min(READ_WAIT_MAX),
-                false => limit,
+            let limit = if request.only_reads() {
+                limit.min(READ_WAIT_MAX)
+            } else {
+                limit
             };
             let asked = peers::ask_node(here, leader.node, leader.core, question, limit);
             return match asked.await {

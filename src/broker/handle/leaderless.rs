@@ -28,7 +28,8 @@ impl Broker {
             Some((partition.group, nodes.collect::<Vec<_>>()))
         });
         let (group, nodes) = found.ok_or(Error::UnknownPartition)?;
-        let (mut left, mut found) = (Leaderless::default(), Vec::new());
+        let mut left = Leaderless::default();
+        let mut found = Vec::new();
         for node in nodes {
             let told = if node == self.node() {
                 let core = core_of(group, self.cores());
@@ -67,9 +68,10 @@ impl Broker {
         what: Inspection,
     ) -> Option<Inspected> {
         let node = copy.replica.node;
-        match node == self.node() || peers::knows(&self.0, node, LEVEL_OF_SAFETY_RULES) {
-            true => inspect::ask(&self.0, node, group, what).await,
-            false => Some(as_told_by_level_4(copy)),
+        if node == self.node() || peers::knows(&self.0, node, LEVEL_OF_SAFETY_RULES) {
+            inspect::ask(&self.0, node, group, what).await
+        } else {
+            Some(as_told_by_level_4(copy))
         }
     }
 

@@ -39,7 +39,8 @@ impl Broker {
         let mut batches = SubmittedProduce::new(&self.0, now + timeout, count);
         let refusal = write_refusal(&self.0);
         let mut planned: BTreeMap<CoreId, (Places, Vec<_>)> = BTreeMap::new();
-        let (mut sent, mut next) = (Vec::new(), 0_usize);
+        let mut sent = Vec::new();
+        let mut next = 0_usize;
         for part in parts {
             let own = next..next + part.outcome_count();
             next = own.end;
@@ -81,7 +82,9 @@ impl Broker {
     pub async fn finish_mirror(&self, submitted: SubmittedMirror) -> Outcomes<MirrorEnds> {
         let all = submitted.batches.outcomes().await;
         let mut all = all.into_iter();
-        let (mut outcomes, mut places, mut trims) = (Vec::new(), Vec::new(), Vec::new());
+        let mut outcomes = Vec::new();
+        let mut places = Vec::new();
+        let mut trims = Vec::new();
         for (place, part) in submitted.parts.into_iter().enumerate() {
             // The first error is the cause of the later ones.
             let last = all.by_ref().take(part.outcome_count).reduce(Result::and);
@@ -94,7 +97,8 @@ impl Broker {
             if let (Ok(ends), Some(start)) = (&ends, part.log_start)
                 && start.min(ends.end) > ends.log_start
             {
-                let (key, before) = (part.key, Some(start.min(ends.end)));
+                let key = part.key;
+                let before = Some(start.min(ends.end));
                 places.push((place, ends.end));
                 trims.push(TrimPart { key, before });
             }

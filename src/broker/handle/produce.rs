@@ -113,7 +113,8 @@ impl SubmittedProduce {
         mut send: impl FnMut(&mut Self, CoreId, Places, ProduceVisit),
     ) {
         let refusal = write_refusal(&self.here);
-        let (acks, deadline) = (request.acks, self.deadline);
+        let acks = request.acks;
+        let deadline = self.deadline;
         let visit = |item| ProduceVisit {
             timed: timed.clone(),
             acks,

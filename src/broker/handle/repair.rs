@@ -116,21 +116,23 @@ mod tests {
                 ..Configuration::default()
             },
         };
-        Some(match is_second {
-            false => Answer::Remains(Ok(Some(copy))),
-            true => Answer::Inspected(Some(Inspected {
+        Some(if is_second {
+            Answer::Inspected(Some(Inspected {
                 has_state: !lost?.is_state(),
                 is_corrupt: false,
                 is_read: false,
                 holds: false,
-            })),
+            }))
+        } else {
+            Answer::Remains(Ok(Some(copy)))
         })
     }
 
     /// The replica on node 1 has lost its state, and those on nodes 2 and 3 have lost this.
     fn check_awaits(others: [Option<StateLoss>; 2], expected: bool) {
         check(3, move |bench| async move {
-            let (group, here) = (bench.create_replicated("t").1.group, &bench.here);
+            let group = bench.create_replicated("t").1.group;
+            let here = &bench.here;
             let node = |id| Node {
                 id: NodeId(id),
                 cores: 1,
@@ -145,7 +147,8 @@ mod tests {
                     .conditions_mut()
                     .note(group, Event::Lost(StateLoss::Votes))
             });
-            let (broker, awaits) = (Broker(here.clone()), Shared::new(None));
+            let broker = Broker(here.clone());
+            let awaits = Shared::new(None);
             let outcome = awaits.clone();
             here.rt.spawn(async move {
                 let awaits = broker.awaits_repair().await;

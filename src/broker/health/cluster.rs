@@ -69,12 +69,13 @@ fn not_finalized(image: &Image) -> Option<String> {
             "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so no other node can join"
         ));
     }
-    let first = match old.is_empty() {
-        true => String::new(),
-        false => format!(
+    let first = if old.is_empty() {
+        String::new()
+    } else {
+        format!(
             ". First upgrade these nodes, which also don't notice a data directory that was restored from a backup: {}",
             listed(&old)
-        ),
+        )
     };
     Some(format!(
         "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so these rules don't protect yet: deleting needs a \
@@ -86,9 +87,10 @@ fn not_finalized(image: &Image) -> Option<String> {
 /// One of several listeners may be meant for the tools on the node's own machine.
 fn kind_if_shared(host: &str, listeners: usize) -> FindingKind {
     let is_loopback = matches!(host, "localhost" | "::1") || host.starts_with("127.");
-    match is_loopback && listeners > 1 {
-        true => SHARED_LOOPBACK,
-        false => SHARED_ADDRESS,
+    if is_loopback && listeners > 1 {
+        SHARED_LOOPBACK
+    } else {
+        SHARED_ADDRESS
     }
 }
 
@@ -144,14 +146,15 @@ fn two_replicas(image: &Image, found: &mut Findings) {
 fn shared_racks(image: &Image, found: &mut Findings) {
     let why = "several replicas are in one rack although another rack could have one";
     for topic in image.topics() {
-        let finding = match topic.is_balanced() {
-            true => Finding::new(format!(
+        let finding = if topic.is_balanced() {
+            Finding::new(format!(
                 "{why}: one moves there once a node in that rack has room"
-            )),
-            false => Finding::new(format!(
+            ))
+        } else {
+            Finding::new(format!(
                 "{why}, and the topic's replicas don't move by themselves"
             ))
-            .with_command("corelog topic alter {topic} -s corelog.balance.enable=true"),
+            .with_command("corelog topic alter {topic} -s corelog.balance.enable=true")
         };
         for partition in topic.partitions() {
             if image.shares_rack_needlessly(&partition.target_nodes()) {

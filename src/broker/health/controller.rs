@@ -20,7 +20,9 @@ pub(super) fn trouble(
 ) -> Option<(FindingKind, String)> {
     let group = GroupId::METADATA;
     let voters: Vec<NodeId> = view.image.voters().iter().map(|voter| voter.node).collect();
-    let (mut away, mut mute, mut stateless) = (Vec::new(), Vec::new(), Vec::new());
+    let mut away = Vec::new();
+    let mut mute = Vec::new();
+    let mut stateless = Vec::new();
     for &node in &voters {
         if !view.can_reach(node) {
             away.push(node);

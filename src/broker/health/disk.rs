@@ -92,13 +92,14 @@ fn corrupt_segment(view: &View<'_>, group: GroupId, replica: &Replica) -> Option
         "the only replica has corrupt records from offset {start} to {end}, which readers are refused"
     );
     // A topic that is only compacted takes no log start.
-    Some(match replica.assigned.settings.cleanup.delete {
-        true => Finding::new(format!(
+    Some(if replica.assigned.settings.cleanup.delete {
+        Finding::new(format!(
             "{why}. Copy what is sound, then give up all records below {end}"
         ))
         .with_command(format!(
             "corelog topic trim {{topic}} -p {{partition}} -o {end}"
-        )),
-        false => Finding::new(format!("{why}. Copy what is sound to a new topic")),
+        ))
+    } else {
+        Finding::new(format!("{why}. Copy what is sound to a new topic"))
     })
 }

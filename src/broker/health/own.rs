@@ -57,7 +57,8 @@ pub(crate) fn partners(view: &View<'_>) -> BTreeSet<(NodeId, CoreId)> {
 
 /// The groups with a replica on this core, and the voters that the metadata names for them.
 fn groups<'a>(view: &View<'a>) -> impl Iterator<Item = (GroupId, &'a [Member])> + use<'a> {
-    let (image, replicas) = (view.image, view.replicas);
+    let image = view.image;
+    let replicas = view.replicas;
     let partitions = image.topics().flat_map(|topic| topic.partitions());
     let here = partitions.filter(move |partition| replicas.contains_key(&partition.group));
     let metadata = (GroupId::METADATA, image.voters());

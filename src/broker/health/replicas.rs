@@ -21,9 +21,10 @@ pub(super) fn find(view: &View<'_>, found: &mut Findings) {
     for (group, refused) in view.consensus.contradicted() {
         // With a leader, a quorum shares the history of the replica here.
         let leader = view.leadership(group).leader;
-        let odd = match leader.is_some_and(|leader| leader != refused.node) {
-            true => refused.node,
-            false => view.node,
+        let odd = if leader.is_some_and(|leader| leader != refused.node) {
+            refused.node
+        } else {
+            view.node
         };
         let why = format!(
             "node {} has led with other records than the replica here has committed, so this one keeps its log and \

@@ -131,7 +131,8 @@ fn harm(
         in_sync.iter().filter(is_linked).count()
     });
     // A partition asks for no more acknowledgements than it has replicas.
-    let (left, minimum) = (reached.min().unwrap_or(0), minimum.min(replicas));
+    let left = reached.min().unwrap_or(0);
+    let minimum = minimum.min(replicas);
     match left {
         _ if left <= replicas / 2 => Some(Harm::NoQuorum { left, replicas }),
         _ if left < minimum => Some(Harm::BelowMinimum {

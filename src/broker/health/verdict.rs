@@ -133,7 +133,8 @@ impl<'a> Answers<'a> {
     pub(super) fn are_linked(&self, group: GroupId, [one, other]: [NodeId; 2]) -> bool {
         let core = |node| core_of(group, self.image.node(node).map_or(1, |n| n.cores));
         let is_broken = |by: NodeId, node: NodeId| {
-            let (from, core) = (core(by), core(node));
+            let from = core(by);
+            let core = core(node);
             self.broken.contains(&(by, Link { from, node, core }))
         };
         !is_broken(one, other) && !is_broken(other, one)
@@ -165,7 +166,8 @@ impl<'a> Answers<'a> {
 
 /// Where a core of a node listens for other nodes.
 fn address(peers: &Endpoint, core: CoreId) -> Option<String> {
-    let (host, port) = (peers.host.clone(), peers.port.checked_add(core.0)?);
+    let host = peers.host.clone();
+    let port = peers.port.checked_add(core.0)?;
     Some(Endpoint { host, port }.to_string())
 }
 

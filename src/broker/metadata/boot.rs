@@ -306,9 +306,10 @@ fn most_said(found: &RestoredGroup, count: impl Fn(&Configuration) -> usize) -> 
     let mut most = found.members.as_ref().and_then(|(_, all)| size(all));
     let changes = found.entries.iter();
     for change in changes.filter(|entry| entry.kind == EntryKind::Members) {
-        most = match change.index <= found.hard_state.commit {
-            true => size(&change.data),
-            false => most.max(size(&change.data)),
+        most = if change.index <= found.hard_state.commit {
+            size(&change.data)
+        } else {
+            most.max(size(&change.data))
         };
     }
     most
@@ -325,7 +326,8 @@ mod tests {
     #[test]
     fn a_start_waits_for_its_groups_and_a_change_only_for_a_while() {
         let mut boot = Boot::new(Default::default(), Lost::default());
-        let (soon, late) = (Monotonic(10), Monotonic(u64::MAX));
+        let soon = Monotonic(10);
+        let late = Monotonic(u64::MAX);
         let wait = |boot: &mut Boot, version, group| {
             boot.wait_for(version, BTreeSet::from([GroupId(group)]), soon);
         };

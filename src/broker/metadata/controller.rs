@@ -382,10 +382,11 @@ impl Controller {
         (index, until): (LogIndex, Monotonic),
         fx: &mut Effects,
     ) {
-        match index <= self.applied {
-            true => self.follow_applying(to, fx),
+        if index <= self.applied {
+            self.follow_applying(to, fx)
+        } else {
             // Bounded by the requests that cores and listeners may have under way.
-            false => self.following.push(Following { index, until, to }),
+            self.following.push(Following { index, until, to })
         }
     }
 
@@ -458,7 +459,8 @@ impl Controller {
     /// Only a leader writes a snapshot, and that is what repairs any replica's log. So a follower tells its leader of
     /// corruption. Called by the clock.
     pub(crate) fn share_corruption(&mut self, is_corrupt_elsewhere: bool, fx: &mut Effects) {
-        let (group, is_corrupt) = (GroupId::METADATA, self.is_corrupt);
+        let group = GroupId::METADATA;
+        let is_corrupt = self.is_corrupt;
         if std::mem::replace(&mut self.damage_said, is_corrupt) != is_corrupt {
             fx.inputs.push(In::Corrupt { group, is_corrupt });
         }

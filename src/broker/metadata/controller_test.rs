@@ -32,9 +32,10 @@ fn take_role(controller: &mut Controller, leader: NodeId, epoch: i32) -> Vec<(u6
         leader: Some(leader),
         epoch: LeaderEpoch(epoch),
     };
-    let role = match leader == NODE {
-        true => Role::Leader,
-        false => Role::Follower,
+    let role = if leader == NODE {
+        Role::Leader
+    } else {
+        Role::Follower
     };
     told(|fx| controller.take_role(leadership, role, Offset(1), fx))
 }
@@ -115,7 +116,8 @@ fn the_only_copy_of_the_metadata_refuses_changes_when_it_has_failed() {
 
 #[test]
 fn whoever_waits_for_entries_that_do_not_come_is_told_in_time() {
-    let (mut controller, mut fx) = (leader(3), Effects::default());
+    let mut controller = leader(3);
+    let mut fx = Effects::default();
     let until = NOW + Duration::from_secs(1);
     let to = ReplyTo::here(CoreId(1), 5);
     controller.caught_up();
@@ -254,7 +256,8 @@ fn a_node_that_has_just_come_back_is_a_target_at_once() {
 /// The next start of a single node would be refused.
 #[test]
 fn a_damaged_log_begins_anew_with_what_is_in_memory() {
-    let (mut controller, mut fx) = (leader(1), Effects::default());
+    let mut controller = leader(1);
+    let mut fx = Effects::default();
     controller.shorten_log(&mut fx);
     assert!(!controller.snapshot_proposed);
     controller.report_corruption(&(Offset(0)..Offset(1)));

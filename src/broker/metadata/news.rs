@@ -34,7 +34,8 @@ impl Fresh {
                 Step::Image(Arc::clone(image), News::default())
             }
             Self::Records(records) => {
-                let (mut next, mut news) = (Image::clone(image), News::default());
+                let mut next = Image::clone(image);
+                let mut news = News::default();
                 for record in &records {
                     news.take(&mut next, record);
                 }

@@ -157,9 +157,10 @@ pub(crate) fn open_replica(
         }
         None => {
             let lost = forgot == StateLoss::Everything;
-            let made = match lost {
-                true => log.create_corrupt_group(*group, key.topic, key.partition),
-                false => log.create_group(*group, key.topic, key.partition, config),
+            let made = if lost {
+                log.create_corrupt_group(*group, key.topic, key.partition)
+            } else {
+                log.create_group(*group, key.topic, key.partition, config)
             };
             let corruption =
                 lost.then(|| "its journal is corrupt and no longer names it".to_owned());
@@ -264,7 +265,8 @@ pub(crate) fn join(
     boot: &mut Boot,
     fx: &mut Effects,
 ) {
-    let (group, me) = (spec.group, spec.me);
+    let group = spec.group;
+    let me = spec.me;
     let restored = found.map(|found| match forgot {
         // What its log has is of no use.
         StateLoss::Everything => RestoredMember {

@@ -136,9 +136,10 @@ impl<'a> Planner<'a> {
     }
 
     fn new(planned: &'a mut Image, random: &'a dyn Fn() -> u64, validate_only: bool) -> Self {
-        let (image, into) = match validate_only {
-            true => (planned.clone(), None),
-            false => (std::mem::take(planned), Some(planned)),
+        let (image, into) = if validate_only {
+            (planned.clone(), None)
+        } else {
+            (std::mem::take(planned), Some(planned))
         };
         Planner {
             random,

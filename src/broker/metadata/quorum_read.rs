@@ -88,7 +88,8 @@ pub(crate) fn compare(members: &BTreeSet<NodeId>, witnesses: &[Witness]) -> Opti
         times.sort_unstable();
         times
     };
-    let (clocks, walls) = (sorted(|told| told.steady), sorted(|told| told.wall));
+    let clocks = sorted(|told| told.steady);
+    let walls = sorted(|told| told.wall);
     let silent = members.len() - answers().count();
     let half = usize::midpoint(clocks.len(), silent);
     Some(Compared {
@@ -116,7 +117,8 @@ mod tests {
                 }),
             };
             let witnesses: Vec<Witness> = (0..).zip(clocks).map(witness).collect();
-            let (reached, latest) = (reached.map(TimestampMs), TimestampMs(latest));
+            let reached = reached.map(TimestampMs);
+            let latest = TimestampMs(latest);
             let compared = compare(&(0..count).map(NodeId).collect(), &witnesses);
             let latest_wall = TimestampMs(latest.0 + 1);
             assert_eq!(

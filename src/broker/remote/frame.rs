@@ -308,8 +308,10 @@ impl Frame {
             return Err(FrameError);
         }
         let kind = known_kind(bytes.get_u8())?;
-        let (low, high) = (bytes.get_u16_le(), bytes.get_u32_le());
-        let (core, clock) = (CoreId(low), i64::from(high) << 16 | i64::from(low));
+        let low = bytes.get_u16_le();
+        let high = bytes.get_u32_le();
+        let core = CoreId(low);
+        let clock = i64::from(high) << 16 | i64::from(low);
         let slot = bytes.get_u64_le();
         let asks = |question| {
             Ok(Frame::Question {

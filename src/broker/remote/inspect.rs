@@ -52,7 +52,8 @@ impl From<InspectV1> for Question {
                 offset,
                 term,
             } => {
-                let (offset, term) = (Offset(offset), Term(term));
+                let offset = Offset(offset);
+                let term = Term(term);
                 (group, Inspection::Holds(LogEnd { offset, term }))
             }
         };

@@ -165,9 +165,10 @@ impl From<SummaryV1> for Summary {
         Self {
             node: summary.node.map(NodeId),
             kind: summary.kind,
-            severity: match summary.is_problem {
-                true => Severity::Problem,
-                false => Severity::Warning,
+            severity: if summary.is_problem {
+                Severity::Problem
+            } else {
+                Severity::Warning
             },
             partitions: partitions.collect(),
             partition_count: summary.partition_count,

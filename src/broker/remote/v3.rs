@@ -342,9 +342,10 @@ impl From<ShareV3> for Request {
                     from: Offset(from),
                     batches: batches.into_iter().map(batch).collect(),
                     records_max,
-                    mode: match only_records {
-                        true => Mode::Records,
-                        false => Mode::Batches,
+                    mode: if only_records {
+                        Mode::Records
+                    } else {
+                        Mode::Batches
                     },
                 })
             }

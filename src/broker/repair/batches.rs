@@ -57,7 +57,8 @@ pub(super) async fn first_tries(core: &impl Driver, group: GroupId) {
 pub(crate) async fn run(core: &impl Driver, job: &RepairBatchesJob) {
     let group = job.found.group;
     let partition = core.repair(|cx| cx.view.label(group));
-    let (mut fetched, mut tries) = (BTreeMap::new(), 0);
+    let mut fetched = BTreeMap::new();
+    let mut tries = 0;
     while !core.is_stopping() && core.repair(|cx| is_wanted(cx, job)) {
         for node in &job.others {
             for batch in &job.corrupt {
@@ -120,7 +121,8 @@ async fn fetch(core: &impl Driver, node: NodeId, group: GroupId, batch: &Corrupt
         if core.is_stopping() {
             return Fetched::NoAnswer;
         }
-        let (from, skip) = (batch.offsets.start, data.len() as u64);
+        let from = batch.offsets.start;
+        let skip = data.len() as u64;
         let bytes = u32::try_from(batch.bytes - skip).unwrap_or(u32::MAX);
         match ask(
             core,
@@ -147,7 +149,8 @@ fn restore(cx: &mut Cx<'_>, job: &RepairBatchesJob, entries: Vec<Entry>) {
     }
     let partition = cx.view.label(found.group);
     for range in std::mem::take(&mut found.corruption) {
-        let (from, upto) = (range.base_offset, range.next_offset);
+        let from = range.base_offset;
+        let upto = range.next_offset;
         tracing::info!(partition, "offsets {from} to {upto} are repaired");
     }
     found.entries.extend(entries);
@@ -157,7 +160,8 @@ fn restore(cx: &mut Cx<'_>, job: &RepairBatchesJob, entries: Vec<Entry>) {
 
 /// All that an only voter has flushed counts as committed, because nobody could have decided otherwise.
 async fn give_up(core: &impl Driver, job: &RepairBatchesJob, partition: &str) {
-    let (group, mut found) = (job.found.group, job.found.clone());
+    let group = job.found.group;
+    let mut found = job.found.clone();
     let lost = job.corrupt.iter().map(|batch| {
         let end = Position {
             index: batch.index,

@@ -80,10 +80,13 @@ pub(crate) fn start(cx: &mut Cx<'_>, group: GroupId, range: Range<Offset>) {
 
 /// Until nothing that was found is corrupt any more.
 pub(crate) async fn run(core: &impl Driver, group: GroupId) {
-    let (mut told, mut tries, mut final_tries) = (None, 0_u32, 0);
+    let mut told = None;
+    let mut tries = 0_u32;
+    let mut final_tries = 0;
     while let Some(range) = core.repair(|cx| next(cx, group)) {
         let partition = core.repair(|cx| cx.view.label(group));
-        let (from, upto) = (range.start, range.end);
+        let from = range.start;
+        let upto = range.end;
         if told != Some(from) {
             told = Some(from);
             tracing::error!(
@@ -184,7 +187,8 @@ async fn fill(
         skip: hole.skip,
         bytes: hole.bytes,
     };
-    let (nodes, mut differ) = (core.repair(|cx| others(&cx.view, group)), 0);
+    let nodes = core.repair(|cx| others(&cx.view, group));
+    let mut differ = 0;
     let mut refusing = Vec::new();
     for node in nodes.iter().copied() {
         if core.is_stopping() {
@@ -230,7 +234,8 @@ async fn combine(
     hole: &Hole,
     nodes: &[NodeId],
 ) -> Option<Bytes> {
-    let (from, mut found) = (hole.offsets.start, Vec::new());
+    let from = hole.offsets.start;
+    let mut found = Vec::new();
     let mut pieces = vec![(hole.skip, hole.bytes)];
     while let Some((skip, bytes)) = pieces.pop() {
         let is_whole = |piece: &Bytes| piece.len() == bytes as usize;

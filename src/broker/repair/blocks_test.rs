@@ -38,7 +38,8 @@ fn entry(index: u64) -> Entry {
 
 /// A replica with a chunk that is corrupt in its first segment. Gives that chunk as it was.
 async fn damaged(bench: &Bench) -> (GroupId, Bytes) {
-    let (group, here) = (bench.create_replicated("t").1.group, &bench.here);
+    let group = bench.create_replicated("t").1.group;
+    let here = &bench.here;
     let config = GroupConfig {
         segment_bytes_max: 1 << 20,
         ..GroupConfig::default()
@@ -134,7 +135,8 @@ fn a_copy_is_given_up_only_if_all_others_have_other_bytes() {
 
 /// Tells a replica of a transaction at offsets 0 and 1, which was aborted and is listed in a file that is not there.
 fn lose_list(bench: &Bench, group: GroupId) {
-    let (id, epoch) = (ProducerId(5), ProducerEpoch(0));
+    let id = ProducerId(5);
+    let epoch = ProducerEpoch(0);
     let mut builder = BatchBuilder::new(Codec::None);
     builder.transactional().producer(ProducerState {
         id,
@@ -154,7 +156,8 @@ fn lose_list(bench: &Bench, group: GroupId) {
         Entry { data, ..plain }
     });
     let entries: Vec<Entry> = entries.collect();
-    let (first, last) = (Offset(0), Offset(1));
+    let first = Offset(0);
+    let last = Offset(1);
     bench.here.run(|shard, fx| {
         shard.with(group, fx, |replica, cx| {
             replica.committed(&entries, false, cx);
@@ -169,7 +172,8 @@ fn lose_list(bench: &Bench, group: GroupId) {
 #[test]
 fn a_replica_that_has_lost_a_list_of_aborted_transactions_is_rebuilt() {
     check(3, |bench| async move {
-        let (group, here) = (bench.create_replicated("t").1.group, &bench.here);
+        let group = bench.create_replicated("t").1.group;
+        let here = &bench.here;
         lose_list(&bench, group);
         follow_node_2(&bench, group);
         here.repair(|cx| start(cx, group, Offset(0)..Offset(2)));

@@ -23,7 +23,8 @@ pub(crate) fn reconfigure(
     if !placed.survives() {
         return None;
     }
-    let (group, me) = (placed.group, placed.me);
+    let group = placed.group;
+    let me = placed.me;
     replica.assigned.me = me.id;
     // Ids are given out in ascending order.
     site.log.backdate_members(group, |said| {
@@ -32,7 +33,8 @@ pub(crate) fn reconfigure(
     });
     site.log.set_replica(group, me.id);
 
-    let (log, key) = (site.log.clone(), placed.key);
+    let log = site.log.clone();
+    let key = placed.key;
     // A mark that stays only keeps this log for longer, once it is set aside.
     site.rt
         .spawn(async move { drop(log.unmark_forked(key.topic, key.partition).await) });
@@ -53,9 +55,10 @@ pub(crate) fn remains(view: &View<'_>, log: &Log, id: GroupId) -> Result<Option<
         let leads = replica.partition().leading().is_some();
         leads && replica.assigned.is_lone() && replica.check_health().is_err()
     });
-    match view.boot.is_complete() && view.owns(id) && !is_read_only {
-        true => Ok(replica_left(view, log, id)),
-        false => Err(Error::TimedOut),
+    if view.boot.is_complete() && view.owns(id) && !is_read_only {
+        Ok(replica_left(view, log, id))
+    } else {
+        Err(Error::TimedOut)
     }
 }
 

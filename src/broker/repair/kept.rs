@@ -33,7 +33,8 @@ const AGAIN_MAX: Duration = Duration::from_secs(16);
 pub(crate) async fn remove(core: &impl Driver, job: RemoveJob) {
     let RemoveJob { group, key } = job;
     let PartitionKey { topic, partition } = key;
-    let (log, mut told) = (core.log(), String::new());
+    let log = core.log();
+    let mut told = String::new();
     loop {
         // The cluster has never heard of a topic that a fork has made.
         let is_deleted = core.repair(|cx| cx.view.image.topic(topic).is_none())
@@ -44,12 +45,11 @@ pub(crate) async fn remove(core: &impl Driver, job: RemoveJob) {
             Some(end) if !is_deleted && is_confirmed(core, key, end).await => Some(end),
             _ => None,
         };
-        let outcome = match is_deleted {
-            true => log.remove_group(group, topic, partition).await,
-            false => {
-                log.set_group_aside(group, topic, partition, confirmed)
-                    .await
-            }
+        let outcome = if is_deleted {
+            log.remove_group(group, topic, partition).await
+        } else {
+            log.set_group_aside(group, topic, partition, confirmed)
+                .await
         };
         let Err(error) = outcome else {
             break;
@@ -139,7 +139,8 @@ pub(crate) async fn sweep(core: &impl Driver) {
         core.rt().sleep(AGAIN_MAX).await;
     };
     let mut new: Vec<TopicId> = all.iter().map(|kept| kept.topic).collect();
-    let (mut pause, mut due) = (AGAIN, core.rt().now());
+    let mut pause = AGAIN;
+    let mut due = core.rt().now();
     loop {
         new.extend(core.log().take_kept_topics());
         for topic in new.drain(..) {

@@ -213,7 +213,8 @@ async fn image(log: &Log, found: Option<&RestoredGroup>) -> Result<Image, String
     };
     let found = found.filter(|found| found.corruption.is_empty());
     let found = found.ok_or_else(lost)?;
-    let (mut image, mut deleted) = (Image::default(), Deleted::default());
+    let mut image = Image::default();
+    let mut deleted = Deleted::default();
     let end = found.last().index.next();
     let mut next = found.start.index;
     while next < end {
@@ -261,7 +262,8 @@ impl Alone<'_> {
 
     /// False if its log is corrupt: it is read only then.
     fn take(&self, partition: &Partition) -> Result<bool, corelog_log::Error> {
-        let (group, me) = (partition.group, partition.replicas[0]);
+        let group = partition.group;
+        let me = partition.replicas[0];
         let log = self.log(group);
         log.set_replica(group, me.id);
         log.set_lost_state(group, false);

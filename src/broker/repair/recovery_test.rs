@@ -137,13 +137,15 @@ fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id() {
             scanned.share_out(&[JournalId(1)], epoch, |_| CoreId(0))
         };
         let open = async |mut shares: Vec<Share>| {
-            let (groups, now) = (BTreeMap::new(), NOW);
+            let groups = BTreeMap::new();
+            let now = NOW;
             let known = Box::new(Known { groups, now });
             let log = Log::open(rt.clone(), options.clone(), shares.remove(0), known);
             log.await.unwrap()
         };
         let log = open(shares(&[], 1).await).await;
-        let (topic, partition) = (found().topic, found().partition);
+        let topic = found().topic;
+        let partition = found().partition;
         for (group, topic) in [(GroupId::METADATA, TopicId::METADATA), (GROUP, topic)] {
             let made = log.create_group(group, topic, partition, GroupConfig::default());
             made.unwrap();

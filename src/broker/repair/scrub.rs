@@ -76,7 +76,8 @@ fn inspect(cx: &mut Cx<'_>, id: GroupId, inspection: Inspection) -> Option<Inspe
 
 /// Reads all segments of a replica. Corrupt blocks are repaired from other replicas, if there are any.
 pub(crate) async fn run(core: &impl Driver, group: GroupId) {
-    let (rt, log) = (core.rt(), core.log());
+    let rt = core.rt();
+    let log = core.log();
     let stats = log.stats(group);
     let (mut from, end) = stats.map_or((Offset(0), Offset(0)), |log| (log.start, log.end));
     // Memory has these batches, so the log repairs them by itself.
@@ -92,9 +93,12 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
             Err(_) => Some(from..upto),
         };
         if let Some(range) = corrupt {
-            core.repair(|cx| match blocks::has_others(&cx.view, group) {
-                true => blocks::start(cx, group, range),
-                false => is_sound = false,
+            core.repair(|cx| {
+                if blocks::has_others(&cx.view, group) {
+                    blocks::start(cx, group, range)
+                } else {
+                    is_sound = false;
+                }
             });
         }
         from = upto;

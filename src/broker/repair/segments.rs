@@ -64,7 +64,9 @@ pub(crate) async fn serve(core: &impl Driver, job: ServeSegmentJob) {
     let Some(node) = job.reply_to.node else {
         unreachable!("only other nodes ask for segments")
     };
-    let (rt, mut turn, mut room) = (core.rt(), None, None);
+    let rt = core.rt();
+    let mut turn = None;
+    let mut room = None;
     let until = rt.now() + PAUSE_MAX;
     if let SegmentPart::Bytes(..) = job.part {
         core.log().lend(job.group);
@@ -101,7 +103,8 @@ async fn read_in_time(
     urgency: Urgency,
     until: Monotonic,
 ) -> Option<Result<SegmentPiece, corelog_log::Error>> {
-    let (rt, reading) = (core.rt(), core.replication_turns().take(node));
+    let rt = core.rt();
+    let reading = core.replication_turns().take(node);
     if rt.now() > until + LATE_MAX {
         return None;
     }
@@ -219,7 +222,8 @@ async fn ask(
     job: &InstallSnapshotJob,
     part: SegmentPart,
 ) -> Result<SegmentPiece, Missed> {
-    let (group, leader) = (job.group, job.leader);
+    let group = job.group;
+    let leader = job.leader;
     let asked = core.rt().now();
     // No longer than starting over would take.
     let patience = asked.since(job.began).min(RETURN_MAX);
@@ -258,8 +262,9 @@ async fn ask(
 /// Whether nobody waits for this log any more. The partition may have left this node meanwhile, and come back as
 /// another replica.
 pub(super) fn is_over(view: &View<'_>, job: &InstallSnapshotJob) -> bool {
-    match job.is_detached {
-        true => view.consensus.configuration(job.group).is_some(),
-        false => view.consensus.begins(job.group) != Some(job.number),
+    if job.is_detached {
+        view.consensus.configuration(job.group).is_some()
+    } else {
+        view.consensus.begins(job.group) != Some(job.number)
     }
 }

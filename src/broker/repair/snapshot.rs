@@ -102,7 +102,8 @@ fn detach(core: &impl Driver, job: &mut InstallSnapshotJob) -> bool {
 pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
     let group = job.group;
     let label = || core.repair(|cx| cx.view.label(group));
-    let (mut told, mut pause) = (String::new(), RETRY);
+    let mut told = String::new();
+    let mut pause = RETRY;
     batches::first_tries(core, group).await;
     while !core.is_stopping() {
         match replace_log(core, &mut job).await {
@@ -117,7 +118,8 @@ pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
             }
             Err(Missed::Refused(why)) => {
                 if why != told {
-                    let (partition, leader) = (label(), job.leader);
+                    let partition = label();
+                    let leader = job.leader;
                     tracing::warn!(
                         partition,
                         "node {leader} can't give all of its segments, and is asked again: {why}"
@@ -152,7 +154,8 @@ async fn wait_for_disk(core: &impl Driver, job: &InstallSnapshotJob) {
 
 async fn replace_log(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result<(), Missed> {
     let group = job.group;
-    let (start, next_offset) = (job.beginning.start, job.beginning.next_offset);
+    let start = job.beginning.start;
+    let next_offset = job.beginning.next_offset;
     if start.offset < next_offset {
         segments::fetch(core, job).await?;
     }
@@ -181,9 +184,10 @@ async fn replace_log(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result
 
 /// The snapshot is outdated. The leader has to send another one.
 fn give_up(cx: &mut Cx<'_>, job: &InstallSnapshotJob) {
-    let news = match job.is_detached {
-        true => new_log(cx, job).map(News::Abandoned),
-        false => Some(News::Postponed(job.group, job.number)),
+    let news = if job.is_detached {
+        new_log(cx, job).map(News::Abandoned)
+    } else {
+        Some(News::Postponed(job.group, job.number))
     };
     cx.news.extend(news);
 }
@@ -193,9 +197,10 @@ fn finish(cx: &mut Cx<'_>, job: &InstallSnapshotJob) {
         topic: TopicId::METADATA,
         partition: Default::default(),
     };
-    let found = match job.group == GroupId::METADATA {
-        true => Some(Box::new(restored(cx.log, job, key))),
-        false => new_log(cx, job),
+    let found = if job.group == GroupId::METADATA {
+        Some(Box::new(restored(cx.log, job, key)))
+    } else {
+        new_log(cx, job)
     };
     cx.news
         .extend(found.map(|found| News::Installed(found, job.forgot)));

@@ -183,10 +183,12 @@ impl Replica {
         if self.is_transferring || self.batches.are_held() {
             return self.batches.held.push(append);
         }
-        let (in_sync, bytes) = (append.in_sync, append.batch.len() as u64);
-        let room = match append.is_marker() {
-            true => self.room_for_marker(in_sync, bytes, cx),
-            false => self.room(in_sync, bytes, cx),
+        let in_sync = append.in_sync;
+        let bytes = append.batch.len() as u64;
+        let room = if append.is_marker() {
+            self.room_for_marker(in_sync, bytes, cx)
+        } else {
+            self.room(in_sync, bytes, cx)
         };
         match room {
             Ok(Room::Some) => admit(self, append, Sure::Nothing, cx),
@@ -231,9 +233,10 @@ impl Replica {
     pub(crate) fn room(&self, in_sync: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
         let room = self.room_here(in_sync, bytes, cx)?;
         // Full followers store what their quorum needs, so the leader must keep new records from their reserve.
-        match !self.assigned.is_lone() && cx.consensus.lacks_space(self.assigned.group) {
-            true => Err(Error::NotEnoughReplicas),
-            false => Ok(room),
+        if !self.assigned.is_lone() && cx.consensus.lacks_space(self.assigned.group) {
+            Err(Error::NotEnoughReplicas)
+        } else {
+            Ok(room)
         }
     }
 

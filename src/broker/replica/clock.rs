@@ -141,9 +141,10 @@ impl SteadyClock {
     /// What this node stamps with.
     pub(crate) fn stamp(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
         let later = time(now, self.believed.max(self.latest.unwrap_or(i64::MIN)));
-        match later.0.saturating_sub(wall.0) > SLACK_MS {
-            true => later,
-            false => wall,
+        if later.0.saturating_sub(wall.0) > SLACK_MS {
+            later
+        } else {
+            wall
         }
     }
 
@@ -223,7 +224,8 @@ mod tests {
 
     #[test]
     fn a_majority_ends_the_wait_after_a_long_stop() {
-        let (now, wall) = (Monotonic::default(), TimestampMs(START + 200 * HOUR));
+        let now = Monotonic::default();
+        let wall = TimestampMs(START + 200 * HOUR);
         let stored = SteadyClock::new(now, TimestampMs(START)).stored(now);
         let mut clock = SteadyClock::resume(stored, now, wall);
         for (reached, expected) in [(None, TimestampMs(0)), (Some(wall), wall), (None, wall)] {
@@ -245,7 +247,8 @@ mod tests {
         for seed in 0..50 {
             let mut random = Random::new(seed);
             // Up to ten minutes in a row that are an hour or a year ahead or behind.
-            let (mut until, mut now) = (0, 0);
+            let mut until = 0;
+            let mut now = 0;
             let skew = |ms| {
                 if ms >= until {
                     let off = [0, HOUR, -HOUR, 9_000 * HOUR][random.below(4) as usize];

@@ -35,7 +35,8 @@ impl Replica {
         };
         let before = ends(self);
         let now = cx.outside.wall();
-        let (mut bytes, mut has_role) = (0, false);
+        let mut bytes = 0;
+        let mut has_role = false;
         for entry in entries {
             bytes += entry.data.len() as u64;
             has_role |= entry.kind == EntryKind::Control
@@ -151,9 +152,10 @@ fn commit(
             if marker.is_none() && header.record_count > 0 {
                 replica.records_end = Some(entry.next_offset);
             }
-            match entry.index <= replica.checkpointed {
-                true => replica.partition.recommit(&header),
-                false => replica.partition.commit(&header, marker, now),
+            if entry.index <= replica.checkpointed {
+                replica.partition.recommit(&header)
+            } else {
+                replica.partition.commit(&header, marker, now)
             }
         }
         EntryKind::Opening => {
@@ -295,7 +297,8 @@ fn trim_target(replica: &Replica, before: Option<Offset>, cx: &Cx<'_>) -> Result
     }
     replica.check_health()?;
     let partition = &replica.partition;
-    let (start, end) = (partition.visible_start(), partition.high_watermark());
+    let start = partition.visible_start();
+    let end = partition.high_watermark();
     let target = before.unwrap_or(end);
     if target > end || target < Offset(0) {
         return Err(Error::OffsetOutOfRange { start, end });

@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn only_a_new_log_ends_corruption_and_failure() {
-        let (corrupt, lost) = (Started(StateLoss::Everything), StateLoss::Votes);
+        let corrupt = Started(StateLoss::Everything);
+        let lost = StateLoss::Votes;
         check(&[corrupt, Lost(lost), Repaired], Condition::Corrupt);
         check(&[corrupt, Started(lost)], Condition::Recovering(lost));
         check(&[corrupt, Started(lost), Repaired], Condition::Serving);

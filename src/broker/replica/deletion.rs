@@ -144,9 +144,10 @@ fn compact(replica: &mut Replica, noted: Offset, permit: Permit, cx: &mut Cx<'_>
 /// Compacted entries can't be sent to a replica that catches up: it needs all segments instead. So compaction waits for
 /// other replicas as long as it waits for consumers, which is `delete.retention.ms`, unless room is short.
 fn start_limit(replica: &mut Replica, cx: &Cx<'_>) -> LogIndex {
-    let wait_max = match cx.outside.is_short() {
-        true => Duration::ZERO,
-        false => replica.assigned.settings.compaction.delete_retention,
+    let wait_max = if cx.outside.is_short() {
+        Duration::ZERO
+    } else {
+        replica.assigned.settings.compaction.delete_retention
     };
     let all = cx.starts(replica.assigned.group, LogIndex(u64::MAX));
     let waits = &mut replica.upkeep.compaction_waits;

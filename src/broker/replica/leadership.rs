@@ -39,9 +39,10 @@ impl Replica {
         // A leader that lost its quorum steps down within its term; another leader may then fill
         // the offsets that it gave out, so nobody may wait on for a commit up to them.
         if led.is_some() && self.partition.leading() != led {
-            match awaits_leader(self) && is_quiet(self) {
-                true => let_go(self, cx),
-                false => self.turn_away(&leadership.not_leader(cx.node), cx),
+            if awaits_leader(self) && is_quiet(self) {
+                let_go(self, cx)
+            } else {
+                self.turn_away(&leadership.not_leader(cx.node), cx)
             }
         }
         if role != Role::Leader && leadership.leader.is_some() {

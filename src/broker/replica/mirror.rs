@@ -64,7 +64,8 @@ impl Replica {
         check_leads(self, cx.node)?;
         self.check_health()?;
         if !self.partition.is_ready() {
-            let (leader, epoch) = (None, self.leadership.epoch);
+            let leader = None;
+            let epoch = self.leadership.epoch;
             return Err(Error::NotLeader { leader, epoch });
         }
         let target = target(self, cx.image).ok_or(Error::Mirror(MirrorRefusal::Role))?;
@@ -79,7 +80,8 @@ impl Replica {
         if target.source != part.source {
             return Err(Error::Mirror(MirrorRefusal::Source));
         }
-        let (feed, now) = (self.feed.get_or_insert_default(), cx.outside.now());
+        let feed = self.feed.get_or_insert_default();
+        let now = cx.outside.now();
         if holder.id != 0 {
             feed.claim(holder, now)?;
         }
@@ -110,7 +112,8 @@ impl Replica {
     pub(crate) fn mirror_standing(&self, outside: &dyn Outside) -> MirrorStanding {
         let now = outside.now();
         let wall = outside.wall();
-        let (state, feed) = (self.partition.role(), self.feed.as_deref());
+        let state = self.partition.role();
+        let feed = self.feed.as_deref();
         let report = feed.and_then(|feed| feed.report.clone());
         let detail = feed.and_then(|feed| feed.detail.clone());
         MirrorStanding {

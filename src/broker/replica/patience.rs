@@ -88,7 +88,8 @@ mod tests {
     fn check(steps: &[(u64, u64, u64, u64)]) {
         let mut patience = Patience::default();
         for (second, wished, held, allowed) in steps.iter().copied() {
-            let (wished, held) = (LogIndex(wished), LogIndex(held));
+            let wished = LogIndex(wished);
+            let held = LogIndex(held);
             let now = Monotonic::default() + Duration::from_secs(second);
             let found = patience.allow(Starts { wished, held }, now, Duration::from_secs(10));
             assert_eq!(found, LogIndex(allowed), "at {second} s");
@@ -106,7 +107,8 @@ mod tests {
     fn check_compaction(steps: &[(u64, u64, u64, u64, u64)]) {
         let mut wait = CompactionWait::default();
         for (second, wanted, end, held, chosen) in steps.iter().copied() {
-            let (wished, held) = (LogIndex(end), LogIndex(held));
+            let wished = LogIndex(end);
+            let held = LogIndex(held);
             let now = Monotonic::default() + Duration::from_secs(second);
             let limit = wait.limit(Starts { wished, held }, now, Duration::from_secs(10));
             let wanted = (wanted > 0).then(|| LogStart {

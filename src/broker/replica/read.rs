@@ -109,7 +109,8 @@ impl Reader<'_> {
         range: ReadRange,
         fetched: Fetched,
     ) -> Result<Part> {
-        let (group, upto) = (self.replica.assigned.group, range.upto);
+        let group = self.replica.assigned.group;
+        let upto = range.upto;
         let read = self.outside.read(group, range);
         match read.map_err(|error| self.failed(Some(item.offset), &error))? {
             Read::Disk(plan) => Ok(Part::Disk { fetched, plan }),
@@ -163,10 +164,12 @@ impl Reader<'_> {
     /// offset.
     pub(crate) fn failed(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
         let partition = &self.replica.partition;
-        let (start, end) = (partition.visible_start(), partition.high_watermark());
-        match from.is_some_and(|from| from < partition.log_start()) {
-            true => Error::OffsetOutOfRange { start, end },
-            false => Error::Storage(error.to_string()),
+        let start = partition.visible_start();
+        let end = partition.high_watermark();
+        if from.is_some_and(|from| from < partition.log_start()) {
+            Error::OffsetOutOfRange { start, end }
+        } else {
+            Error::Storage(error.to_string())
         }
     }
 
@@ -184,7 +187,8 @@ impl Reader<'_> {
             return Ok(Named::All(fetched));
         };
         let partition = &self.replica.partition;
-        let (start, high) = (partition.log_start(), partition.high_watermark());
+        let start = partition.log_start();
+        let high = partition.high_watermark();
         if item.offset < start {
             return Err(Error::OffsetOutOfRange { start, end: high });
         }
@@ -249,9 +253,10 @@ impl Reader<'_> {
     fn check_knows(&self, leader_epoch: Option<LeaderEpoch>) -> Result<()> {
         check_leads(self.replica, self.node)?;
         self.check_epoch(leader_epoch)?;
-        match self.replica.partition.is_ready() {
-            true => Ok(()),
-            false => Err(Error::OffsetNotAvailable),
+        if self.replica.partition.is_ready() {
+            Ok(())
+        } else {
+            Err(Error::OffsetNotAvailable)
         }
     }
 

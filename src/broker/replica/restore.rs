@@ -159,7 +159,8 @@ impl Restored {
         remember(&mut restored.partition, found, is_new, now);
         restored.checkpointed = known.max(committed);
         if let Some(corruption) = found.corruption.first() {
-            let (from, upto) = (corruption.base_offset, corruption.next_offset);
+            let from = corruption.base_offset;
+            let upto = corruption.next_offset;
             restored.failure = Some(format!("corrupt from offset {from} to {upto}"));
         }
         restored

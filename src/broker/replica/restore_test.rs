@@ -332,7 +332,8 @@ fn what_is_settled_early_is_told_of_producers() {
         let header = BatchHeader::parse(&batch.data).unwrap();
         partition.admit(&header, Origin::Client(Verified::No))
     };
-    let (base, last) = (Offset(1), Offset(1));
+    let base = Offset(1);
+    let last = Offset(1);
     assert_eq!(admit(&all[1]), Ok(Admission::Duplicate { base, last }));
     assert_eq!(admit(&entries(&[Plain(9, 1)])[0]), Err(Refusal::Gap));
 }

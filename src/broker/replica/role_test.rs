@@ -252,7 +252,9 @@ fn a_holder_ends_with_its_connection_or_after_silence() {
         bench.step(|replica, cx| holds = replica.admit_mirrored(&holder, &mut part, cx).is_ok());
         holds
     };
-    let (mut bench, first, second) = (mirror(1), Arc::new(()), Arc::new(()));
+    let mut bench = mirror(1);
+    let first = Arc::new(());
+    let second = Arc::new(());
     assert!(claims(&mut bench, 1, &first) && !claims(&mut bench, 2, &second));
     bench.core.elapsed.set(MirrorReport::SILENCE_MAX);
     assert!(claims(&mut bench, 2, &second) && !claims(&mut bench, 1, &first));
@@ -263,7 +265,8 @@ fn a_holder_ends_with_its_connection_or_after_silence() {
 #[test]
 fn a_consumer_of_the_source_is_told_of_no_truncation() {
     let read = |bench: &Bench| {
-        let (replica, group) = (&bench.replica, bench.replica.assigned.group);
+        let replica = &bench.replica;
+        let group = bench.replica.assigned.group;
         let reader = Reader {
             replica,
             node: NODE,

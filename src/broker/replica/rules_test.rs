@@ -266,9 +266,10 @@ fn a_producer_goes_on_behind_what_all_copies_have_lost() {
         }
         bench.lead();
         bench.append(batch(0, 5, 7));
-        let expected = match is_lost {
-            true => Ok(Offset(0)),
-            false => Err(Error::SequenceGap),
+        let expected = if is_lost {
+            Ok(Offset(0))
+        } else {
+            Err(Error::SequenceGap)
         };
         assert_eq!(told(bench.commit()), [(item(0), expected)]);
     }
@@ -277,7 +278,8 @@ fn a_producer_goes_on_behind_what_all_copies_have_lost() {
 /// It was no leader when that was known, and may have been elected for another reason.
 #[test]
 fn a_later_leader_lets_producers_go_on_there_too() {
-    let (mut first, mut next) = (Bench::new(3), Bench::new(3));
+    let mut first = Bench::new(3);
+    let mut next = Bench::new(3);
     lose_end(&mut first.replica, ProducerId(1000));
     first.lead();
     next.elect(OTHER);

@@ -187,9 +187,10 @@ impl Bench {
     /// A node is elected in the next term.
     pub(super) fn elect(&mut self, node: NodeId) -> Vec<News> {
         self.term = Term(self.term.0 + 1);
-        let role = match node == NODE {
-            true => Role::Leader,
-            false => Role::Follower,
+        let role = if node == NODE {
+            Role::Leader
+        } else {
+            Role::Follower
         };
         let leadership = Leadership {
             leader: Some(node),

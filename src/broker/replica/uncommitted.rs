@@ -51,9 +51,10 @@ pub(super) fn room(replica: &Replica, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
     if is_commit_overdue(replica, cx.outside.now()) {
         return Err(Error::NotEnoughReplicas);
     }
-    match FREE_PARTS * taken + bytes <= cx.outside.unsettled_bytes_free() {
-        true => Ok(Room::Some),
-        false => Ok(Room::AfterCommit),
+    if FREE_PARTS * taken + bytes <= cx.outside.unsettled_bytes_free() {
+        Ok(Room::Some)
+    } else {
+        Ok(Room::AfterCommit)
     }
 }
 
@@ -95,10 +96,8 @@ pub(super) fn refuse_if_overdue(replica: &mut Replica, cx: &mut Cx<'_>) {
         return;
     }
     let uncommitted = &mut replica.batches.uncommitted;
-    let (bytes, is_awaited) = (
-        uncommitted.bytes,
-        std::mem::take(&mut uncommitted.is_awaited),
-    );
+    let bytes = uncommitted.bytes;
+    let is_awaited = std::mem::take(&mut uncommitted.is_awaited);
     if !std::mem::replace(&mut uncommitted.is_told, true) {
         tracing::warn!(
             partition = label(replica, cx),

@@ -53,9 +53,12 @@ fn follower(core: &impl Driver, job: &CatchUpJob) -> Option<NodeId> {
         if nodes.len() < 2 {
             return nodes.first().copied();
         }
-        let window = |node: &NodeId| match throttle::may_yield(&cx.view, job.group, *node) {
-            true => cx.state.yielding.window_to(*node).unwrap_or(u64::MAX),
-            false => 0,
+        let window = |node: &NodeId| {
+            if throttle::may_yield(&cx.view, job.group, *node) {
+                cx.state.yielding.window_to(*node).unwrap_or(u64::MAX)
+            } else {
+                0
+            }
         };
         nodes.into_iter().min_by_key(window)
     })
@@ -68,7 +71,9 @@ async fn read<D: Driver>(core: &D, job: &CatchUpJob, to: NodeId, room: &Room<'_,
     if follower(core, job).is_none() {
         return Vec::new();
     }
-    let (log, group, from) = (core.log(), job.group, job.from);
+    let log = core.log();
+    let group = job.group;
+    let from = job.from;
     let last = log.last(group).map_or(from, |last| last.index);
     match log.entries(group, from, last.next(), room.bytes_max()) {
         Ok(Entries::Ready(entries)) => entries,

@@ -100,7 +100,8 @@ pub(super) fn in_sync(view: &View<'_>) -> Vec<(GroupId, Member)> {
 /// The preferred replica of a partition that is led here in its place, if it could take over now.
 fn able_to_lead(view: &View<'_>, replica: &Replica) -> Option<(GroupId, Member)> {
     replica.partition().leading()?;
-    let (group, key) = (replica.assigned.group, replica.assigned.key);
+    let group = replica.assigned.group;
+    let key = replica.assigned.key;
     let partition = view.image.topic(key.topic)?.partition(key.partition)?;
     let preferred = *partition.replicas.first()?;
     let node = view.image.node(preferred.node)?;

@@ -18,7 +18,8 @@ pub(super) struct Reports(IdMap<GroupId, Monotonic>);
 
 impl Reports {
     pub(super) fn due(&mut self, view: &View<'_>) -> Vec<AdminRequest> {
-        let (now, done) = (view.now(), done(view));
+        let now = view.now();
+        let done = done(view);
         self.0
             .retain(|group, _| done.iter().any(|(id, _)| id == group));
         let mut due = Vec::new();
@@ -59,7 +60,8 @@ fn is_done(view: &View<'_>, group: GroupId, moving: &Moving) -> bool {
     if view.conditions.of(group) == Condition::ReadOnly {
         // It has no Raft engine that could change members. But it is the only voter, so a move that is cancelled has
         // nothing left to do.
-        let (node, id) = (view.node, replica.assigned.me);
+        let node = view.node;
+        let id = replica.assigned.me;
         return moving.target == [Member { node, id }];
     }
     view.consensus

@@ -60,9 +60,10 @@ pub(crate) async fn enter_for_segment<D: Driver>(
         cx.state.windows.land_segment(way, group, cx.view.now());
         cx.state.set_window(way, group).is_some()
     });
-    match yields {
-        true => Some(enter(core, (group, node), bytes_max).await),
-        false => None,
+    if yields {
+        Some(enter(core, (group, node), bytes_max).await)
+    } else {
+        None
     }
 }
 
@@ -88,7 +89,8 @@ impl<D: Driver> Room<'_, D> {
 
     /// Waits until so many bytes may leave. The caller sends them at once then.
     pub(crate) async fn depart(&mut self, cargo: Cargo, bytes: u64) {
-        let (rt, way) = (self.core.rt(), self.way);
+        let rt = self.core.rt();
+        let way = self.way;
         if self.yields {
             let pause = self
                 .core

@@ -37,7 +37,8 @@ impl<D: Driver> Turn<'_, D> {
         let core = self.core;
         while !core.is_stopping() {
             let wait = core.replicate(|cx| {
-                let (now, throttles) = (cx.view.now(), &mut cx.state.throttles);
+                let now = cx.view.now();
+                let throttles = &mut cx.state.throttles;
                 let rates = rates(&cx.view, throttles, self.group);
                 let waits = rates.into_iter().map(|(limited, rate)| {
                     let bucket = throttles.all.entry(limited).or_default();
@@ -185,7 +186,8 @@ fn are_needed(configuration: &Configuration, late: &[NodeId]) -> bool {
 
 /// How many cores, here and elsewhere, send to a node's replicas that catch up: they share its rate.
 pub(super) fn sender_count(view: &View<'_>, throttles: &mut Throttles, node: NodeId) -> u64 {
-    let (now, (counted, known)) = (view.now(), &mut throttles.senders);
+    let now = view.now();
+    let (counted, known) = &mut throttles.senders;
     if counted.is_none_or(|at| now.since(at) >= COUNT_EVERY) {
         (*counted, *known) = (Some(now), count_senders(view));
     }

@@ -11,7 +11,8 @@ use crate::metadata::Fresh;
 
 /// Sends pieces of 1 MB as early as it may, and gives how many that were. Half of each is given back.
 fn pieces(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
-    let (mut bucket, mut pieces) = (Bucket::default(), 0);
+    let mut bucket = Bucket::default();
+    let mut pieces = 0;
     let mut now = Monotonic(7_000_000_000);
     let end = now + Duration::from_secs(seconds);
     loop {
@@ -32,7 +33,9 @@ fn pieces(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
 /// They wait for each other, and not all for the same moment.
 #[test]
 fn many_that_come_at_a_time_are_let_through_one_by_one() {
-    let (mut bucket, rate, now) = (Bucket::default(), 10_000_000, Monotonic(7_000_000_000));
+    let mut bucket = Bucket::default();
+    let rate = 10_000_000;
+    let now = Monotonic(7_000_000_000);
     let places: Vec<u64> = (0..100).map(|_| bucket.take(now, 1_000_000)).collect();
     let waits = places.iter().map(|place| bucket.wait(now, rate, *place));
     let waits: Vec<Duration> = waits.collect();
@@ -78,7 +81,8 @@ fn nobody_is_limited_without_whom_producers_would_wait() {
 fn a_copy_that_has_lost_its_log_catches_up() {
     check(3, |bench| async move {
         let (_, spec) = bench.create_replicated("t");
-        let (here, group) = (&bench.here, spec.group);
+        let here = &bench.here;
+        let group = spec.group;
         let peer = |node: i32, forgot| {
             let mut peer = Consensus::new(2, NodeId(node));
             let restored = Restored {
@@ -194,7 +198,8 @@ fn batches_larger_than_a_turn_do_not_raise_the_rate() {
             here.rt.sleep(Duration::from_secs(2)).await;
             let batches = Shared::new(0);
             for _ in 0..senders {
-                let (core, batches) = (here.clone(), batches.clone());
+                let core = here.clone();
+                let batches = batches.clone();
                 here.rt.spawn(async move {
                     while batches.with(|count| *count < 100) {
                         turn(&core, group, 256 << 10).await.used(1_000_000);

@@ -52,7 +52,8 @@ pub(crate) async fn hand_over(core: &impl Driver) {
 /// group has another leader now.
 pub(crate) async fn run(core: &impl Driver, given: Vec<(GroupId, Option<u64>)>) -> bool {
     let groups: Vec<GroupId> = given.iter().map(|(group, _)| *group).collect();
-    let (rt, began) = (core.rt(), core.rt().now());
+    let rt = core.rt();
+    let began = core.rt().now();
     core.step_replicas(&groups, |replica, _| begin_transfer(replica));
     while rt.now().since(began) < TRANSFER_MAX && count_moved(core, &groups) < groups.len() {
         core.replicate(|cx| offer(cx, &given, began));

@@ -96,9 +96,10 @@ impl Window {
     /// one answer is awaited.
     fn bytes_max(&self, way: Way, produced: Produced) -> u64 {
         let more = 2 * produced.within(self.answer_time);
-        match way.may_wait {
-            true => WINDOW_BYTES_MAX.min(self.yielding_bytes.unwrap_or(WINDOW_BYTES_MIN) + more),
-            false => WINDOW_BYTES_MAX,
+        if way.may_wait {
+            WINDOW_BYTES_MAX.min(self.yielding_bytes.unwrap_or(WINDOW_BYTES_MIN) + more)
+        } else {
+            WINDOW_BYTES_MAX
         }
     }
 

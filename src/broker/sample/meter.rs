@@ -165,7 +165,8 @@ mod tests {
             next_offset: Offset(0),
             data: Default::default(),
         };
-        let (stalled, other) = (GroupId(1), GroupId(2));
+        let stalled = GroupId(1);
+        let other = GroupId(2);
         for (group, index) in (1..=100).map(|index| (stalled, index)).chain([(other, 1)]) {
             meter.produced(
                 group,

@@ -21,7 +21,8 @@ pub(crate) fn nodes(view: &View<'_>, image: Arc<Image>) -> ClusterSample {
         voters
     };
     let reached = voters.iter().filter(|voter| view.can_reach(**voter));
-    let (leadership, now) = (view.leadership(GroupId::METADATA), view.now());
+    let leadership = view.leadership(GroupId::METADATA);
+    let now = view.now();
     let behind = view.status.behind(GroupId::METADATA);
     let lost = view.status.lost();
     ClusterSample {

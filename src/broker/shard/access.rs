@@ -54,9 +54,10 @@ impl Shard {
     pub(crate) fn hear_reach(&mut self, node: NodeId, reached: Reached) {
         let is_new = self.image.admitted().any(|admitted| admitted.node == node);
         // A node that has left the cluster stops after that.
-        match self.boot.is_complete() && self.image.node(node).is_none() && !is_new {
-            true => self.status.forget(&[node], &[]),
-            false => self.status.reach(node, reached),
+        if self.boot.is_complete() && self.image.node(node).is_none() && !is_new {
+            self.status.forget(&[node], &[])
+        } else {
+            self.status.reach(node, reached)
         }
         self.leaders.changes().note();
         if let Some(controller) = &mut self.controller {
@@ -150,7 +151,8 @@ impl Shard {
     /// All findings of this core.
     pub(crate) fn report(&self) -> Vec<Reported> {
         let log = self.site.log.core_stats();
-        let (view, mut found) = (self.view(), self.findings.clone());
+        let view = self.view();
+        let mut found = self.findings.clone();
         if let Some(controller) = self.controller.as_ref().filter(|_| view.leads_metadata()) {
             health::drains::find(view.image, controller.observed(), &mut found);
         }

@@ -52,12 +52,13 @@ pub(crate) fn hear(shard: &mut Shard, witnesses: &[Witness], own: Range<Timestam
     };
     let ahead_ms = own.start.0.saturating_sub(reached.0);
     let behind_ms = reached.0.saturating_sub(own.end.0);
-    let (ahead_ms, outcome) = match ahead_ms > behind_ms {
-        true => (ahead_ms, "age goes by that time"),
-        false => (
+    let (ahead_ms, outcome) = if ahead_ms > behind_ms {
+        (ahead_ms, "age goes by that time")
+    } else {
+        (
             behind_ms.saturating_neg(),
             "it deletes old records that much later",
-        ),
+        )
     };
     let finding = (ahead_ms.saturating_abs() > SKEW_MS_MAX).then(|| {
         let skew = skew(ahead_ms);

@@ -35,20 +35,22 @@ const START_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Core 0 at a start: takes the replayed image and brings up the metadata's group. The other cores
 /// learn the image as the first update.
 pub(crate) fn start_controller(shard: &mut Shard, replay: &Replay, fx: &mut Effects) {
-    let (node, cores) = (shard.site.node, shard.site.cores);
+    let node = shard.site.node;
+    let cores = shard.site.cores;
     let voters = shard.boot.metadata_voters.clone();
     let (controller, first) = Controller::new(node, cores, voters, replay);
     shard.controller = Some(controller);
     publish(shard, first, fx);
     let found = replay.restored.as_ref();
     let (spec, wish) = metadata_spec(shard);
-    let forgot = match shard.boot.has_peers() {
-        // A cluster of one has nobody to wait for: it has refused the start, or somebody has recovered it.
-        false => StateLoss::Nothing,
-        true => shard
+    let forgot = if shard.boot.has_peers() {
+        shard
             .boot
             .case((spec.me, TopicId::METADATA), found, 2)
-            .forgot(),
+            .forgot()
+    } else {
+        // A cluster of one has nobody to wait for: it has refused the start, or somebody has recovered it.
+        StateLoss::Nothing
     };
     if found.is_none() {
         create_metadata_log(&shard.site);
@@ -127,9 +129,10 @@ pub(crate) fn apply_metadata(
             fx.nodes.extend(news.nodes.iter().cloned());
             fx.removed.extend(news.removed.iter().copied());
             for change in &news.changes {
-                match shard.boot.is_complete() {
-                    true => take_change(shard, change, &mut starting, fx),
-                    false => replay_change(shard, change, fx),
+                if shard.boot.is_complete() {
+                    take_change(shard, change, &mut starting, fx)
+                } else {
+                    replay_change(shard, change, fx)
                 }
                 shard.coordinators.note(change);
             }
@@ -219,7 +222,8 @@ fn take_change(
     };
     match change {
         Change::Everything => {
-            let (topics, here) = (all(), shard.replicas.keys().copied().collect());
+            let topics = all();
+            let here = shard.replicas.keys().copied().collect();
             stop_moved(shard, here, fx);
             for topic in topics {
                 start_topic(shard, topic, starting, fx);
@@ -294,7 +298,8 @@ fn start_placed(
     starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
 ) {
-    let (group, topic) = (placed.group, placed.key.topic);
+    let group = placed.group;
+    let topic = placed.key.topic;
     if shard.replicas.contains_key(&group) || shard.conditions.of(group) == Condition::Removing {
         return;
     }
@@ -378,7 +383,8 @@ pub(super) fn start_replica(
     (found, forgot): (Option<&RestoredGroup>, StateLoss),
     fx: &mut Effects,
 ) -> bool {
-    let (group, node) = (placed.group, shard.site.node);
+    let group = placed.group;
+    let node = shard.site.node;
     let mut replica = open_replica(
         placed,
         found,

@@ -29,7 +29,8 @@ pub(super) fn stop_moved(shard: &mut Shard, groups: Vec<GroupId>, fx: &mut Effec
         let Some(replica) = replica.filter(|replica| !stays(shard, replica)) else {
             continue;
         };
-        let (key, before) = (replica.assigned.key, followed(replica));
+        let key = replica.assigned.key;
+        let before = followed(replica);
         let known = shard.leadership(group);
         if before.epoch == known.epoch && before.leader != Some(shard.site.node) {
             shard.leaders.set(group, before);

@@ -161,9 +161,10 @@ fn coordinate(shard: &mut Shard, to: ReplyTo, visit: CoordinateVisit, fx: &mut E
         request,
         verified,
     } = visit;
-    let room = match request.only_reads() {
-        true => Ok(()),
-        false => shard.check_room(group, fx),
+    let room = if request.only_reads() {
+        Ok(())
+    } else {
+        shard.check_room(group, fx)
     };
     if let Some(producer) = producer_of(&request)
         && shard.coordinators.serves(group)
@@ -196,9 +197,10 @@ fn markers(shard: &mut Shard, to: ReplyTo, items: Vec<MarkerItem>, fx: &mut Effe
         let replica = shard.replicas.get(&item.group);
         replica.is_none_or(|replica| replica.assigned.settings.durability == Durability::Disk)
     };
-    let appender = match items.iter().all(is_flushed) {
-        true => Appender::Item,
-        false => Appender::Flushed,
+    let appender = if items.iter().all(is_flushed) {
+        Appender::Item
+    } else {
+        Appender::Flushed
     };
     for (index, item) in (0u32..).zip(items) {
         let appender = appender(ItemId::new(id, index));

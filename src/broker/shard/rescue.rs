@@ -143,12 +143,13 @@ pub(crate) fn restart_empty(shard: &mut Shard, id: GroupId, term: Term, fx: &mut
     let known = (Some(&found), StateLoss::Nothing);
     let wish = wish_for(shard, &placed, placed.me.id);
     // After a recovery, the metadata names the former voters until the partition has its replicas again.
-    let spec = match placed.survives() {
-        true => Spec {
+    let spec = if placed.survives() {
+        Spec {
             voters: vec![placed.me],
             ..placed.spec()
-        },
-        false => placed.spec(),
+        }
+    } else {
+        placed.spec()
     };
     shard.start_engine(spec, wish, known, fx);
 }

@@ -17,7 +17,8 @@ impl Shard {
 
     /// A sample without replicas, and the groups of those that it should get. Copying 10,000 ids takes about 20 µs.
     pub(crate) fn begin_sample(&mut self) -> (CoreSample, Vec<GroupId>) {
-        let (leaders, node) = (&self.leaders, Some(self.site.node));
+        let leaders = &self.leaders;
+        let node = Some(self.site.node);
         self.meter
             .keep_probes(|group| leaders.of(group).leader == node);
         let mut sample = self.meter.take();
@@ -54,10 +55,8 @@ impl Shard {
 
     /// A page of the coordinator that lives in a partition. Empty if there is none, or it doesn't know its state yet.
     pub(crate) fn progress(&mut self, host: GroupId, from: &Bookmark) -> ProgressPage {
-        let (hosted, topics) = (
-            self.coordinators.get_mut(host),
-            ImageTopics(&self.image, &self.leaders),
-        );
+        let hosted = self.coordinators.get_mut(host);
+        let topics = ImageTopics(&self.image, &self.leaders);
         let hosted = hosted.filter(|hosted| !hosted.is_loading());
         hosted.map_or_else(ProgressPage::default, |hosted| {
             hosted.progress(from, &topics)

@@ -136,7 +136,8 @@ impl Shard {
         fx: &mut Effects,
         step: impl FnOnce(&mut replication::Cx<'_>) -> O,
     ) -> O {
-        let (view, state) = (view!(self), &mut self.replication);
+        let view = view!(self);
+        let state = &mut self.replication;
         step(&mut replication::Cx { view, state, fx })
     }
 
@@ -175,9 +176,10 @@ impl Shard {
     /// Until then no other node leads this partition. None if this replica doesn't lead, or nobody has followed it yet.
     fn lease_end(&mut self, id: GroupId) -> Option<Monotonic> {
         let now = self.site.rt.now();
-        match self.replicas.get(&id)?.assigned.is_lone() {
-            true => Some(now + LEASE),
-            false => Some(self.raft.consensus.followed_at(id, now)? + LEASE),
+        if self.replicas.get(&id)?.assigned.is_lone() {
+            Some(now + LEASE)
+        } else {
+            Some(self.raft.consensus.followed_at(id, now)? + LEASE)
         }
     }
 
@@ -189,9 +191,10 @@ impl Shard {
 
     /// The answer for a partition that this core doesn't have. It is on other nodes, or was deleted while the request waited.
     pub(super) fn no_replica(&self, id: GroupId) -> Error {
-        match self.deleted.has_group(id) {
-            true => Error::UnknownPartition,
-            false => self.leadership(id).not_leader(self.site.node),
+        if self.deleted.has_group(id) {
+            Error::UnknownPartition
+        } else {
+            self.leadership(id).not_leader(self.site.node)
         }
     }
 
@@ -275,7 +278,8 @@ impl Shard {
         let instance = self.coordinators.host(id, partition, machine, gone);
         replica.host(Some(instance));
         let partition = replica.partition();
-        let (from, until) = (partition.log_start(), partition.next_offset());
+        let from = partition.log_start();
+        let until = partition.next_offset();
         if from == until && !self.coordinators.rescues.may_have_file(id) {
             // A new topic: its first clients need not come again.
             self.with_coordinator(id, fx, |hosted, cx| hosted.loaded(cx));

@@ -31,7 +31,8 @@ const COORDINATORS_MAX: Duration = Duration::from_millis(5);
 pub(crate) fn tick(shard: &mut Shard, fx: &mut Effects) {
     end_overdue_starts(shard, fx);
     fx.inputs.push(In::Tick);
-    let (now, is_stalled) = (shard.site.rt.now(), shard.site.log.is_stalled());
+    let now = shard.site.rt.now();
+    let is_stalled = shard.site.log.is_stalled();
     // A node that is alone has nobody who could do better.
     let is_stuck = shard.view().has_peers() && shard.site.log.is_stuck();
     if shard.raft.consensus.is_stuck() != is_stuck {
@@ -89,7 +90,8 @@ pub(crate) fn upkeep(shard: &mut Shard, fx: &mut Effects) -> Vec<(GroupId, Delet
         });
     }
     if let Some(controller) = &mut shard.controller {
-        let (now, node) = (shard.site.rt.now(), shard.site.node);
+        let now = shard.site.rt.now();
+        let node = shard.site.node;
         let voters = shard
             .raft
             .consensus
@@ -121,7 +123,8 @@ fn end_waits(shard: &mut Shard, fx: &mut Effects) {
 /// A node that is alone asks nobody. None if it has peers.
 fn permit_alone(shard: &mut Shard) -> Option<Permit> {
     let is_own_quorum = !shard.view().has_peers() && is_current(shard);
-    let (now, time) = (shard.site.rt.now(), shard.clock());
+    let now = shard.site.rt.now();
+    let time = shard.clock();
     (is_own_quorum && shard.rounds.has_listened(now)).then(|| shard.rounds.permit_alone(now, time))
 }
 
@@ -135,15 +138,12 @@ fn check_permit(shard: &mut Shard) {
     if shard.rounds.without_permit(shard.site.rt.now()) < NO_PERMIT_AFTER {
         return shard.findings.clear(NO_PERMIT, Subject::Node);
     }
-    let cause = match shard.boot.is_complete() && !is_current(shard) {
-        true => {
-            "the cluster has not recorded which settings to delete by. Give all nodes the same retention settings \
+    let cause = if shard.boot.is_complete() && !is_current(shard) {
+        "the cluster has not recorded which settings to delete by. Give all nodes the same retention settings \
                  in their configuration files"
-        }
-        false => {
-            "no controller quorum confirms that its metadata is current. Check that it reaches a majority of the \
+    } else {
+        "no controller quorum confirms that its metadata is current. Check that it reaches a majority of the \
                   controller quorum"
-        }
     };
     let why = format!(
         "it has had no permit to delete for over {} minutes, so retention, compaction and expiry stand still and its \
@@ -184,7 +184,8 @@ pub(crate) fn end_quorum_read(
 /// Tells the controller which nodes are silent and which replicas are out of sync, so that it can plan what the cluster does by itself.
 pub(crate) fn look_after_cluster(shard: &mut Shard, fx: &mut Effects) {
     let view = shard.view();
-    let (now, mut observed) = (view.now(), Observed::default());
+    let now = view.now();
+    let mut observed = Observed::default();
     for (node, at) in view.status.lost() {
         observed.unreachable.insert(node);
         if now.since(at) >= LOST_AFTER {
@@ -193,9 +194,10 @@ pub(crate) fn look_after_cluster(shard: &mut Shard, fx: &mut Effects) {
     }
     if let Some(configuration) = view.consensus.configuration(GroupId::METADATA) {
         // Until all have heard of the last change, a node that has lost its vote by it may be needed.
-        let needed = match configuration.is_final {
-            true => configuration.voters.clone(),
-            false => configuration.members(),
+        let needed = if configuration.is_final {
+            configuration.voters.clone()
+        } else {
+            configuration.members()
         };
         observed.needed_voters = needed.iter().map(|member| member.node).collect_tree();
     }

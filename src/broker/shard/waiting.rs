@@ -33,9 +33,10 @@ pub(super) struct Waiting {
 
 impl Waiting {
     pub(super) fn postpone(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
-        match self.creations.len() < CREATIONS_MAX {
-            true => self.creations.push((to, request)),
-            false => fx.reply(to, Reply::Admin(Err(Error::TimedOut))),
+        if self.creations.len() < CREATIONS_MAX {
+            self.creations.push((to, request))
+        } else {
+            fx.reply(to, Reply::Admin(Err(Error::TimedOut)))
         }
     }
 

@@ -124,10 +124,8 @@ mod tests {
     #[test]
     fn a_file_that_contradicts_itself() {
         let mut local = Local::new(NodeId(1));
-        let (heartbeat, session) = (
-            "group.consumer.heartbeat.interval.ms",
-            "group.consumer.session.timeout.ms",
-        );
+        let heartbeat = "group.consumer.heartbeat.interval.ms";
+        let session = "group.consumer.session.timeout.ms";
         local.set(heartbeat, "60000").unwrap();
         let error = local.check().unwrap_err();
         assert!(error.message.contains(session), "{error}");

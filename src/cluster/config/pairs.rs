@@ -227,13 +227,15 @@ impl Pair {
 
     fn judge(&'static self, value: impl Fn(&str) -> Option<String>) -> Option<Contradiction> {
         let number = |name: &str| value(name)?.parse::<i64>().ok();
-        let (low, high) = (number(self.low)?, number(self.high)?);
+        let low = number(self.low)?;
+        let high = number(self.high)?;
         if low < high || self.equal && low == high {
             return None;
         }
-        let must = match self.equal {
-            true => "must not be above",
-            false => "must be below",
+        let must = if self.equal {
+            "must not be above"
+        } else {
+            "must be below"
         };
         let why = format!("{}={low} {must} {}={high}", self.low, self.high);
         Some((self, why))

@@ -41,7 +41,9 @@ mod tests {
 
     #[test]
     fn a_cordoned_node_gets_no_replica_by_any_way() {
-        let (mut image, observed, node) = (cluster(3), Observed::default(), NodeId(2));
+        let mut image = cluster(3);
+        let observed = Observed::default();
+        let node = NodeId(2);
         let cordon = [set(CORDONED, "*")];
         let for_all = plan_configs(&image, &ConfigResource::Brokers, &cordon, false);
         assert_eq!(for_all.unwrap_err().kind, Kind::InvalidRequest);

@@ -33,7 +33,8 @@ impl Image {
             let definition = broker_definition(name).expect("a name of the table");
             layers.broker_value(definition).unwrap_or_default()
         };
-        let (prefix, takes) = (of_broker(PREFIX), topic_definition(TAKES_DEAD_LETTERS));
+        let prefix = of_broker(PREFIX);
+        let takes = topic_definition(TAKES_DEAD_LETTERS);
         let why = match self.topic_named(name) {
             _ if !name.starts_with(&prefix) => {
                 format!("the name of topic {name} doesn't start with {prefix:?} ({PREFIX})")

@@ -45,7 +45,8 @@ impl Image {
         let Some(recorded) = self.cluster_settings() else {
             return Vec::from_iter(self.waits_for_files().then(|| self.name_awaited()));
         };
-        let (node, values) = (self.local.node(), self.local.shared());
+        let node = self.local.node();
+        let values = self.local.shared();
         let mut all = Vec::new();
         for shared in SHARED {
             let name = shared.name;
@@ -53,9 +54,10 @@ impl Image {
             let is_proposed = self
                 .file(node)
                 .is_some_and(|file| file.proposes.contains(name));
-            let advice = match is_proposed {
-                true => "the edit holds once no member's file names another value",
-                false => "correct the file, or edit the files of all members",
+            let advice = if is_proposed {
+                "the edit holds once no member's file names another value"
+            } else {
+                "correct the file, or edit the files of all members"
             };
             if own != held {
                 all.push(format!(

@@ -75,7 +75,8 @@ mod tests {
             },
         );
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
-        let (group, index) = (partition.group, partition.index);
+        let group = partition.group;
+        let index = partition.index;
         let target = partition.replicas[..1].to_vec();
         let moving = Record::Moving {
             topic: id(1),
@@ -88,7 +89,8 @@ mod tests {
             },
         };
         let _ = apply(&mut image, &[moving]);
-        let (me, other) = (voter(1), ClusterId([6; 16]));
+        let me = voter(1);
+        let other = ClusterId([6; 16]);
         let leaving = Node {
             state: NodeState::Leaving,
             ..node(1)

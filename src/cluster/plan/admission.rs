@@ -61,7 +61,8 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
     };
     let mut same = others.clone().filter(|member| member.name == asked.name);
     if let Some(other) = same.find(stays) {
-        let (node, name) = (other.replica.node, &asked.name);
+        let node = other.replica.node;
+        let name = &asked.name;
         return refuse(format!(
             "node {node} of this cluster has the name {name} and another data directory. If that one is lost, \
              `corelog cluster remove {node}` frees the name for a new node"

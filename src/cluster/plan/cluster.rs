@@ -46,15 +46,17 @@ pub fn plan_level(image: &Image) -> Vec<Record> {
     if voters.any(|voter| image.node(voter.node).is_none()) {
         return Vec::new();
     }
-    let by_itself = match image.level() <= *LEVELS.start() {
-        true => LEVEL,
-        false => LEVEL_OF_MOVES,
+    let by_itself = if image.level() <= *LEVELS.start() {
+        LEVEL
+    } else {
+        LEVEL_OF_MOVES
     };
     let known = image.nodes().map(|node| *node.versions.end()).min();
     let reached = known.map_or(0, |known| known.min(by_itself));
-    match reached > image.level() {
-        true => vec![level(reached)],
-        false => Vec::new(),
+    if reached > image.level() {
+        vec![level(reached)]
+    } else {
+        Vec::new()
     }
 }
 
@@ -177,7 +179,8 @@ pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Err
         ));
     }
     let is_other = |known: &Node| {
-        let (before, now) = (known.incarnation, node.incarnation);
+        let before = known.incarnation;
+        let now = node.incarnation;
         before != 0 && before != now && !succeeds(now, before)
     };
     if known.is_some_and(is_other) {

@@ -70,7 +70,8 @@ fn take_share(layout: &mut Layout<'_>, topic: &Topic, to: &Node, total: Total) {
 /// The position of the busiest of a partition's nodes that can give its replica to `to`: it keeps at least as many
 /// replicas per core, and no more replicas share a rack afterwards.
 fn giver(layout: &Layout<'_>, nodes: &[NodeId], to: &Node) -> Option<usize> {
-    let (image, taker) = (layout.image(), layout.tasks(to.id));
+    let image = layout.image();
+    let taker = layout.tasks(to.id);
     let can_give = |(at, from): &(usize, &NodeId)| {
         let rest = without(nodes, *at);
         let cores = image.node(**from).map_or(1, |node| node.cores.max(1));

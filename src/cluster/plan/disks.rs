@@ -33,7 +33,8 @@ pub(super) fn relieve_short_disks(layout: &mut Layout<'_>) {
 /// of what the disks have above that band falls.
 pub(super) fn even_out_bytes(layout: &mut Layout<'_>) {
     shed(layout, Fill::Heavy, |layout, surplus, to| {
-        let (space, Surplus { from, bytes, .. }) = (layout.space(), surplus);
+        let space = layout.space();
+        let Surplus { from, bytes, .. } = surplus;
         let replicas = u64::from(layout.tasks(*from).replicas.max(1));
         let is_worth_it = *bytes >= space.target_bytes(*from) / replicas / SMALL_PARTS;
         let more_bytes = space.replica_bytes(surplus.partition.group, to);

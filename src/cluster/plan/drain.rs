@@ -11,7 +11,8 @@ use crate::{Image, Observed};
 
 /// A replica for which no other node has room stays, and its partition is led elsewhere.
 pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
-    let (image, observed) = (layout.image(), layout.observed());
+    let image = layout.image();
+    let observed = layout.observed();
     let drained = image.nodes().map(|node| node.id);
     let drained = drained.filter(|id| image.is_drained(*id) && layout.tasks(*id).replicas > 0);
     let drained: BTreeSet<NodeId> = drained.collect_tree();
@@ -72,7 +73,8 @@ pub(super) fn cancel_drain(image: &Image, observed: &Observed, node: NodeId) -> 
     }
     let mut layout = Layout::new(image, observed, Origin::Request);
     for (topic, partition, moving) in image.moves() {
-        let (present, mut nodes) = (partition.replica_nodes(), partition.target_nodes());
+        let present = partition.replica_nodes();
+        let mut nodes = partition.target_nodes();
         if moving.reason != MoveReason::Drain || !present.contains(&node) || nodes.contains(&node) {
             continue;
         }

@@ -85,9 +85,10 @@ fn first_settings(image: &Image, files: &Files) -> Vec<Record> {
         let part = with_most.map(|file| shared.part(&file.values)).max();
         held.extend(part.unwrap_or_else(|| [(shared.name.to_owned(), most)].into()));
     }
-    let mut records = match image.is_single() {
-        true => Vec::new(),
-        false => for_all_brokers(image, &held, |node| &files[&node].values),
+    let mut records = if image.is_single() {
+        Vec::new()
+    } else {
+        for_all_brokers(image, &held, |node| &files[&node].values)
     };
     records.push(Record::ClusterSettings(held));
     records

@@ -205,7 +205,8 @@ fn while_a_member_has_not_reported_only_equal_files_permit_deleting() {
 #[test]
 fn nothing_is_recorded_while_there_is_a_way_back() {
     let mut image = cluster(1);
-    let (name, level) = (crate::LEVEL_FEATURE.into(), LEVEL_OF_SAFETY_RULES - 1);
+    let name = crate::LEVEL_FEATURE.into();
+    let level = LEVEL_OF_SAFETY_RULES - 1;
     let _ = image.apply(&Record::Feature { name, level });
     start(&mut image, 0, &[(MS, "9")]);
     assert_eq!((image.cluster_settings(), image.files().count()), (None, 0));

@@ -229,7 +229,8 @@ fn a_pin_is_no_setting_and_ends_with_the_setting() {
 #[test]
 fn below_level_5_a_pin_is_still_a_setting() {
     let mut world = World::new(&[""; 2]);
-    let (name, level) = (LEVEL_FEATURE.into(), 4);
+    let name = LEVEL_FEATURE.into();
+    let level = 4;
     world.apply(&[Record::Feature { name, level }]);
     let mut named = spec("named", -1);
     named.assignments = vec![(PartitionIndex(0), vec![NodeId(0)])];

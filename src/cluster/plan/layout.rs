@@ -123,7 +123,9 @@ impl<'a> Layout<'a> {
 
     /// The nodes that replicas may go to.
     pub(super) fn takers(&self) -> impl Iterator<Item = &'a Node> + use<'a> {
-        let (image, observed, origin) = (self.image, self.observed, self.origin);
+        let image = self.image;
+        let observed = self.observed;
+        let origin = self.origin;
         image.nodes().filter(move |node| {
             let is_known = origin == Origin::Request || observed.is_measured(node.id);
             let is_active = node.state == NodeState::Active && node.cores > 0;
@@ -137,9 +139,10 @@ impl<'a> Layout<'a> {
             return self.space.fill_after_moves(node);
         }
         let for_empty = self.space.fill_for_empty(node, self.tasks(node).replicas);
-        let more_bytes = match partition.members().any(|member| member.node == node) {
-            true => 0,
-            false => self.space.replica_bytes(partition.group, node),
+        let more_bytes = if partition.members().any(|member| member.node == node) {
+            0
+        } else {
+            self.space.replica_bytes(partition.group, node)
         };
         self.space.fill(node, more_bytes).max(for_empty)
     }
@@ -179,9 +182,12 @@ impl<'a> Layout<'a> {
         if nodes.len() == present.len() && present.iter().all(is_kept) {
             return self.observed.reaches_majority(nodes);
         }
-        let counts = |node: &&NodeId| match present.contains(node) {
-            true => self.observed.is_in_sync(partition.group, **node),
-            false => self.observed.is_reachable(**node),
+        let counts = |node: &&NodeId| {
+            if present.contains(node) {
+                self.observed.is_in_sync(partition.group, **node)
+            } else {
+                self.observed.is_reachable(**node)
+            }
         };
         nodes.iter().filter(counts).count() > nodes.len() / 2
     }

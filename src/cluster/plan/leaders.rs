@@ -38,7 +38,8 @@ impl Leads {
 /// It ends: each step makes the weighted sum of the squares of what the nodes lead, by their cores, smaller, of each topic
 /// and of all together.
 pub(super) fn even_out_leaders(layout: &mut Layout<'_>) {
-    let (image, observed) = (layout.image(), layout.observed());
+    let image = layout.image();
+    let observed = layout.observed();
     // A node that restarts gets back what it led.
     let is_away =
         |node: &Node| !observed.is_reachable(node.id) && !observed.lost.contains(&node.id);

@@ -91,7 +91,8 @@ fn create(
 }
 
 fn set(image: &Image, topic: &Topic, wanted: &MirrorTarget) -> Result<Vec<Record>, Error> {
-    let (name, present) = (&topic.name, topic.mirror());
+    let name = &topic.name;
+    let present = topic.mirror();
     check(name, wanted)?;
     let (revision, role, generation) = present.map_or((0, Role::Writable, 0), |has| {
         (has.revision, has.role, has.generation)
@@ -109,7 +110,8 @@ fn set(image: &Image, topic: &Topic, wanted: &MirrorTarget) -> Result<Vec<Record
         return Err(Error::new(Kind::Conflict, why));
     }
     if !may_follow(role, next.role) {
-        let (from, to) = (role.name(), next.role.name());
+        let from = role.name();
+        let to = next.role.name();
         return Err(invalid(format!(
             "topic {name} can't go from the role {from} to {to}"
         )));
@@ -152,7 +154,8 @@ fn check(name: &str, wanted: &MirrorTarget) -> Result<(), Error> {
         let why = format!("topic {name} is internal, and can't be mirrored");
         return Err(Error::new(Kind::InvalidTopic, why));
     }
-    let (bytes, bytes_max) = (wanted.note.len(), MirrorTarget::NOTE_BYTES_MAX);
+    let bytes = wanted.note.len();
+    let bytes_max = MirrorTarget::NOTE_BYTES_MAX;
     if bytes > bytes_max {
         return Err(invalid(format!(
             "the note of a mirrored topic has at most {bytes_max} bytes, not {bytes}"

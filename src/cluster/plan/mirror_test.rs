@@ -59,7 +59,8 @@ fn roles_follow_each_other_by_compare_and_set() {
 fn a_mirror_is_created_once_and_keeps_its_source() {
     let mut image = cluster(1);
     let new = |name: &str, role| Create(spec(name, 2), target(0, role));
-    let (mut other, mut long) = (target(1, Mirror), target(1, Mirror));
+    let mut other = target(1, Mirror);
+    let mut long = target(1, Mirror);
     other.source = id(8);
     long.note = vec![0; MirrorTarget::NOTE_BYTES_MAX + 1].into();
     for (request, expected) in [

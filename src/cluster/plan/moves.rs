@@ -75,7 +75,8 @@ pub fn plan_reassign(
         return Err(Error::new(Kind::InvalidReplicaAssignment, why));
     }
     if keeps_count && nodes.len() != there.len() {
-        let (have, want) = (there.len(), nodes.len());
+        let have = there.len();
+        let want = nodes.len();
         let why = format!("the partition has {have} replicas, and {want} are asked for");
         return Err(Error::new(Kind::InvalidReplicationFactor, why));
     }

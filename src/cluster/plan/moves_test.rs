@@ -217,7 +217,8 @@ fn what_would_come_again_is_not_cancelled() {
     let mut image = cluster(3);
     let _ = create(&mut image, id(1), &spec("t", 1));
     let there = image.topic(id(1)).unwrap().partitions()[0].replicas.clone();
-    let (node, other) = (there[0].node, NodeId((there[0].node.0 + 1) % 3));
+    let node = there[0].node;
+    let other = NodeId((there[0].node.0 + 1) % 3);
     let moves = |reason| Moving {
         target: vec![member(other.0, 70)],
         others: Vec::new(),

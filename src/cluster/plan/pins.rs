@@ -15,15 +15,18 @@ pub(super) fn has_pins(image: &Image) -> bool {
 
 /// The record that pins a topic; none if it doesn't move by itself anyway.
 pub(super) fn pin(image: &Image, topic: &Topic) -> Option<Record> {
-    topic.is_balanced().then(|| match has_pins(image) {
-        true => Record::TopicPinned {
-            topic: topic.id,
-            is_pinned: true,
-        },
-        false => Record::ConfigsChanged(ConfigsChanged {
-            scope: ConfigScope::Topic(topic.id),
-            changes: [(BALANCE.to_owned(), Some("false".to_owned()))].into(),
-        }),
+    topic.is_balanced().then(|| {
+        if has_pins(image) {
+            Record::TopicPinned {
+                topic: topic.id,
+                is_pinned: true,
+            }
+        } else {
+            Record::ConfigsChanged(ConfigsChanged {
+                scope: ConfigScope::Topic(topic.id),
+                changes: [(BALANCE.to_owned(), Some("false".to_owned()))].into(),
+            })
+        }
     })
 }
 

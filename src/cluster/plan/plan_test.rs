@@ -463,10 +463,8 @@ fn configurations_of_brokers_say_what_can_be_changed_how() {
 #[test]
 fn configurations_that_contradict_each_other_are_refused() {
     let mut image = cluster(1);
-    let (heartbeat, session) = (
-        "group.consumer.heartbeat.interval.ms",
-        "group.consumer.session.timeout.ms",
-    );
+    let heartbeat = "group.consumer.heartbeat.interval.ms";
+    let session = "group.consumer.session.timeout.ms";
     for resource in [ConfigResource::Brokers, ConfigResource::Broker(NodeId(0))] {
         let plan = |changes: &[ConfigChange]| plan_configs(&image, &resource, changes, false);
         refused(
@@ -486,7 +484,8 @@ fn configurations_that_contradict_each_other_are_refused() {
             "at least 1, or -1",
         );
     }
-    let (least, most) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+    let least = "min.compaction.lag.ms";
+    let most = "max.compaction.lag.ms";
     let mut wanted = spec("t", 1);
     wanted.configs = [(least, "10"), (most, "9")]
         .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))

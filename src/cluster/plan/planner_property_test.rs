@@ -167,13 +167,15 @@ impl Case {
 
     /// How far racks, free space, bytes and replica counts are from their goals, after the moves under way.
     fn distance(&self) -> [f64; 4] {
-        let (world, mean) = (&self.world, self.mean());
+        let world = &self.world;
+        let mean = self.mean();
         let pairs = world
             .partitions()
             .map(|p| world.rack_pairs(&p.target_nodes()));
         let mut distance = [pairs.sum::<usize>() as f64, 0.0, 0.0, 0.0];
         for node in self.staying() {
-            let (usage, capacity) = (self.usage(node, 0), world.capacities[&node] as f64);
+            let usage = self.usage(node, 0);
+            let capacity = world.capacities[&node] as f64;
             distance[1] += (usage - 0.8).max(0.0) * capacity;
             distance[2] += (usage - mean - 0.05).max(0.0).powi(2) * capacity;
             distance[3] += f64::from(world.image.load().of(node).replicas).powi(2);
@@ -187,7 +189,8 @@ impl Case {
         let before: Vec<Partition> = self.world.partitions().cloned().collect();
         let peaks = self.world.capacities.keys().map(|n| (*n, self.peak(*n, 0)));
         let peaks: Vec<(NodeId, f64)> = peaks.collect();
-        let (distance, voters) = (self.distance(), self.world.voters());
+        let distance = self.distance();
+        let voters = self.world.voters();
         let records = plan_steps(&self.world.image, &self.world.observed);
         // Other moves serve the quorum or an operator, which come before racks.
         let balances = records.iter().filter(|record| match record {
@@ -269,7 +272,8 @@ impl Case {
             })
         };
         let mut choices = subsets(&living, 3).chain(subsets(&living, 5));
-        let (could, voters) = (choices.any(|c| survives(&c)), self.world.voters());
+        let could = choices.any(|c| survives(&c));
+        let voters = self.world.voters();
         assert!(
             !could || survives(&voters),
             "seed {}: {voters:?}",
@@ -279,11 +283,13 @@ impl Case {
 
     /// No move of this partition would serve a goal without harming a higher one.
     fn check_partition(&self, partition: &Partition) {
-        let (world, nodes) = (&self.world, partition.target_nodes());
+        let world = &self.world;
+        let nodes = partition.target_nodes();
         if partition.moving.is_some() || !world.has_quorum(partition, &nodes) {
             return;
         }
-        let (staying, bytes) = (self.staying(), world.bytes_of(partition));
+        let staying = self.staying();
+        let bytes = world.bytes_of(partition);
         let mut takers = staying.clone();
         takers.retain(|node| !nodes.contains(node) && self.peak(*node, bytes) <= 0.9);
         let check = |is_reached: bool, goal: &str| {
@@ -321,7 +327,8 @@ impl Case {
 
     /// The leader leads over a tenth more than its share, and a replica in sync leads clearly less, also of this topic.
     fn has_better_leader(&self, partition: &Partition) -> bool {
-        let (image, staying) = (&self.world.image, self.staying());
+        let image = &self.world.image;
+        let staying = self.staying();
         let leads = |node: NodeId| image.load().of(node).leads as usize;
         let mut topics = image.topics();
         let topic = topics.find(|t| t.partitions().contains(partition)).unwrap();

@@ -75,7 +75,8 @@ fn quota(names: [&str; 2], kind: QuotaKind, value: Option<f64>) -> PolicyRequest
 #[test]
 fn a_lower_level_is_refused_with_what_to_do() {
     let mut image = cluster(1);
-    let (name, level) = (LEVEL_FEATURE.into(), 4);
+    let name = LEVEL_FEATURE.into();
+    let level = 4;
     let _ = image.apply(&Record::Feature { name, level });
     let error = plan_policy(&image, &first_user(), 0).unwrap_err();
     assert_eq!(error.kind, Kind::LevelTooLow);
@@ -86,7 +87,8 @@ fn a_lower_level_is_refused_with_what_to_do() {
 fn a_user_exists_while_it_has_a_credential() {
     use ScramMechanism::{Sha256, Sha512};
     let image = &mut cluster(1);
-    let (short, long) = ([credential(Sha256, 4096)], [credential(Sha512, 16384)]);
+    let short = [credential(Sha256, 4096)];
+    let long = [credential(Sha512, 16384)];
     for refused in [
         user("", &short, &[]),
         user(&"n".repeat(256), &short, &[]),

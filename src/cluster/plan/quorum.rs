@@ -28,9 +28,10 @@ pub(super) fn choose_voters(image: &Image, observed: &Observed, all: &[Member]) 
     }
     let is_in_sync = |node| observed.is_in_sync(GroupId::METADATA, node);
     let chosen = best(image, &candidates, &is_in_sync);
-    match observed.reaches_majority(&nodes_of(&chosen)) {
-        true => chosen,
-        false => present.to_vec(),
+    if observed.reaches_majority(&nodes_of(&chosen)) {
+        chosen
+    } else {
+        present.to_vec()
     }
 }
 

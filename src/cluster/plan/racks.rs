@@ -31,7 +31,8 @@ pub(super) fn spread_over_racks(layout: &mut Layout<'_>) {
 
 /// The partition's nodes with the one change that spreads them best, if any spreads them better.
 fn better_spread(layout: &Layout<'_>, partition: &Partition) -> Option<Vec<NodeId>> {
-    let (image, nodes) = (layout.image(), partition.target_nodes());
+    let image = layout.image();
+    let nodes = partition.target_nodes();
     let changes = nodes.iter().enumerate().filter_map(|(at, from)| {
         let mates = Some(image.rack_mates(*from, &nodes)).filter(|mates| *mates > 0)?;
         let rest = without(&nodes, at);

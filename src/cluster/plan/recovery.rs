@@ -70,12 +70,13 @@ pub fn plan_force_reconfigure(
     let nodes = nodes_after(image, observed, partition, replica.node);
     // An empty replica goes the same way, so that its term is above those of the lost ones.
     let mut ids = image.next_replica()..;
-    let replica = match is_empty {
-        true => Member {
+    let replica = if is_empty {
+        Member {
             id: ids.next().expect("ids don't end"),
             ..replica
-        },
-        false => replica,
+        }
+    } else {
+        replica
     };
     let members = nodes.into_iter().zip(ids);
     let moving = Moving {
@@ -174,7 +175,8 @@ mod tests {
         assert!(again.message.contains("has changed"), "{again}");
 
         let moving = partition.moving.unwrap();
-        let (topic, index) = (asked.topic, asked.partition);
+        let topic = asked.topic;
+        let index = asked.partition;
         let records = plan_moved(&image, topic, index, &moving.target, moving.epoch);
         let _ = apply(&mut image, &records);
         let partition = &image.topic(id(1)).unwrap().partitions()[0];

@@ -27,7 +27,8 @@ pub fn plan_replication_factor(
     check_level(image)?;
     let topic = named(image, name)?;
     let refuse = |why: String| Err(Error::new(Kind::InvalidReplicationFactor, why));
-    let (factor, nodes) = (usize::from(factor), image.replicas_max());
+    let factor = usize::from(factor);
+    let nodes = image.replicas_max();
     if factor == 0 || factor > nodes {
         return refuse(format!(
             "{factor} replicas need as many brokers, and there are {nodes}"
@@ -125,7 +126,8 @@ fn grow(
 
 /// A partition's target with at most `factor` nodes. The replicas go in the order of the planner's goals.
 fn shrunk(layout: &Layout<'_>, partition: &Partition, factor: usize) -> Vec<NodeId> {
-    let (image, observed) = (layout.image(), layout.observed());
+    let image = layout.image();
+    let observed = layout.observed();
     let mut nodes = partition.target_nodes();
     while nodes.len() > factor {
         let ranked = nodes.iter().enumerate().map(|(at, node)| {

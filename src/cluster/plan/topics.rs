@@ -126,9 +126,10 @@ pub fn plan_create_topic(
         );
         return Err(Error::new(Kind::InvalidTopic, why));
     }
-    let replicas = match spec.assignments.is_empty() {
-        true => placed(image, observed, spec)?,
-        false => assigned(image, observed, spec)?,
+    let replicas = if spec.assignments.is_empty() {
+        placed(image, observed, spec)?
+    } else {
+        assigned(image, observed, spec)?
     };
     let count = u32::try_from(replicas.len()).unwrap_or(u32::MAX);
     check_count(image, name, 0, count)?;
@@ -222,9 +223,10 @@ pub(super) fn begin(
 
 /// Nodes that somebody has named are waited for, however long they are away.
 pub(super) fn why_there<T>(assignments: &[T]) -> MoveReason {
-    match assignments.is_empty() {
-        true => MoveReason::Replicas,
-        false => MoveReason::Asked,
+    if assignments.is_empty() {
+        MoveReason::Replicas
+    } else {
+        MoveReason::Asked
     }
 }
 
@@ -237,9 +239,10 @@ fn default_replication(image: &Image) -> usize {
         .next()
         .is_none_or(|(source, _)| source == ConfigSource::Default);
     let default = usize::from(image.broker_settings().replication_default);
-    match is_built_in {
-        true => default.min(image.replicas_max()).max(1),
-        false => default,
+    if is_built_in {
+        default.min(image.replicas_max()).max(1)
+    } else {
+        default
     }
 }
 

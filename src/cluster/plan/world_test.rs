@@ -156,7 +156,8 @@ impl World {
                 && self.has_quorum(partition, &nodes)
                 && self.has_quorum(partition, &partition.replica_nodes());
             if can_end && is_due() {
-                let (index, target) = (partition.index, &moving.target);
+                let index = partition.index;
+                let target = &moving.target;
                 records.extend(plan_moved(
                     &self.image,
                     topic.id,

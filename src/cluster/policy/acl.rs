@@ -66,7 +66,9 @@ impl Acl {
     /// `InvalidRequest` if the ACL can't be stored.
     pub fn check(&self) -> Result<(), Error> {
         let refuse = |why: String| Err(Error::new(Kind::InvalidRequest, why));
-        let (name, principal, host) = (&self.name, &self.principal, &self.host);
+        let name = &self.name;
+        let principal = &self.principal;
+        let host = &self.host;
         if name.len().max(principal.len()).max(host.len()) > TEXT_BYTES_MAX {
             return refuse(format!(
                 "the name, principal and host of an ACL have at most {TEXT_BYTES_MAX} bytes each"
@@ -120,8 +122,11 @@ impl fmt::Display for Acl {
             PatternType::Literal => "",
             PatternType::Prefixed => "*",
         };
-        let (principal, host, name) = (&self.principal, &self.host, &self.name);
-        let (operation, resource_type) = (self.operation.name(), self.resource_type.name());
+        let principal = &self.principal;
+        let host = &self.host;
+        let name = &self.name;
+        let operation = self.operation.name();
+        let resource_type = self.resource_type.name();
         write!(
             f,
             "{permission} {principal} from {host} to {operation} {resource_type} {name}{star}"

@@ -56,7 +56,8 @@ fn a_deny_wins_and_the_decision_names_its_acl() {
         "allow User:ann from * to Read Group *",
         "allow User:bob from * to Read Topic *",
     ];
-    let (all, ann) = (acls(&texts), Principal::user("ann"));
+    let all = acls(&texts);
+    let ann = Principal::user("ann");
     let ask = |op, name| all.authorize(from(&ann, "::1"), op, ResourceType::Topic, name);
     assert_eq!(ask(Write, "orders-us"), Decision::Allowed(&acl(texts[0])));
     assert_eq!(ask(Write, "orders-eu"), Decision::Denied(&acl(texts[1])));
@@ -135,7 +136,8 @@ fn the_index_decides_as_a_search_through_all_acls() {
     let names = [
         "a", "aa", "aab", "ab", "aba", "abb", "b", "ba", "ä", "äb", "ö",
     ];
-    let (mut all, mut allowed) = (Acls::default(), 0);
+    let mut all = Acls::default();
+    let mut allowed = 0;
     for _ in 0..1000 {
         let one = acl(&format!(
             "{} User:{} from * to {} {} {}{}",

@@ -57,12 +57,13 @@ impl Caller {
 
     fn is_revoked(&self, users: &Users) -> bool {
         let stored = users.of(self.principal.name());
-        self.login
-            .as_ref()
-            .is_some_and(|login| match login.is_cleartext {
-                true => stored.first() != Some(&login.credential),
-                false => !stored.contains(&login.credential),
-            })
+        self.login.as_ref().is_some_and(|login| {
+            if login.is_cleartext {
+                stored.first() != Some(&login.credential)
+            } else {
+                !stored.contains(&login.credential)
+            }
+        })
     }
 
     fn is_allowed(&self, acls: &Acls, action: &Action) -> bool {

@@ -103,7 +103,8 @@ impl QuotaKind {
     }
 
     fn check(self, value: f64) -> Result<(), String> {
-        let (key, is_bytes) = (self.key(), matches!(self, Self::Produce | Self::Fetch));
+        let key = self.key();
+        let is_bytes = matches!(self, Self::Produce | Self::Fetch);
         if !value.is_finite() || value <= 0.0 {
             return Err(format!("{key} must be a finite number above 0"));
         }

@@ -67,7 +67,8 @@ impl Policy {
         let quotas = self.quotas.iter();
         let quotas = quotas.map(|(entity, all)| PolicyChange::Quotas(entity.clone(), all.clone()));
         let entries = self.entries.with_prefix("").map(|(key, value)| {
-            let (key, value) = (key.to_owned(), Some(value.to_vec()));
+            let key = key.to_owned();
+            let value = Some(value.to_vec());
             PolicyChange::Entry(SecurityEntry { key, value })
         });
         users.chain(acls).chain(quotas).chain(entries)
@@ -75,7 +76,8 @@ impl Policy {
 
     /// Of users, ACLs, quotas and security entries.
     pub(crate) fn revisions(&self) -> [u64; 4] {
-        let (users, acls) = (self.users.revision, self.acls.revision);
+        let users = self.users.revision;
+        let acls = self.acls.revision;
         [users, acls, self.quotas.revision, self.entries.revision]
     }
 

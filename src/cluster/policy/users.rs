@@ -131,7 +131,8 @@ impl Credential {
     }
 
     fn check(&self) -> Result<(), Error> {
-        let (name, key_bytes) = (self.mechanism().name(), self.mechanism().key_bytes());
+        let name = self.mechanism().name();
+        let key_bytes = self.mechanism().key_bytes();
         let why = if !SCRAM_ITERATIONS.contains(&self.iterations()) {
             let (least, most) = SCRAM_ITERATIONS.into_inner();
             format!("{name} needs {least} to {most} iterations")
@@ -159,7 +160,8 @@ impl Eq for Credential {}
 
 impl fmt::Debug for Credential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mechanism, iterations) = (self.mechanism().name(), self.iterations());
+        let mechanism = self.mechanism().name();
+        let iterations = self.iterations();
         write!(f, "Credential({mechanism}, {iterations} iterations)")
     }
 }

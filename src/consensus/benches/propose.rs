@@ -137,7 +137,8 @@ fn proposals() {
 fn boot() {
     time("create and elect 10,000 lone groups", || {
         let mut consensus = Consensus::new(1, NodeId(1));
-        let (mut out, mut ready) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut ready = 0;
         for id in 1..=10_000 {
             let me = Member {
                 node: NodeId(1),
@@ -165,7 +166,8 @@ fn boot() {
                         hard_state,
                     } => {
                         if let Some(last) = entries.last() {
-                            let (index, term) = (last.index, last.term);
+                            let index = last.index;
+                            let term = last.term;
                             let told = In::Persisted { group, index, term };
                             consensus.step(NOW, told, &mut next);
                         }

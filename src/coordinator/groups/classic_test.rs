@@ -17,13 +17,15 @@ fn a_first_group_waits_for_more_members_and_one_of_them_leads() {
     bench.pass_ms(2_000);
     assert_eq!(bench.answer(first), None);
     bench.pass_ms(2_000);
-    let (first, second) = (bench.joined(first), bench.joined(second));
+    let first = bench.joined(first);
+    let second = bench.joined(second);
     assert_eq!((first.generation, second.generation), (1, 1));
     assert_eq!(first.protocol, "sticky");
     assert_eq!(first.leader, second.leader);
-    let (leader, other) = match first.leader == first.member {
-        true => (&first, &second),
-        false => (&second, &first),
+    let (leader, other) = if first.leader == first.member {
+        (&first, &second)
+    } else {
+        (&second, &first)
     };
     assert_eq!((leader.members.len(), other.members.len()), (2, 0));
 

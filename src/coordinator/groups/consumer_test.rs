@@ -55,7 +55,8 @@ fn members_share_the_partitions_and_never_own_one_twice() {
 fn a_partition_waits_for_its_owner_to_let_go() {
     let mut bench = Bench::new();
     bench.topic("t", 2);
-    let (mut a, mut b) = (Client848::new("a"), Client848::new("b"));
+    let mut a = Client848::new("a");
+    let mut b = Client848::new("b");
     a.beat(&mut bench).unwrap();
     assert_eq!(a.owned.len(), 2);
     b.beat(&mut bench).unwrap();
@@ -79,7 +80,8 @@ fn a_partition_waits_for_its_owner_to_let_go() {
 fn who_does_not_let_go_in_time_is_lost_and_who_is_silent_too() {
     let mut bench = Bench::new();
     bench.topic("t", 2);
-    let (mut a, mut b) = (Client848::new("a"), Client848::new("b"));
+    let mut a = Client848::new("a");
+    let mut b = Client848::new("b");
     a.beat(&mut bench).unwrap();
     b.beat(&mut bench).unwrap();
     let stubborn = a.request();
@@ -336,7 +338,8 @@ fn commit_one(bench: &mut Bench, epoch: i32, (id, partition): (TopicId, i32)) ->
 fn what_a_member_kept_is_committed_by_its_older_epoch_too() {
     let mut bench = Bench::new();
     bench.topic("t", 2);
-    let (mut a, mut b) = (Client848::new("a"), Client848::new("b"));
+    let mut a = Client848::new("a");
+    let mut b = Client848::new("b");
     a.beat(&mut bench).unwrap();
     let all = a.owned.clone();
     b.beat(&mut bench).unwrap();

@@ -79,7 +79,8 @@ impl<'a> Cx<'a> {
 
     /// A random UUID (RFC 9562), as members are named.
     pub(super) fn uuid(&mut self) -> String {
-        let (high, low) = (self.random.next_u64(), self.random.next_u64());
+        let high = self.random.next_u64();
+        let low = self.random.next_u64();
         format!(
             "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
             high >> 32,

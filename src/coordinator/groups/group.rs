@@ -74,9 +74,10 @@ impl Group {
         if let Some((epoch, Some(since))) = left {
             // Nobody is left of the other protocol.
             let classic = Classic::of_nobody(&self.id, epoch, since);
-            let judged = match join.member.is_empty() {
-                true => classic.judge(join, cx),
-                false => Err(Error::UnknownMember),
+            let judged = if join.member.is_empty() {
+                classic.judge(join, cx)
+            } else {
+                Err(Error::UnknownMember)
             };
             if let Err(error) = judged {
                 return cx.reply(token, Err(error));
@@ -342,7 +343,8 @@ impl Group {
     pub(super) fn expire(&mut self, cx: &mut Cx<'_>) {
         self.offsets
             .renew_mirrored(&self.id, cx.at, &mut cx.records);
-        let (retention, permitted) = (cx.settings().offsets_retention, cx.at.permitted);
+        let retention = cx.settings().offsets_retention;
+        let permitted = cx.at.permitted;
         let members = &self.members;
         let gone = |topic: &str, offset: &Offset| {
             // A group that has members uses its offsets, but for topics that it reads no more.

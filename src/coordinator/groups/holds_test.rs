@@ -35,7 +35,8 @@ impl Client848 {
 
 /// A static member with all six partitions.
 fn alone() -> (Bench, Client848) {
-    let (mut bench, mut a) = (Bench::new(), Client848::new("a"));
+    let mut bench = Bench::new();
+    let mut a = Client848::new("a");
     bench.topic("t", 6);
     a.instance = Some("i".to_owned());
     let token = a.ask_held(&mut bench);
@@ -45,7 +46,8 @@ fn alone() -> (Bench, Client848) {
 
 /// A second member gets its half without any time passing.
 fn pair() -> (Bench, Client848, Client848) {
-    let ((mut bench, mut a), mut b) = (alone(), Client848::new("b"));
+    let (mut bench, mut a) = alone();
+    let mut b = Client848::new("b");
     let token = a.hold(&mut bench);
     b.beat(&mut bench).unwrap();
     assert_eq!(a.hear(&mut bench, token), (1, 3));
@@ -125,7 +127,8 @@ fn a_hold_without_news_ends_in_time_and_stores_nothing() {
     for (interval_s, held_ms) in [(5, 5_000), (35, 5_000), (25, 10_000)] {
         let (mut bench, mut a) = alone();
         bench.settings.groups.consumer_heartbeat = Duration::from_secs(interval_s);
-        let (stored, replaced) = (bench.log.len(), a.hold(&mut bench));
+        let stored = bench.log.len();
+        let replaced = a.hold(&mut bench);
         bench.pass_ms(1_000);
         let token = a.hold(&mut bench);
         assert_eq!(a.hear(&mut bench, replaced), (1, 6));

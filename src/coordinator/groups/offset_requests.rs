@@ -31,9 +31,10 @@ impl Groups {
         if self.groups.contains_key(&commit.group) {
             return Ok(());
         }
-        match commit.membership.generation < 0 {
-            true => self.ensure(&commit.group, at.wall),
-            false => Err(Error::GroupNotFound),
+        if commit.membership.generation < 0 {
+            self.ensure(&commit.group, at.wall)
+        } else {
+            Err(Error::GroupNotFound)
         }
     }
 
@@ -151,9 +152,10 @@ impl Groups {
                     if !read && group.offsets.remove(topic, *partition) {
                         cx.store(records::no_offset(id, topic, *partition));
                     }
-                    outcomes.push(match read {
-                        true => Err(Error::SubscribedTopic),
-                        false => Ok(()),
+                    outcomes.push(if read {
+                        Err(Error::SubscribedTopic)
+                    } else {
+                        Ok(())
                     });
                 }
             }

@@ -187,9 +187,12 @@ impl Offsets {
         let bytes_max = at.settings.groups.offset_metadata_bytes_max as usize;
         let partitions = commit.topics.iter().flat_map(|topic| &topic.partitions);
         partitions
-            .map(|partition| match partition.metadata.len() > bytes_max {
-                true => Err(Error::OffsetMetadataTooLarge),
-                false => Ok(()),
+            .map(|partition| {
+                if partition.metadata.len() > bytes_max {
+                    Err(Error::OffsetMetadataTooLarge)
+                } else {
+                    Ok(())
+                }
             })
             .collect()
     }
@@ -268,7 +271,8 @@ impl Offsets {
         let asked: Vec<(String, Vec<i32>)> = fetch.topics.clone().unwrap_or_else(all);
         // A request may name a partition many times, at four bytes each.
         const REPEATED_METADATA_BYTES_MAX: usize = 1 << 20;
-        let (mut told, mut repeated_bytes) = (BTreeSet::new(), 0);
+        let mut told = BTreeSet::new();
+        let mut repeated_bytes = 0;
         let found = asked.iter().map(|(name, partitions)| {
             let mut one = |partition: i32| {
                 let found = self.one(name, partition, fetch, at)?;

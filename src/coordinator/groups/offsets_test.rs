@@ -310,12 +310,13 @@ fn what_is_deleted_does_not_come_back_with_a_transaction() {
     for whole in [true, false] {
         let mut bench = Bench::new();
         stage(&mut bench, "t", 2);
-        let request = match whole {
-            true => Request::Delete("g".to_owned()),
-            false => Request::DeleteOffsets(DeleteOffsets {
+        let request = if whole {
+            Request::Delete("g".to_owned())
+        } else {
+            Request::DeleteOffsets(DeleteOffsets {
                 group: "g".to_owned(),
                 topics: vec![("t".to_owned(), vec![0])],
-            }),
+            })
         };
         assert!(bench.tell(request).is_ok());
         end(&mut bench, true);

@@ -16,8 +16,10 @@ pub(super) type Portrait = BTreeMap<String, Vec<String>>;
 pub(super) fn compare(living: &Portrait, found: &Portrait) {
     for id in living.keys().chain(found.keys()) {
         let lines = |all: &Portrait| all.get(id).map(|lines| lines.join("\n"));
-        let (living, found) = (lines(living), lines(found));
-        let (living, found) = (living.unwrap_or_default(), found.unwrap_or_default());
+        let living = lines(living);
+        let found = lines(found);
+        let living = living.unwrap_or_default();
+        let found = found.unwrap_or_default();
         let (living, found): (Vec<_>, Vec<_>) = (living.lines().collect(), found.lines().collect());
         let same = living.iter().zip(&found).take_while(|(a, b)| a == b);
         let from = same.count().saturating_sub(8);
@@ -25,7 +27,8 @@ pub(super) fn compare(living: &Portrait, found: &Portrait) {
             let lines = lines.iter().skip(from).take(16);
             lines.copied().collect::<Vec<_>>().join("\n")
         };
-        let (was, is) = (part(&living), part(&found));
+        let was = part(&living);
+        let is = part(&found);
         assert!(living == found, "{id} was\n{was}\nand is\n{is}");
     }
 }

@@ -11,12 +11,14 @@ use super::state::Groups;
 use crate::{Bookmark, PAGE_STEPS, Progress, ProgressPage, Topics};
 
 pub(super) fn page(groups: &Groups, from: &Bookmark, topics: &dyn Topics) -> ProgressPage {
-    let (mut rows, mut steps) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut steps = 0;
     let rest = (Included(from.group.as_str()), Unbounded);
     for (id, group) in groups.groups.range::<str, _>(rest) {
-        let (first, read) = match *id == from.group {
-            true => ((from.topic.as_str(), from.partition), from.read.clone()),
-            false => (("", 0), None),
+        let (first, read) = if *id == from.group {
+            ((from.topic.as_str(), from.partition), from.read.clone())
+        } else {
+            (("", 0), None)
         };
         let read = read.unwrap_or_else(|| Arc::new(read_topics(group, topics)));
         let names = read.range::<str, _>((Included(first.0), Unbounded));
@@ -30,7 +32,8 @@ pub(super) fn page(groups: &Groups, from: &Bookmark, topics: &dyn Topics) -> Pro
             .from(first.0, first.1)
             .take_while(|_| read.is_empty());
         let places = assigned.chain(kept.map(|(topic, index, _)| (topic, index)));
-        let (name, members) = (Arc::<str>::from(id.as_str()), Some(members(group)));
+        let name = Arc::<str>::from(id.as_str());
+        let members = Some(members(group));
         // A group is a step too, because many groups without offsets take time as well.
         for step in std::iter::once(None).chain(places.map(Some)) {
             if steps == PAGE_STEPS {
@@ -100,9 +103,11 @@ mod tests {
     #[test]
     fn a_group_with_members_is_told_in_the_topics_that_they_read() {
         let mut bench = Bench::new();
-        let (old, new) = (bench.topic("old", 1), bench.topic("t", 300));
+        let old = bench.topic("old", 1);
+        let new = bench.topic("t", 300);
         let told = |bench: &Bench| {
-            let (mut next, mut rows) = (Some(Bookmark::default()), Vec::new());
+            let mut next = Some(Bookmark::default());
+            let mut rows = Vec::new();
             while let Some(from) = next {
                 let found = page(&bench.groups, &from, &bench.topics);
                 rows.extend(found.rows.iter().map(|r| (r.topic, r.offset.is_some())));
@@ -123,10 +128,12 @@ mod tests {
     #[test]
     fn pages_are_short_and_tell_each_offset_once() {
         let mut bench = Bench::new();
-        let (mut expected, mut told) = (Vec::new(), Vec::new());
+        let mut expected = Vec::new();
+        let mut told = Vec::new();
         let topics = [("a", bench.topic("a", 300)), ("b", bench.topic("b", 300))];
         for group in 0..10_000 {
-            let (name, partitions) = (format!("g{group:05}"), if group == 7 { 300 } else { 1 });
+            let name = format!("g{group:05}");
+            let partitions = if group == 7 { 300 } else { 1 };
             for (topic, id) in topics.iter().take(1 + group % 2) {
                 for partition in 0..partitions {
                     let mut asked = commit(&name, outside(), topic, i64::from(partition));

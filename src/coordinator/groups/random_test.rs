@@ -150,9 +150,10 @@ impl World {
             }
             self.check_commits();
             self.check_owners();
-            let by = match self.chance(20) {
-                true => Duration::from_secs(self.random.below(20)),
-                false => STEP,
+            let by = if self.chance(20) {
+                Duration::from_secs(self.random.below(20))
+            } else {
+                STEP
             };
             self.bench.pass(by);
         }
@@ -206,9 +207,10 @@ impl World {
 
     fn commit_log(&mut self) {
         let all = self.bench.log.len();
-        self.committed = match self.chance(300) {
-            true => self.committed + self.random.below((all - self.committed) as u64 + 1) as usize,
-            false => all,
+        self.committed = if self.chance(300) {
+            self.committed + self.random.below((all - self.committed) as u64 + 1) as usize
+        } else {
+            all
         };
     }
 
@@ -238,7 +240,8 @@ impl World {
 
     /// Nobody who could still believe that it owns a partition shares it with another.
     fn check_owners(&self) {
-        let (mut all, mut states) = (BTreeSet::new(), BTreeSet::new());
+        let mut all = BTreeSet::new();
+        let mut states = BTreeSet::new();
         for member in &self.members {
             let alive = member.alive && self.bench.now.since(member.heard) < SESSION;
             if !alive || member.protocol == Protocol::Classic {
@@ -316,9 +319,10 @@ impl World {
                 topics: Some(vec!["t".to_owned()]),
                 pattern: None,
                 assignor: None,
-                owned: Some(match member.owned.is_empty() {
-                    true => Vec::new(),
-                    false => vec![(topic, member.owned.iter().copied().collect())],
+                owned: Some(if member.owned.is_empty() {
+                    Vec::new()
+                } else {
+                    vec![(topic, member.owned.iter().copied().collect())]
                 }),
             }));
         }

@@ -90,7 +90,8 @@ impl Groups {
         key: &OffsetsKey<'_>,
         record: &Replayed<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
-        let (of_consumers, of_shares) = (consumer::group_of(key), share_records::group_of(key));
+        let of_consumers = consumer::group_of(key);
+        let of_shares = share_records::group_of(key);
         let of_streams = streams::group_of(key);
         let Some(id) = of_consumers.or(of_shares).or(of_streams) else {
             return Ok(());

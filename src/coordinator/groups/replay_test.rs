@@ -91,9 +91,10 @@ impl Life {
             group,
             instance,
             is_classic,
-            id: match is_classic {
-                true => String::new(),
-                false => format!("m{}", self.made),
+            id: if is_classic {
+                String::new()
+            } else {
+                format!("m{}", self.made)
             },
             epoch: 0,
             owned: Vec::new(),
@@ -164,7 +165,8 @@ impl Life {
             .into_iter()
             .filter(|_| self.random.chance(600))
             .collect();
-        let (takes_id, whole) = (self.random.chance(500), self.random.chance(300));
+        let takes_id = self.random.chance(500);
+        let whole = self.random.chance(300);
         let pattern = self.pick(&[None, None, None, Some(""), Some("t.*"), Some("a(")]);
         let member = &self.members[index];
         let client = Client {
@@ -264,7 +266,8 @@ impl Life {
 
     /// With or without a word; the next one may speak the other protocol.
     fn restart(&mut self, index: usize) {
-        let (group, instance) = (self.members[index].group, self.members[index].instance);
+        let group = self.members[index].group;
+        let instance = self.members[index].instance;
         let next = self.born(group, instance);
         let before = std::mem::replace(&mut self.members[index], next);
         let epoch = match instance {
@@ -306,9 +309,10 @@ impl Life {
             Some(joined) => joined.generation,
             None => member.epoch,
         };
-        let own = match self.random.chance(500) {
-            true => outside(),
-            false => membership(generation, &member.id),
+        let own = if self.random.chance(500) {
+            outside()
+        } else {
+            membership(generation, &member.id)
         };
         let mut commit = commit(member.group, own, name, offset);
         if let Some((id, _)) = self.bench.topics.0.get(name) {
@@ -363,9 +367,10 @@ impl Life {
     fn delete(&mut self) {
         let group = self.pick(&GROUPS).to_owned();
         let topics = vec![(self.pick(&TOPICS).to_owned(), vec![0, 1])];
-        let request = match self.random.chance(500) {
-            true => Request::Delete(group),
-            false => Request::DeleteOffsets(DeleteOffsets { group, topics }),
+        let request = if self.random.chance(500) {
+            Request::Delete(group)
+        } else {
+            Request::DeleteOffsets(DeleteOffsets { group, topics })
         };
         self.ask(request);
     }

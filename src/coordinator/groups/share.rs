@@ -47,9 +47,10 @@ impl Share {
     }
 
     pub(super) fn state(&self) -> &'static str {
-        match self.members.is_empty() {
-            true => "Empty",
-            false => "Stable",
+        if self.members.is_empty() {
+            "Empty"
+        } else {
+            "Stable"
         }
     }
 
@@ -94,9 +95,10 @@ impl Share {
             None if beat.epoch > 0 => Err(Error::UnknownMember),
             None => {
                 let full = u32::try_from(self.members.len());
-                match full.is_ok_and(|count| count < cx.settings().members_max) {
-                    true => Ok(()),
-                    false => Err(Error::GroupFull),
+                if full.is_ok_and(|count| count < cx.settings().members_max) {
+                    Ok(())
+                } else {
+                    Err(Error::GroupFull)
                 }
             }
             Some(member) => match beat.epoch {
@@ -169,7 +171,8 @@ impl Share {
             let readers: Vec<&String> = readers.map(|(id, _)| id).collect();
             let count = count as usize;
             for turn in 0..count.max(readers.len()) {
-                let (partition, reader) = (turn % count.max(1), turn % readers.len().max(1));
+                let partition = turn % count.max(1);
+                let reader = turn % readers.len().max(1);
                 if let Some(reader) = readers.get(reader)
                     && let Some(assignment) = target.get_mut(*reader)
                     && let Ok(partition) = i32::try_from(partition)

@@ -113,13 +113,15 @@ impl<H: Held> Standing<H> {
         let granted = (target.free)(&wanted);
         Self {
             epoch: target.epoch,
-            previous: match self.epoch == target.epoch {
-                true => self.previous,
-                false => self.epoch,
+            previous: if self.epoch == target.epoch {
+                self.previous
+            } else {
+                self.epoch
             },
-            phase: match granted == wanted {
-                true => Phase::Stable,
-                false => Phase::Unreleased,
+            phase: if granted == wanted {
+                Phase::Stable
+            } else {
+                Phase::Unreleased
             },
             assigned: keeps.plus(&granted),
             revoking: H::default(),
@@ -184,8 +186,9 @@ pub(super) fn admit<M: Seat>(
     // than it had been told of.
     let within = |owned: M::Held| owned.minus(&standing.assigned).is_empty();
     let behind = || epoch == standing.previous && owned().is_some_and(within);
-    match epoch == 0 || epoch == standing.epoch || epoch < standing.epoch && behind() {
-        true => Ok(()),
-        false => Err(Error::FencedMemberEpoch),
+    if epoch == 0 || epoch == standing.epoch || epoch < standing.epoch && behind() {
+        Ok(())
+    } else {
+        Err(Error::FencedMemberEpoch)
     }
 }

@@ -22,7 +22,8 @@ impl Bench {
 fn members_of_kip_848_stay_and_are_lost_if_they_are_silent_after_it() {
     let mut bench = Bench::new();
     bench.topic("t", 4);
-    let (mut a, mut b) = (Client848::new("a"), Client848::new("b"));
+    let mut a = Client848::new("a");
+    let mut b = Client848::new("b");
     a.beat(&mut bench).unwrap();
     // One has yet to let go of what the other is to have.
     b.beat(&mut bench).unwrap();
@@ -48,7 +49,8 @@ fn members_of_kip_848_stay_and_are_lost_if_they_are_silent_after_it() {
 fn members_of_kafka_streams_stay_and_get_their_tasks_after_it() {
     let mut bench = Bench::new();
     bench.topic("t", 2);
-    let (mut a, mut b) = (StreamsClient::new("a", "p"), StreamsClient::new("b", "q"));
+    let mut a = StreamsClient::new("a", "p");
+    let mut b = StreamsClient::new("b", "q");
     a.beat(&mut bench).unwrap();
     // The group still waits for more members.
     bench.stand_still();
@@ -75,7 +77,8 @@ fn a_classic_group_ends_its_rebalance_after_it() {
     bench.stand_still();
     // The other one could not ask.
     let other = bench.ask(Request::Join(join("g", &members[1].member, &["range"])));
-    let (one, other) = (bench.joined(asked), bench.joined(other));
+    let one = bench.joined(asked);
+    let other = bench.joined(other);
     assert_eq!((one.generation, other.generation), (2, 2));
     bench.stand_still();
     bench.sync(&one, &[]);

@@ -312,9 +312,12 @@ impl Groups {
                 group.scheduled = None;
             }
             // It may have been forgotten with its timer.
-            let _ = self.with(&id, at, out, |group, cx| match at.is_late(due) {
-                true => group.resume(cx),
-                false => group.tick(cx),
+            let _ = self.with(&id, at, out, |group, cx| {
+                if at.is_late(due) {
+                    group.resume(cx)
+                } else {
+                    group.tick(cx)
+                }
             });
             self.forget(&id);
         }

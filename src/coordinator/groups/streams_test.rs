@@ -63,7 +63,8 @@ fn a_new_group_has_its_topics_made_and_waits_for_more_members() {
 fn tasks_move_once_their_owner_has_let_go() {
     let mut bench = Bench::new();
     bench.topic("t", 2);
-    let (mut a, mut b) = (StreamsClient::new("a", "p"), StreamsClient::new("b", "q"));
+    let mut a = StreamsClient::new("a", "p");
+    let mut b = StreamsClient::new("b", "q");
     a.beat(&mut bench).unwrap();
     bench.pass_ms(3_000);
     settle(&mut bench, &mut [&mut a]);
@@ -95,7 +96,8 @@ fn copies_of_a_state_are_in_other_programs_and_are_used() {
     let mut bench = Bench::new();
     bench.topic("t", 2);
     bench.settings.streams.standbys = 1;
-    let (mut a, mut b) = (StreamsClient::new("a", "p"), StreamsClient::new("b", "q"));
+    let mut a = StreamsClient::new("a", "p");
+    let mut b = StreamsClient::new("b", "q");
     a.beat(&mut bench).unwrap();
     b.beat(&mut bench).unwrap();
     bench.pass_ms(3_000);
@@ -129,7 +131,8 @@ fn copies_of_a_state_are_in_other_programs_and_are_used() {
 fn a_static_member_finds_its_tasks_again() {
     let mut bench = Bench::new();
     bench.topic("t", 2);
-    let (mut a, mut b) = (StreamsClient::new("a", "p"), StreamsClient::new("b", "q"));
+    let mut a = StreamsClient::new("a", "p");
+    let mut b = StreamsClient::new("b", "q");
     a.instance = Some("i".to_owned());
     a.beat(&mut bench).unwrap();
     b.beat(&mut bench).unwrap();
@@ -236,7 +239,8 @@ fn an_application_changes_its_protocol_and_keeps_its_offsets() {
 fn another_topology_waits_until_all_have_left() {
     let mut bench = Bench::new();
     bench.topic("t", 1);
-    let (mut a, b) = (StreamsClient::new("a", "p"), StreamsClient::new("b", "q"));
+    let mut a = StreamsClient::new("a", "p");
+    let b = StreamsClient::new("b", "q");
     a.beat(&mut bench).unwrap();
     let mut other = b.request();
     other.topology.as_mut().unwrap().parts.pop();
@@ -251,7 +255,8 @@ fn another_topology_waits_until_all_have_left() {
 fn one_member_stops_the_application() {
     let mut bench = Bench::new();
     bench.topic("t", 1);
-    let (mut a, b) = (StreamsClient::new("a", "p"), StreamsClient::new("b", "q"));
+    let mut a = StreamsClient::new("a", "p");
+    let b = StreamsClient::new("b", "q");
     a.beat(&mut bench).unwrap();
     let stop = StreamsHeartbeat {
         shutdown: true,
@@ -287,10 +292,8 @@ fn a_lone_static_member_comes_back_with_other_tasks_for_the_same_topics() {
         };
         bench.streams(leaves).unwrap();
     };
-    let (mut a, mut next) = (
-        StreamsClient::new("a", "p"),
-        StreamsClient::new("next", "p"),
-    );
+    let mut a = StreamsClient::new("a", "p");
+    let mut next = StreamsClient::new("next", "p");
     join(&mut a, vec![part("0", &["t"]), part("1", &["u"])]);
     assert_eq!(active(&a), [("0", 0), ("0", 1), ("1", 0), ("1", 1)]);
     join(&mut next, vec![part("0", &["t", "u"])]);
@@ -320,7 +323,8 @@ fn an_application_that_was_stopped_can_start_again() {
         instance: Some(instance.to_owned()),
         ..StreamsClient::new(id, id)
     };
-    let (mut a, mut b) = (member("a", "i"), member("b", "j"));
+    let mut a = member("a", "i");
+    let mut b = member("b", "j");
     let mut c = StreamsClient::new("c", "c");
     settle(&mut bench, &mut [&mut a, &mut b, &mut c]);
     let leave = |member: &StreamsClient, epoch| StreamsHeartbeat {
@@ -347,7 +351,8 @@ fn an_application_that_was_stopped_can_start_again() {
 fn a_static_member_that_joins_without_a_word_about_tasks_has_none() {
     let mut bench = Bench::new();
     bench.topic("t", 2);
-    let (mut a, mut b) = (StreamsClient::new("a", "p"), StreamsClient::new("b", "q"));
+    let mut a = StreamsClient::new("a", "p");
+    let mut b = StreamsClient::new("b", "q");
     a.instance = Some("i".to_owned());
     a.beat(&mut bench).unwrap();
     bench.pass_ms(3_000);

@@ -209,9 +209,10 @@ impl Bench {
         committed: usize,
     ) -> Option<Result<Reply>> {
         let (after, _) = self.answers.get(&token)?;
-        match *after <= committed {
-            true => self.answer(token),
-            false => None,
+        if *after <= committed {
+            self.answer(token)
+        } else {
+            None
         }
     }
 
@@ -254,9 +255,10 @@ pub(super) fn compacted(log: &[Logged], until: usize, tombstones: bool) -> Vec<L
     for (index, logged) in log.iter().enumerate().rev() {
         let is_kept = match logged {
             Logged::Marker(marker) => {
-                match marker.committed {
-                    true => aborted.remove(&marker.producer.id),
-                    false => aborted.insert(marker.producer.id),
+                if marker.committed {
+                    aborted.remove(&marker.producer.id)
+                } else {
+                    aborted.insert(marker.producer.id)
                 };
                 true
             }

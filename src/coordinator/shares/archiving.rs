@@ -51,9 +51,10 @@ impl Archiving {
             offset: Offset(*offset),
             deliveries: *deliveries,
             // Kafka concludes the same after a load.
-            cause: cause.unwrap_or(match *deliveries >= settings.deliveries_max {
-                true => Cause::DeliveryLimit,
-                false => Cause::Rejected,
+            cause: cause.unwrap_or(if *deliveries >= settings.deliveries_max {
+                Cause::DeliveryLimit
+            } else {
+                Cause::Rejected
             }),
         });
         let letters: Vec<DeadLetter> = letters.collect();

@@ -115,7 +115,8 @@ fn retention_of_the_source_drops_no_dead_letter() {
 fn a_write_from_before_a_reset_ends_no_later_dead_letter() {
     let mut bench = bench();
     for _ in 0..2 {
-        let (key, start) = (key(), Offset(0));
+        let key = key();
+        let start = Offset(0);
         bench.ask(Request::Set { key, start }).unwrap();
         bench.acquire("a", 1, Mode::Records);
         bench.acknowledge("a", 0, 0, &[3]).unwrap();
@@ -131,8 +132,10 @@ fn a_write_from_before_a_reset_ends_no_later_dead_letter() {
 fn partitions_take_turns() {
     let mut bench = bench();
     for partition in 1..=6 {
-        let (key, member) = (Key { partition, ..key() }, "a".to_owned());
-        let (first, last) = (Offset(0), Offset(0));
+        let key = Key { partition, ..key() };
+        let member = "a".to_owned();
+        let first = Offset(0);
+        let last = Offset(0);
         let begin = Request::Begin {
             key: key.clone(),
             start: first,

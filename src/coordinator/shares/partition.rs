@@ -137,7 +137,8 @@ impl Partition {
             if left == 0 {
                 break;
             }
-            let (first, last) = (batch.first.0, batch.last.0);
+            let first = batch.first.0;
+            let last = batch.last.0;
             // Compaction has removed what lies between two batches; a marker is for nobody.
             self.forget(at, if batch.control { last } else { first - 1 });
             at = last.saturating_add(1);
@@ -295,7 +296,8 @@ impl Partition {
         let restored = self.restored.filter(|_| is_believed);
         // What the log has lost meanwhile is decided already.
         let lost = self.start.saturating_sub(batch.first.0).clamp(0, count);
-        let (mut found, mut open_before) = (0, 0);
+        let mut found = 0;
+        let mut open_before = 0;
         for (offset, record) in self.held(batch) {
             let holder = record.holder.as_ref();
             let may_be_mine = is_believed && record.may_be_held;
@@ -312,9 +314,10 @@ impl Partition {
             let known = next.min(end).saturating_sub(batch.first.0.max(self.start));
             known.max(0)
         });
-        match found + before - open_before == count - lost {
-            true => Ok(()),
-            false => Err(Error::InvalidRecordState),
+        if found + before - open_before == count - lost {
+            Ok(())
+        } else {
+            Err(Error::InvalidRecordState)
         }
     }
 

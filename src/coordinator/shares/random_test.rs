@@ -111,7 +111,8 @@ impl World {
     fn produce(&mut self) {
         let control = self.random.chance(200);
         let count = if control { 1 } else { 1 + self.below(6) };
-        let (first, last) = (self.log_end, self.log_end + count - 1);
+        let first = self.log_end;
+        let last = self.log_end + count - 1;
         self.log_end += count;
         self.batches.push(Batch {
             control,
@@ -132,7 +133,8 @@ impl World {
     }
 
     fn read(&mut self) {
-        let (member, connection) = (self.member(), self.connection());
+        let member = self.member();
+        let connection = self.connection();
         let most = 1 + self.below(5);
         let read = self.read_as(member, connection, most);
         self.reads.extend(read);
@@ -175,9 +177,10 @@ impl World {
         }
         let at = self.below(self.reads.len() as i64);
         let read = self.reads.swap_remove(usize::try_from(at).unwrap());
-        let mode = match self.random.chance(500) {
-            true => Mode::Records,
-            false => Mode::Batches,
+        let mode = if self.random.chance(500) {
+            Mode::Records
+        } else {
+            Mode::Batches
         };
         let most = 1 + u32::try_from(self.below(9)).unwrap();
         let given = self.acquire_of(read, most, mode);
@@ -221,9 +224,10 @@ impl World {
         {
             last += 1;
         }
-        let types: Vec<i8> = match self.random.chance(500) {
-            true => vec![self.verdict()],
-            false => (first..=last).map(|_| self.verdict()).collect(),
+        let types: Vec<i8> = if self.random.chance(500) {
+            vec![self.verdict()]
+        } else {
+            (first..=last).map(|_| self.verdict()).collect()
         };
         let start = self.bench.shares.partitions[&key()].first_open();
         let counts = (first..=last).filter(|offset| *offset >= start);
@@ -272,7 +276,8 @@ impl World {
     }
 
     fn release(&mut self) {
-        let (member, connection) = (self.member(), self.connection());
+        let member = self.member();
+        let connection = self.connection();
         let only = self.random.chance(500).then_some(connection);
         self.bench.release(member, only);
         for record in self.records.values_mut() {

@@ -169,7 +169,8 @@ impl Life {
 
     /// What a client does next.
     fn wish(&mut self, at: usize) -> Request {
-        let (client, protocol) = (&mut self.clients[at], self.protocol);
+        let client = &mut self.clients[at];
+        let protocol = self.protocol;
         let lot = self.random.below(20);
         let Some(producer) = client.producer.filter(|_| lot > 0) else {
             // A new incarnation, or one that goes on.
@@ -249,7 +250,8 @@ impl Life {
     /// A first batch in a partition, which the broker verifies before it is appended.
     fn write(&mut self, at: usize, add: &Add) {
         let client = &mut self.clients[at];
-        let (id, producer) = (add.id.clone(), add.producer);
+        let id = add.id.clone();
+        let producer = add.producer;
         for index in add.partitions.values().flatten() {
             let partitions = vec![("t".to_owned(), *index)];
             let id = id.clone();

@@ -200,12 +200,13 @@ impl Transactions {
             return Err(Error::ConcurrentTransactions);
         }
         let asked = verify.partitions.iter();
-        let found = asked.map(
-            |(topic, partition)| match transaction.has(topic, *partition) {
-                true => Ok(()),
-                false => Err(Error::NotInTransaction),
-            },
-        );
+        let found = asked.map(|(topic, partition)| {
+            if transaction.has(topic, *partition) {
+                Ok(())
+            } else {
+                Err(Error::NotInTransaction)
+            }
+        });
         Ok(Reply::Partitions(found.collect()))
     }
 
@@ -310,9 +311,10 @@ impl Transactions {
             self.transactions.remove(&id);
             append(records::gone(&id), out);
         }
-        let wait = match count < EXPIRY_IDS {
-            true => EXPIRY,
-            false => EXPIRY_PAUSE,
+        let wait = if count < EXPIRY_IDS {
+            EXPIRY
+        } else {
+            EXPIRY_PAUSE
         };
         self.expiry = Expiry {
             at: Some(at.now + wait),

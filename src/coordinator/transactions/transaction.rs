@@ -172,9 +172,10 @@ impl Transaction {
 
     /// What a producer has is what there is, or what it had before.
     fn check_current(&self, current: Producer) -> Result<()> {
-        match current == self.after_end() || self.was(current) {
-            true => Ok(()),
-            false => Err(Error::ProducerFenced),
+        if current == self.after_end() || self.was(current) {
+            Ok(())
+        } else {
+            Err(Error::ProducerFenced)
         }
     }
 

@@ -228,9 +228,10 @@ fn an_open_transaction_is_aborted_when_its_time_is_over() {
 fn what_ended_by_time_may_be_aborted_by_its_owner() {
     for last_epoch in [false, true] {
         let mut bench = Bench::new();
-        let old = match last_epoch {
-            true => with_last_epoch(&mut bench, Protocol::Epochs),
-            false => bench.init("a", None).unwrap(),
+        let old = if last_epoch {
+            with_last_epoch(&mut bench, Protocol::Epochs)
+        } else {
+            bench.init("a", None).unwrap()
         };
         bench.add("a", old, Protocol::Epochs).unwrap();
         bench.pass(61 * SECOND);

@@ -14,9 +14,13 @@ const WARN_FOR: Duration = Duration::from_secs(600);
 
 /// Warns of lost lines until the broker's core ends. One core of a node calls it.
 pub fn report_audit_losses(broker: &Broker, access: &Access) {
-    let (rt, broker, access) = (broker.runtime(), broker.clone(), access.clone());
+    let rt = broker.runtime();
+    let broker = broker.clone();
+    let access = access.clone();
     rt.spawn(async move {
-        let (rt, mut seen, mut until) = (broker.runtime(), 0, Monotonic::default());
+        let rt = broker.runtime();
+let mut seen = 0;
+let mut until = Monotonic::default();
         loop {
             rt.sleep(LOOK_EVERY).await;
             let dropped = access.audit().dropped();

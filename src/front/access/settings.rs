@@ -142,7 +142,8 @@ impl Access {
         want: Want<'_>,
     ) -> Ground<'i> {
         self.privilege(viewer).unwrap_or_else(|| {
-            let (acls, who) = (image.acls(), viewer.requester());
+            let acls = image.acls();
+            let who = viewer.requester();
             Ground::Acls(acls.authorize(who, want.operation, want.resource_type, want.name))
         })
     }
@@ -179,9 +180,10 @@ impl Access {
             operation: Some(want.operation.name()),
             resource_type: Some(want.resource_type.name()),
             resource: Some(text(want.name)),
-            verdict: Some(match ground.allows() {
-                true => Verdict::Allowed,
-                false => Verdict::Refused,
+            verdict: Some(if ground.allows() {
+                Verdict::Allowed
+            } else {
+                Verdict::Refused
             }),
             rule: ground.rule(),
             ..asked()
@@ -245,7 +247,8 @@ mod tests {
                 address: ([10, 0, 0, 7], 1).into(),
                 is_node,
             };
-            let (read, topic) = (AclOperation::Read, ResourceType::Topic);
+            let read = AclOperation::Read;
+            let topic = ResourceType::Topic;
             let told = access.demand(&image, &viewer, (read, topic, "t"), "/", TimestampMs(0));
             assert_eq!(told, access.allows(&image, &viewer, read, topic, "t"));
             told

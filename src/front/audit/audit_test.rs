@@ -55,7 +55,8 @@ fn a_login_is_one_line_whatever_the_client_calls_itself() {
 #[test]
 fn a_file_that_was_moved_is_opened_again_and_is_private() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, moved) = (dir.path().join("audit.log"), dir.path().join("moved"));
+    let path = dir.path().join("audit.log");
+    let moved = dir.path().join("moved");
     let audit = Audit::to_file(&path, 1 << 20).unwrap();
     login(&audit, "before", None);
     audit.flush();
@@ -94,7 +95,8 @@ fn full_files_are_rotated_and_the_oldest_goes() {
 #[test]
 fn a_link_is_not_rotated() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, target) = (dir.path().join("stdout"), dir.path().join("target"));
+    let path = dir.path().join("stdout");
+    let target = dir.path().join("target");
     symlink(&target, &path).unwrap();
     let audit = Audit::to_file(&path, 1).unwrap();
     for _ in 0..3 {

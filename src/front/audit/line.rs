@@ -159,7 +159,8 @@ fn rfc_3339<S: Serializer>(time: &TimestampMs, serializer: S) -> Result<S::Ok, S
     let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000);
     let at = at.unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let (year, month, day) = at.to_calendar_date();
-    let (month, (hour, minute, second, milli)) = (u8::from(month), at.to_hms_milli());
+    let month = u8::from(month);
+    let (hour, minute, second, milli) = at.to_hms_milli();
     serializer.collect_str(&format_args!(
         "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z"
     ))

@@ -64,7 +64,8 @@ impl Audit {
 
     /// A log without a file or a thread. The caller reads the lines.
     pub fn queue() -> (Self, Reader) {
-        let ((wake, wakes), state) = (sync_channel(1), Arc::default());
+        let (wake, wakes) = sync_channel(1);
+        let state = Arc::default();
         (
             Self(Some((wake, Arc::clone(&state)))),
             Reader { wakes, state },
@@ -129,7 +130,8 @@ impl Reader {
     }
 
     pub(super) fn write_to(self, mut file: AuditFile) {
-        let (mut began, mut is_last) = (Instant::now(), false);
+        let mut began = Instant::now();
+        let mut is_last = false;
         while !is_last {
             let left = INTERVAL.saturating_sub(began.elapsed());
             is_last = self.wakes.recv_timeout(left) == Err(RecvTimeoutError::Disconnected);

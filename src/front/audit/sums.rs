@@ -95,14 +95,13 @@ impl Sums {
             (_, Verdict::Refused) => (Kind::Refusal, line.principal.clone(), None),
             (_, Verdict::Allowed) => return None,
         };
-        let (source, known) = (
-            Source { principal, address },
-            &self.0[kind as usize].by_source,
-        );
-        match known.len() < SOURCES_MAX || known.contains_key(&source) {
-            true => Some((kind, source)),
+        let source = Source { principal, address };
+        let known = &self.0[kind as usize].by_source;
+        if known.len() < SOURCES_MAX || known.contains_key(&source) {
+            Some((kind, source))
+        } else {
             // A successful login never loses its name.
-            false => (kind != Kind::Login).then(|| (kind, Source::default())),
+            (kind != Kind::Login).then(|| (kind, Source::default()))
         }
     }
 }

@@ -38,13 +38,15 @@ impl Words {
 }
 
 fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
-    let throttle = match name.starts_with('t') {
-        true => 5 * SECOND,
-        false => Duration::ZERO,
+    let throttle = if name.starts_with('t') {
+        5 * SECOND
+    } else {
+        Duration::ZERO
     };
-    let parts = match name.starts_with('B') {
-        true => vec![Bytes::from(vec![b'.'; FINISHED_BYTES_MAX as usize])],
-        false => vec![Bytes::from(format!("{name};"))],
+    let parts = if name.starts_with('B') {
+        vec![Bytes::from(vec![b'.'; FINISHED_BYTES_MAX as usize])]
+    } else {
+        vec![Bytes::from(format!("{name};"))]
     };
     Reply::Send(Response {
         parts,
@@ -191,7 +193,8 @@ fn another_request_starts_once_the_earlier_have_finished() {
 #[test]
 fn a_long_poll_holds_up_no_other_connection() {
     let setup = Setup::new();
-    let (first, second) = (setup.rt.dial(), setup.rt.dial());
+    let first = setup.rt.dial();
+    let second = setup.rt.dial();
     send(&first, &["w"]);
     send(&second, &["a"]);
     received(&second, "a;");
@@ -268,7 +271,8 @@ fn a_large_frame_waits_for_memory_and_gives_it_back() {
         ..Options::default()
     };
     let setup = Setup::with(options);
-    let (first, second) = (setup.rt.dial(), setup.rt.dial());
+    let first = setup.rt.dial();
+    let second = setup.rt.dial();
     let name = format!("w{}", "1".repeat(59_999));
     send(&first, &[&name]);
     assert_eq!(setup.door.free_frame_bytes(), 100_002 - 60_000);
@@ -402,12 +406,15 @@ fn accept_backs_off_and_goes_on() {
 #[test]
 fn a_drain_answers_what_was_started_and_closes() {
     let setup = Setup::new();
-    let (busy, waiting, idle) = (setup.rt.dial(), setup.rt.dial(), setup.rt.dial());
+    let busy = setup.rt.dial();
+    let waiting = setup.rt.dial();
+    let idle = setup.rt.dial();
     send(&busy, &["p1"]);
     send(&waiting, &["p2", "w", "p3"]);
     setup.answer("p2");
     let drained = Shared::new(false);
-    let (door, done) = (setup.door.clone(), drained.clone());
+    let door = setup.door.clone();
+    let done = drained.clone();
     setup.rt.handle().spawn(async move {
         door.drain().await;
         done.with(|done| *done = true);

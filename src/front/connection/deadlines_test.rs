@@ -42,7 +42,8 @@ fn a_frame_that_stalls_gives_way_to_who_waits() {
         ..Options::default()
     };
     let setup = Setup::with(options);
-    let (stalls, goes_on) = (setup.rt.dial(), setup.rt.dial());
+    let stalls = setup.rt.dial();
+    let goes_on = setup.rt.dial();
     for client in [&stalls, &goes_on] {
         client.send(&(1_500_000u32).to_be_bytes());
         setup.rt.settle();
@@ -62,7 +63,8 @@ fn a_frame_that_stalls_gives_way_to_who_waits() {
 #[test]
 fn an_idle_connection_is_closed_and_a_waiting_one_is_not() {
     let setup = Setup::new();
-    let (idle, waiting) = (setup.rt.dial(), setup.rt.dial());
+    let idle = setup.rt.dial();
+    let waiting = setup.rt.dial();
     send(&idle, &["a"]);
     send(&waiting, &["w"]);
     setup.rt.advance(595 * SECOND);

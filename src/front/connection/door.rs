@@ -248,7 +248,8 @@ impl Inner {
         let Some(handshakes) = &self.handshakes else {
             return Some(MaybeTls::Plain(socket));
         };
-        let (wait, audit) = (self.options.frame_wait, self.options.access.audit());
+        let wait = self.options.frame_wait;
+        let audit = self.options.access.audit();
         let shaken = Box::pin(handshakes.accept(&self.rt, socket.clone(), wait, audit));
         let ended = async {
             lane.ended().await;
@@ -279,7 +280,8 @@ impl Inner {
             self.framing,
             self.options.request_bytes_max,
         );
-        let (meter, labels) = (self.budget.meter.clone(), self.framing.labels);
+        let meter = self.budget.meter.clone();
+        let labels = self.framing.labels;
         let connection = Connection {
             stopwatch: Stopwatch::new(self.rt.clone(), meter, labels, session.clone()),
             rt: self.rt.clone(),

@@ -180,9 +180,12 @@ impl<S: Stream> Frames<S> {
             let prefix_bytes = framing.prefix_bytes;
             if let Some(prefix) = self.unread().get(..prefix_bytes) {
                 let length = (framing.measure)(prefix, self.bytes_max);
-                let length = length.map_err(|why| match corelog_tls::starts_handshake(prefix) {
-                    true => Ended::Tls,
-                    false => Ended::Refused(why),
+                let length = length.map_err(|why| {
+                    if corelog_tls::starts_handshake(prefix) {
+                        Ended::Tls
+                    } else {
+                        Ended::Refused(why)
+                    }
                 })?;
                 if framing.prefix == Prefix::Dropped {
                     self.position += prefix_bytes;

@@ -135,9 +135,10 @@ impl Lane {
 
     /// The same for a loop that moves a request down. The next loop is polled after it anyway.
     fn pass_on(&self, step: impl FnOnce(&mut State)) {
-        match self.0.with(|state| state.is_held_up) {
-            true => self.change(step),
-            false => self.0.with(step),
+        if self.0.with(|state| state.is_held_up) {
+            self.change(step)
+        } else {
+            self.0.with(step)
         }
     }
 
@@ -445,9 +446,10 @@ impl Clock {
     }
 
     fn is_send_overdue(&self, pressed: bool) -> bool {
-        let wait = match pressed {
-            true => self.send_wait.min(PRESSED_SEND_WAIT),
-            false => self.send_wait,
+        let wait = if pressed {
+            self.send_wait.min(PRESSED_SEND_WAIT)
+        } else {
+            self.send_wait
         };
         let began = self.send_began;
         began.is_some_and(|began| self.now.since(began) >= wait)

@@ -115,7 +115,8 @@ impl Limits {
 
     /// A client can't be told why it is refused, so the log says it.
     fn tell(&self, owner: &Owner, limit: Limit, value: f64) {
-        let (name, now) = (limit.name(), self.broker.runtime().wall());
+        let name = limit.name();
+        let now = self.broker.runtime().wall();
         CONNECTIONS_LIMITED.add(name, 1.0);
         let Some(skipped) = self.census.0.complaints[limit as usize].admit(now) else {
             return;

@@ -176,7 +176,8 @@ impl Meter {
     /// Takes what was counted since the last call, and lets other tasks run meanwhile.
     pub async fn sample(&self, rt: &Runtime) -> RequestsSample {
         let mut sample = self.0.with(Counts::take);
-        let (mut slices, mut last) = (Slices::default(), None);
+        let mut slices = Slices::default();
+        let mut last = None;
         while let Some((name, cost)) = self.0.with(|counts| counts.take_client(last.take())) {
             sample.clients.push((Some(Arc::clone(&name)), cost));
             last = Some(name);
@@ -206,7 +207,8 @@ impl Counts {
     ) -> Option<(Arc<ClientName>, ClientCost)> {
         let rest = (after.map_or(Unbounded, Excluded), Unbounded);
         let (name, account) = self.clients.range(rest).next()?;
-        let (name, mut cost) = (Arc::clone(name), account.get());
+        let name = Arc::clone(name);
+        let mut cost = account.get();
         cost.connections = u32::try_from(Rc::strong_count(account) - 1).unwrap_or(u32::MAX);
         account.set(ClientCost {
             address: cost.address,

@@ -19,10 +19,12 @@ pub(super) struct Pause<'a> {
 impl Pause<'_> {
     /// How long the request with these first bytes waits before it asks again.
     pub(super) fn left(self, head: &[u8]) -> Duration {
-        let (until, left) = (self.lane.muted_until(), self.service.pause(head));
-        match until == Monotonic::default() {
-            true => left,
-            false => left.max(until.since(self.rt.now())),
+        let until = self.lane.muted_until();
+        let left = self.service.pause(head);
+        if until == Monotonic::default() {
+            left
+        } else {
+            left.max(until.since(self.rt.now()))
         }
     }
 

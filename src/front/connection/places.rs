@@ -174,7 +174,8 @@ mod tests {
     #[test]
     fn a_host_that_leaks_connections_displaces_no_other_host_of_its_principal() {
         let [leaking, healthy] = [1_u8, 2].map(|host| IpAddr::from([10, 0, 0, host]));
-        let (places, mut held) = (Places::new(4), Vec::new());
+        let places = Places::new(4);
+        let mut held = Vec::new();
         let lane = Lane::new(Monotonic::default(), &Options::default());
         for address in [leaking, leaking, leaking, healthy] {
             let Admission::Free(place) = places.take(address, &lane) else {

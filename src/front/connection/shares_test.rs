@@ -10,7 +10,8 @@ fn a_producer_that_waits_leaves_most_of_the_pool_to_others() {
         memory_bytes: 800_000,
         ..Options::default()
     });
-    let (slow, other) = (setup.rt.dial(), setup.rt.dial());
+    let slow = setup.rt.dial();
+    let other = setup.rt.dial();
     let names: Vec<String> = (10..30)
         .map(|n| format!("p{n}{}", "1".repeat(49_997)))
         .collect();

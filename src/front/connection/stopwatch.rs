@@ -83,7 +83,8 @@ impl Stopwatch {
             if frame.timed.is_some() || state.requests <= FIRST_REQUESTS {
                 state.identify(&frame.bytes, &self.meter);
             }
-            let (bytes, is_produce) = (frame.bytes.len() as u64, api == state.produce);
+            let bytes = frame.bytes.len() as u64;
+            let is_produce = api == state.produce;
             state.charge(|cost| {
                 cost.requests += 1;
                 cost.received_bytes += bytes;

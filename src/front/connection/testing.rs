@@ -228,9 +228,10 @@ impl Stream for MemoryStream {
                     pipe.wakers.push(cx.waker().clone());
                     return Poll::Pending;
                 }
-                let taken = match pipe.server_closed {
-                    true => BytesMut::new(),
-                    false => pipe.to_server.split_to(bytes),
+                let taken = if pipe.server_closed {
+                    BytesMut::new()
+                } else {
+                    pipe.to_server.split_to(bytes)
                 };
                 buf.extend_from_slice(&taken);
                 Poll::Ready((Ok(taken.len()), std::mem::take(&mut buf)))

@@ -58,7 +58,8 @@ impl Ticket {
     /// The principal is known now. Gives the connection's memory, or None if the principal has too many connections.
     /// Without ACLs, all clients are one tenant, who may use all of a core.
     pub(super) fn admit_principal(&self) -> Option<&Pools> {
-        let (access, principal) = (&self.options.access, self.session.principal());
+        let access = &self.options.access;
+        let principal = self.session.principal();
         if access.is_enforced() {
             let is_limited = access.privilege(&self.session.viewer()).is_none();
             if let Some(limits) = self.budget.limits.as_ref().filter(|_| is_limited) {

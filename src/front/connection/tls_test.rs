@@ -44,7 +44,8 @@ struct Setup {
 
 impl Setup {
     fn new(client_auth: ClientAuth) -> Self {
-        let (rt, authority) = (TestRuntime::new(), TestAuthority::new("root"));
+        let rt = TestRuntime::new();
+        let authority = TestAuthority::new("root");
         let server = ServerOptions {
             client_auth,
             trust: Some(authority.trust()),
@@ -66,7 +67,8 @@ impl Setup {
             )),
             ..Options::default()
         };
-        let (address, budget) = ("127.0.0.1:0".parse().unwrap(), Budget::new(&options));
+        let address = "127.0.0.1:0".parse().unwrap();
+        let budget = Budget::new(&options);
         let services = Box::new(|session| Box::new(Names(session)) as Box<dyn Service>);
         let door = Door::listen(
             rt.handle(),

@@ -124,7 +124,8 @@ impl Call {
     }
 
     pub fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        let (context, session) = (&self.context, &self.session);
+        let context = &self.context;
+        let session = &self.session;
         encode(
             context,
             session,
@@ -135,7 +136,9 @@ impl Call {
     }
 
     pub fn refuse(&self, malformed: &Malformed) -> Reply {
-        let (peer, version, error) = (self.peer, self.version, &malformed.0);
+        let peer = self.peer;
+        let version = self.version;
+        let error = &malformed.0;
         tracing::warn!(%peer, api = %self.api.key, version, %error, "a malformed request: closed");
         Reply::Close
     }
@@ -168,7 +171,8 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        let (context, session) = (&self.context, &self.session);
+        let context = &self.context;
+        let session = &self.session;
         encode(
             context,
             session,

@@ -68,10 +68,7 @@ impl Context {
         let up: Vec<Endpoint> = up.cloned().collect();
         // A broker that misses half of the others may be cut off itself. Its clients may still reach them, and would
         // not find them without being told.
-        match up.len() > all.len() / 2 {
-            true => up,
-            false => all,
-        }
+        if up.len() > all.len() / 2 { up } else { all }
     }
 
     /// The brokers that are registered, by id, as clients of this listener reach them. As in Kafka, one that
@@ -79,9 +76,10 @@ impl Context {
     pub fn registered(&self) -> Vec<Endpoint> {
         let me = self.broker.node();
         let endpoint = |node: &Node| {
-            let (host, port) = match node.id == me {
-                true => (self.listener.host.as_str(), self.listener.port),
-                false => told(node, &self.listener.name)?,
+            let (host, port) = if node.id == me {
+                (self.listener.host.as_str(), self.listener.port)
+            } else {
+                told(node, &self.listener.name)?
             };
             Some(Endpoint {
                 node: node.id,

@@ -78,9 +78,10 @@ pub fn excess(api: ApiKey, version: i16) -> Excess {
         ApiKey::AlterMirror => 0,
         _ => return Excess::Free,
     };
-    match version >= refused_from {
-        true => Excess::Refused,
-        false => Excess::Tolerated,
+    if version >= refused_from {
+        Excess::Refused
+    } else {
+        Excess::Tolerated
     }
 }
 

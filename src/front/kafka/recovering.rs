@@ -52,7 +52,8 @@ impl Answers for Recovering {
 impl Recovering {
     /// Answers until it is dropped; every connection ends with it.
     pub async fn answer(self, rt: &Runtime, listener: Listener) {
-        let (tls, wait) = (self.tls.clone(), self.wait);
+        let tls = self.tls.clone();
+        let wait = self.wait;
         answer(rt, self, listener, tls, wait).await;
     }
 

@@ -206,10 +206,8 @@ fn a_listener_with_tls_has_it_meanwhile() {
         let plain = Runtime::housekeeping().connect(address).await.unwrap();
         plain.send(vec![request.concat().into()]).await.unwrap();
         assert!(is_alert(&plain.recv(buffer()).await.1));
-        let (connector, name) = (
-            Connector::new(&client).unwrap(),
-            server_name("here").unwrap(),
-        );
+        let connector = Connector::new(&client).unwrap();
+        let name = server_name("here").unwrap();
         let socket = Runtime::housekeeping().connect(address).await.unwrap();
         let stream =
             corelog_tls_stream::connect(&Housekeeping, &connector, name, socket, 60 * WAIT);

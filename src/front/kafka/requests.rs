@@ -56,7 +56,8 @@ impl Requests {
         match head {
             Some(head) if head.key == ApiKey::ApiVersions.number() => unsupported(head),
             Some(head) => {
-                let (key, version) = (head.key, head.version);
+                let key = head.key;
+                let version = head.version;
                 tracing::warn!(peer = %self.peer, key, version, "an API that is not served: closed");
                 Reply::Close
             }
@@ -184,7 +185,8 @@ impl Service for Requests {
     }
 
     fn end(&self) -> Task<()> {
-        let (context, peer) = (Rc::clone(&self.context), self.peer);
+        let context = Rc::clone(&self.context);
+        let peer = self.peer;
         Box::pin(async move { handlers::shares::leave(&context, peer).await })
     }
 }

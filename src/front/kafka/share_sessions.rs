@@ -166,7 +166,8 @@ impl ShareSessions {
 
     /// Whether a member's last request came through this connection.
     pub(super) fn is_own(&self, member: &Member, peer: SocketAddr) -> bool {
-        let (session, connection) = (self.open.get(member), self.connections.get(&peer));
+        let session = self.open.get(member);
+        let connection = self.connections.get(&peer);
         let both = session.zip(connection);
         both.is_some_and(|(session, connection)| session.connection == Some(connection.id))
     }

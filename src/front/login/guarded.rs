@@ -55,9 +55,10 @@ impl<D: Dialect> Guarded<D> {
 
 impl<D: Dialect> Service for Guarded<D> {
     fn order(&self, frame: &[u8]) -> Order {
-        match self.login.has_logged_in() {
-            true => self.handlers.order(frame),
-            false => Order::Alone,
+        if self.login.has_logged_in() {
+            self.handlers.order(frame)
+        } else {
+            Order::Alone
         }
     }
 
@@ -70,9 +71,10 @@ impl<D: Dialect> Service for Guarded<D> {
     }
 
     fn pause(&self, head: &[u8]) -> Duration {
-        match self.login.has_logged_in() {
-            true => self.handlers.pause(head),
-            false => Duration::ZERO,
+        if self.login.has_logged_in() {
+            self.handlers.pause(head)
+        } else {
+            Duration::ZERO
         }
     }
 
@@ -107,7 +109,8 @@ impl<D: Dialect> Service for Guarded<D> {
     }
 
     fn login_framing(&self) -> Task<Option<Framing>> {
-        let (login, framing) = (Rc::clone(&self.login), self.framing);
+        let login = Rc::clone(&self.login);
+        let framing = self.framing;
         Box::pin(async move {
             login.look_at_certificate().await;
             (!login.has_logged_in()).then_some(framing)
@@ -119,9 +122,10 @@ impl<D: Dialect> Service for Guarded<D> {
     }
 
     fn end(&self) -> Task<()> {
-        match self.login.has_logged_in() {
-            true => self.handlers.end(),
-            false => Box::pin(async {}),
+        if self.login.has_logged_in() {
+            self.handlers.end()
+        } else {
+            Box::pin(async {})
         }
     }
 }

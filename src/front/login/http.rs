@@ -121,12 +121,13 @@ impl HttpLogins {
     ) -> Result<Identity, Error> {
         let (mechanism, claimed, check) = match Authorization::parse(header) {
             Ok(Authorization::Basic { user, password }) => {
-                let check = match self.takes_passwords {
-                    true => Check::password(&user, password, users, &self.verifiers),
-                    false => Err(Error::new(
+                let check = if self.takes_passwords {
+                    Check::password(&user, password, users, &self.verifiers)
+                } else {
+                    Err(Error::new(
                         ErrorKind::Refused,
                         "this listener accepts no passwords",
-                    )),
+                    ))
                 };
                 (Mechanism::Plain.name(), Some(Principal::user(&user)), check)
             }

@@ -62,7 +62,8 @@ async fn ask(logins: &HttpLogins, host: u8, header: &str) -> Result<String, Http
 
 #[tokio::test]
 async fn a_header_names_a_principal_as_long_as_its_credential_holds() {
-    let (logins, [before, after]) = (logins(), images());
+    let logins = logins();
+    let [before, after] = images();
     assert_eq!(ask(&logins, 1, RIGHT).await, Err(HttpRefusal::Unavailable));
     logins.set_users(&before);
     let bearer = |expires| {
@@ -82,7 +83,8 @@ async fn a_header_names_a_principal_as_long_as_its_credential_holds() {
 
 #[tokio::test]
 async fn no_password_passes_where_only_tokens_are_turned_on() {
-    let (logins, [image, _]) = (logins_by(&[Mechanism::OAuthBearer]), images());
+    let logins = logins_by(&[Mechanism::OAuthBearer]);
+    let [image, _] = images();
     logins.set_users(&image);
     assert_eq!(ask(&logins, 1, RIGHT).await, Err(HttpRefusal::Unauthorized));
     let token = TestIssuer::new(1).token("dave", TimestampMs(1 << 50));
@@ -92,7 +94,8 @@ async fn no_password_passes_where_only_tokens_are_turned_on() {
 
 #[tokio::test]
 async fn guesses_of_one_address_are_limited_and_hold_up_no_other() {
-    let (logins, [image, _]) = (Arc::new(logins()), images());
+    let logins = Arc::new(logins());
+    let [image, _] = images();
     logins.set_users(&image);
     // All take their places before the first check ends.
     let mut guesses = tokio::task::JoinSet::new();

@@ -65,12 +65,13 @@ pub(super) struct Event<'a> {
 impl Logins {
     /// None if the listener has no SASL, and doesn't pass a node's key.
     pub(crate) fn start(broker: &Broker, name: &str, options: &Options) -> Option<Rc<Self>> {
-        let sasl = match options.tls.as_ref().is_some_and(ListenerTls::passes_nodes) {
-            true => options
+        let sasl = if options.tls.as_ref().is_some_and(ListenerTls::passes_nodes) {
+            options
                 .node_logins
                 .clone()
-                .expect("a listener that passes nodes can check them"),
-            false => options.sasl.clone()?,
+                .expect("a listener that passes nodes can check them")
+        } else {
+            options.sasl.clone()?
         };
         let logins = Rc::new(Self {
             sasl,
@@ -84,7 +85,8 @@ impl Logins {
             addresses: Shared::new(BTreeMap::new()),
             told: Cell::new(None),
         });
-        let (rt, weak) = (broker.runtime().clone(), Rc::downgrade(&logins));
+        let rt = broker.runtime().clone();
+        let weak = Rc::downgrade(&logins);
         broker.runtime().spawn(async move {
             while weak.upgrade().map(|logins| logins.sweep()).is_some() {
                 rt.sleep(SWEEP_EVERY).await;

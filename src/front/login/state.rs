@@ -160,7 +160,8 @@ impl Login {
         let Some(anchor) = anchor.filter(|_| !self.has_looked.replace(true)) else {
             return;
         };
-        let (anchor, chain) = (anchor.clone(), chain.to_vec());
+        let anchor = anchor.clone();
+        let chain = chain.to_vec();
         let _turn = self.address.checks.take(1).await;
         let Ok(Holder::Member(member)) = self.rt().crypto(move || anchor.holder(&chain)).await
         else {
@@ -250,9 +251,10 @@ impl Login {
 
     /// A request has come that needs a valid login.
     pub(crate) fn turn_away(&self) {
-        self.expel(match self.has_logged_in() {
-            true => "the session has expired",
-            false => "a request before the login: the client is not set up for SASL",
+        self.expel(if self.has_logged_in() {
+            "the session has expired"
+        } else {
+            "a request before the login: the client is not set up for SASL"
         });
     }
 
@@ -339,7 +341,8 @@ impl Login {
 
     /// No request is served from now on.
     fn end(&self, why: &str) -> Status {
-        let (earlier, attempt) = (self.status.replace(Status::Ended), self.attempt.take());
+        let earlier = self.status.replace(Status::Ended);
+        let attempt = self.attempt.take();
         let (mechanism, principal) = match (&earlier, &attempt) {
             (Status::Revoked | Status::Ended, _) => return earlier,
             (Status::LoggedIn(proof), _) => (
@@ -381,10 +384,13 @@ impl Reviewed for Login {
                 "the session has expired"
             }
             Status::LoggedIn(_) if self.session.password().take_own_change() => return,
-            Status::LoggedIn(proof) => match broker.image(|image| proof.is_revoked(image)) {
-                true => "the user was deleted, or has a new password",
-                false => return,
-            },
+            Status::LoggedIn(proof) => {
+                if broker.image(|image| proof.is_revoked(image)) {
+                    "the user was deleted, or has a new password"
+                } else {
+                    return;
+                }
+            }
             Status::Node(member) if !broker.image(|image| is_member(image, *member)) => {
                 "the certificate's node has left the cluster"
             }

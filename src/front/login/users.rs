@@ -38,7 +38,8 @@ pub fn stored_credentials(password: &SecretString, salt: &[u8]) -> Vec<Stored> {
 impl ImageUsers<'_> {
     /// For an identity that is not revoked. None if it is no stored user's.
     pub(super) fn login(&self, identity: &Identity) -> Option<StoredLogin> {
-        let (name, mechanism) = (identity.principal.name(), mechanism(identity.hash()?));
+        let name = identity.principal.name();
+        let mechanism = mechanism(identity.hash()?);
         Some(StoredLogin {
             credential: self.0.users().credential(name, mechanism)?.clone(),
             is_cleartext: identity.is_cleartext,

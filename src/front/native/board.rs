@@ -207,7 +207,8 @@ mod tests {
     #[test]
     fn an_entry_goes_with_its_last_hold() {
         let board = Board::default();
-        let (one, other) = (board.hold("t"), board.hold("t"));
+        let one = board.hold("t");
+        let other = board.hold("t");
         drop(one);
         assert!(!board.is_empty());
         drop(other);

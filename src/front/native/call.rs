@@ -120,7 +120,8 @@ impl Call {
 
     pub(super) fn refuse(&self, malformed: &Malformed) -> Reply {
         let Header { api, version, .. } = self.header;
-        let (peer, error) = (self.peer, &malformed.0);
+        let peer = self.peer;
+        let error = &malformed.0;
         tracing::warn!(%peer, api, version, %error, "a malformed request: closed");
         Reply::Close
     }

@@ -33,7 +33,8 @@ pub struct Recovering {
 impl Recovering {
     /// Answers at the port of one core until it is dropped; every connection ends with it.
     pub async fn answer(self, rt: &Runtime, core: u16, listener: Listener) {
-        let (tls, wait) = (self.tls.clone(), self.wait);
+        let tls = self.tls.clone();
+        let wait = self.wait;
         answer(rt, AtCore { of: self, core }, listener, tls, wait).await;
     }
 }

@@ -119,9 +119,10 @@ impl Service for Requests {
     }
 
     fn pause(&self, head: &[u8]) -> Duration {
-        match self.throttle.is_on() {
-            true => self.throttle.pause(quota_of(head)),
-            false => Duration::ZERO,
+        if self.throttle.is_on() {
+            self.throttle.pause(quota_of(head))
+        } else {
+            Duration::ZERO
         }
     }
 

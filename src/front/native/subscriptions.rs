@@ -170,9 +170,10 @@ impl Control {
                 is_so
             });
             drop(old);
-            match is_so {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
+            if is_so {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
             }
         })
     }

@@ -56,7 +56,8 @@ pub(crate) async fn create_missing<'n>(
     rights: &Rights<'_>,
     names: impl Iterator<Item = &'n str>,
 ) -> BTreeMap<&'n str, ErrorCode> {
-    let (broker, rights) = (rights.broker, rights.needing(Needs::CREATE));
+    let broker = rights.broker;
+    let rights = rights.needing(Needs::CREATE);
     let mut refused = BTreeMap::new();
     if !broker.image(|image| image.broker_settings().auto_create_topics) {
         return refused;

@@ -123,10 +123,8 @@ impl Rules {
         let millis = |bound: Duration| i64::try_from(bound.as_millis()).unwrap_or(i64::MAX);
         // A topic that stamps its own time takes any.
         let bound = |bound: Option<Duration>| bound.filter(|_| !settings.append_time).map(millis);
-        let (before, after) = (
-            bound(settings.timestamp_before_max),
-            bound(settings.timestamp_after_max),
-        );
+        let before = bound(settings.timestamp_before_max);
+        let after = bound(settings.timestamp_after_max);
         Rules {
             topic,
             zstd,
@@ -210,7 +208,8 @@ impl Rules {
     }
 
     fn check_size(&self, batch: &[u8]) -> Result<(), Refusal> {
-        let (bytes, bytes_max) = (batch.len(), self.batch_bytes_max);
+        let bytes = batch.len();
+        let bytes_max = self.batch_bytes_max;
         if bytes <= bytes_max {
             return Ok(());
         }

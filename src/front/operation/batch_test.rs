@@ -232,7 +232,8 @@ fn a_batch_that_is_larger_than_the_pool_when_recompressed_takes_all_of_it() {
     let bytes = builder.finish();
     let mut settings = settings();
     settings.compression = Compression::Uncompressed;
-    let (rules, records) = (rules(&settings, 9), Credits::new(1000));
+    let rules = rules(&settings, 9);
+    let records = Credits::new(1000);
     let accept = |batches: &mut Batches| {
         let place = Place {
             partition: 0,

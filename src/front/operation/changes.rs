@@ -67,7 +67,8 @@ impl<'a> Changes<'a> {
     }
 
     fn write(&self, sentence: &str, outcome: Outcome) {
-        let (rights, change) = (self.rights, cut(sentence, CHANGE_BYTES_MAX));
+        let rights = self.rights;
+        let change = cut(sentence, CHANGE_BYTES_MAX);
         let doubt = match outcome {
             Outcome::Done => "",
             Outcome::Unknown => "asked for, and not confirmed: ",
@@ -132,7 +133,8 @@ pub(super) fn of_admin(image: &Image, request: &AdminRequest) -> Vec<Sentence> {
 
 /// The last change of each config. Their number is bounded, however long the request is.
 fn distinct<T>(configs: &[T], name: fn(&T) -> &String) -> impl Iterator<Item = &T> {
-    let (mut known, mut unknown) = (BTreeMap::new(), Vec::new());
+    let mut known = BTreeMap::new();
+    let mut unknown = Vec::new();
     for config in configs {
         if definition(name(config)).is_some() {
             known.insert(name(config), config);
@@ -230,7 +232,9 @@ fn mirrored(image: &Image, request: &MirrorRequest) -> String {
             (format!("changed the mirroring of topic {name}"), target)
         }
     };
-    let (role, source, reverse) = (target.role.name(), target.source, target.reverse);
+    let role = target.role.name();
+    let source = target.source;
+    let reverse = target.reverse;
     format!("{start}: role={role}, source={source}, reverse={reverse}")
 }
 
@@ -264,10 +268,8 @@ fn owner(resource: &ConfigResource) -> String {
 }
 
 fn config(change: &ConfigChange) -> String {
-    let (name, value) = (
-        text(&change.name),
-        shown(&change.name, change.value.as_deref()),
-    );
+    let name = text(&change.name);
+    let value = shown(&change.name, change.value.as_deref());
     match change.operation {
         ConfigOperation::Set => format!("{name}={value}"),
         ConfigOperation::Delete => format!("{name} removed"),

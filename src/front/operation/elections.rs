@@ -38,7 +38,8 @@ pub(crate) async fn outlast<T>(
     ask: impl AsyncFn(&[usize]) -> Outcomes<T>,
 ) {
     let rt = broker.runtime();
-    let (began, limit) = (rt.now(), limit.min(LEADER_WAIT_MAX));
+    let began = rt.now();
+    let limit = limit.min(LEADER_WAIT_MAX);
     let waits = |place: usize, outcome: &Result<T, Error>| {
         let key = outcome.as_ref().err().and_then(|why| key_of(place, why));
         key.is_some_and(|key| broker.expects_leader(key))

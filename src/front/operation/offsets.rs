@@ -56,7 +56,8 @@ impl Refusals {
                 return None;
             }
         };
-        let (first, mut known) = (self.places.len(), Vec::new());
+        let first = self.places.len();
+        let mut known = Vec::new();
         for asked in partitions {
             let exists = u32::try_from(asked.partition).is_ok_and(|index| index < count);
             self.places

@@ -95,9 +95,10 @@ impl Read {
         let is_plain = !self.parts.is_empty()
             && self.parts.iter().all(Result::is_ok)
             && self.bytes_min <= OWN_BYTES;
-        let (found, credit) = match session.is_at_end().get() && is_plain {
-            true => self.follow(memory, wait_limit).await,
-            false => self.run(memory, wait_limit).await,
+        let (found, credit) = if session.is_at_end().get() && is_plain {
+            self.follow(memory, wait_limit).await
+        } else {
+            self.run(memory, wait_limit).await
         };
         session
             .is_at_end()

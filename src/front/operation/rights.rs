@@ -59,9 +59,10 @@ impl Rights<'_> {
     }
 
     pub fn topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Checked {
-        match self.access.is_enforced() {
-            true => names.into_iter().try_for_each(|name| self.topic(name)),
-            false => Ok(()),
+        if self.access.is_enforced() {
+            names.into_iter().try_for_each(|name| self.topic(name))
+        } else {
+            Ok(())
         }
     }
 
@@ -118,7 +119,8 @@ impl Rights<'_> {
             return Ok(());
         }
         self.broker.image(|image| {
-            let (viewer, write) = (self.session.viewer(), AclOperation::Write);
+            let viewer = self.session.viewer();
+            let write = AclOperation::Write;
             let acls = image.acls();
             match acls.authorize_any(viewer.requester(), write, ResourceType::Topic) {
                 any if any.is_allowed() => {

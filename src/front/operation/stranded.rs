@@ -58,9 +58,10 @@ impl Lookups {
             last: now,
             patience,
         });
-        match now.since(first) >= patience {
-            true => Verdict::SendAway,
-            false => Verdict::Answer,
+        if now.since(first) >= patience {
+            Verdict::SendAway
+        } else {
+            Verdict::Answer
         }
     }
 }

@@ -46,7 +46,8 @@ impl Throttle {
 
     /// Charges a request that starts. `uses` is the quota of bytes or partitions that it needs, if any.
     pub(crate) fn charge(&self, uses: Option<QuotaKind>, frame_bytes: usize) {
-        let (account, now) = (self.session.account(), self.update());
+        let account = self.session.account();
+        let now = self.update();
         if uses == Some(QuotaKind::Produce) {
             account.charge(now, QuotaKind::Produce, frame_bytes as f64);
         }
@@ -55,7 +56,8 @@ impl Throttle {
 
     /// How long the next request waits before it asks again. Zero if it may start.
     pub(crate) fn pause(&self, uses: Option<QuotaKind>) -> Duration {
-        let (account, now) = (self.session.account(), self.update());
+        let account = self.session.account();
+        let now = self.update();
         account.queue_up(now, QuotaKind::Request);
         if let Some(kind) = uses {
             account.queue_up(now, kind);
@@ -88,7 +90,8 @@ impl Throttle {
     }
 
     async fn time<T>(self, mut task: Task<T>) -> T {
-        let (rt, account) = (self.broker.runtime(), self.session.account());
+        let rt = self.broker.runtime();
+        let account = self.session.account();
         poll_fn(|cx| {
             let start = rt.now();
             let polled = task.as_mut().poll(cx);
@@ -101,7 +104,8 @@ impl Throttle {
 
     /// Brings the account up to date, and gives the time.
     fn update(&self) -> Monotonic {
-        let (account, now) = (self.session.account(), self.broker.runtime().now());
+        let account = self.session.account();
+        let now = self.broker.runtime().now();
         let principal = self.session.principal();
         self.broker
             .image(|image| account.update(now, image.quotas(), &self.ledger, principal));
@@ -122,10 +126,8 @@ impl Pacer {
 
     /// Waits until the last read is paid for, and says how many bytes the next one may have. Cancel-safe.
     pub(crate) async fn ready(&self) -> u64 {
-        let (rt, account) = (
-            self.throttle.broker.runtime(),
-            self.throttle.session.account(),
-        );
+        let rt = self.throttle.broker.runtime();
+        let account = self.throttle.session.account();
         while self.throttle.is_on() {
             let now = self.throttle.update();
             // A quota that has changed has no debt.

@@ -84,7 +84,9 @@ impl Transaction<'_> {
         broker: &Broker,
         named: impl ExactSizeIterator<Item = (String, i32)>,
     ) -> Vec<Result<(), Error>> {
-        let (id, producer, count) = (self.id.to_owned(), self.producer, named.len());
+        let id = self.id.to_owned();
+        let producer = self.producer;
+        let count = named.len();
         let request = match self.protocol {
             Protocol::Epochs => {
                 let mut partitions = Partitions::new();

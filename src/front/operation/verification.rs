@@ -65,7 +65,8 @@ impl Batches {
 impl Batch {
     /// None for a batch that is in no transaction.
     fn of(broker: &Broker, place: usize, accepted: &Accepted) -> Option<Self> {
-        let (key, header) = (accepted.key, &accepted.header);
+        let key = accepted.key;
+        let header = &accepted.header;
         if !header.attributes.is_transactional() {
             return None;
         }
@@ -167,7 +168,9 @@ mod tests {
 
     #[test]
     fn a_verification_does_not_outlast_a_fence() {
-        let (first, fenced, lifted) = (Target::default(), (Role::Fenced, 1), (Role::Writable, 2));
+        let first = Target::default();
+        let fenced = (Role::Fenced, 1);
+        let lifted = (Role::Writable, 2);
         assert!(stayed_writable(first, first).is_ok() && stayed_writable(lifted, lifted).is_ok());
         for (before, now) in [(first, lifted), (fenced, fenced), (fenced, lifted)] {
             let fault = stayed_writable(before, now).unwrap_err();

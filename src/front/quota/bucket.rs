@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn a_burst_passes_and_the_rest_waits() {
-        let (bucket, start) = (Bucket::default(), Monotonic(5));
+        let bucket = Bucket::default();
+        let start = Monotonic(5);
         let charge = |after: u32, cost: u32| {
             let delay = bucket.charge(start + after * SECOND, cost * SECOND, Duration::MAX);
             delay.as_secs()
@@ -80,7 +81,8 @@ mod tests {
 
     #[test]
     fn threads_lose_no_charge() {
-        let (bucket, now) = (Bucket::default(), Monotonic(0));
+        let bucket = Bucket::default();
+        let now = Monotonic(0);
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {

@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn a_flood_of_client_ids_is_bounded_and_stays_limited() {
-        let (ledger, principal) = (Ledger::default(), Principal::user("ann"));
+        let ledger = Ledger::default();
+        let principal = Principal::user("ann");
         let quota = Quota {
             limit: 1.0,
             is_per_user: false,

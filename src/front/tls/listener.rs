@@ -109,12 +109,14 @@ impl ListenerTls {
         wait: Duration,
         audit: &Audit,
     ) -> Option<Accepted<S>> {
-        let (wait, has_begun) = (wait.min(HANDSHAKE_WAIT_MAX), AtomicBool::new(false));
+        let wait = wait.min(HANDSHAKE_WAIT_MAX);
+        let has_begun = AtomicBool::new(false);
         // A connection that ends or waits before its first byte is a check of the port, and no failed handshake.
         let shaken = async {
             let sniffed = sniff(socket.clone()).await.ok()?;
             if self.takes_plaintext() && !sniffed.is_tls() {
-                let (stream, principal) = (sniffed.plain(), None);
+                let stream = sniffed.plain();
+                let principal = None;
                 return Some(Accepted { stream, principal });
             }
             has_begun.store(true, Ordering::Relaxed);
@@ -146,7 +148,8 @@ impl ListenerTls {
         wait: Duration,
         audit: &Audit,
     ) -> Option<Accepted<S>> {
-        let (peer, wait) = (sniffed.peer_addr(), wait.min(HANDSHAKE_WAIT_MAX));
+        let peer = sniffed.peer_addr();
+        let wait = wait.min(HANDSHAKE_WAIT_MAX);
         let shaken = sniffed.accept(host, &self.0.acceptor, wait).await;
         let accepted = shaken.and_then(|stream| {
             let principal = self.principal(&stream).inspect_err(|_| stream.close())?;

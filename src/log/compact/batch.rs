@@ -250,7 +250,8 @@ impl Worker {
     }
 
     async fn left_by_content(&mut self, header: &BatchHeader, batch: &Bytes) -> Left {
-        let (group, producer) = (self.plan.group, header.producer_id);
+        let group = self.plan.group;
+        let producer = header.producer_id;
         let last = match producer {
             ProducerId::NONE => None,
             _ => self.log.checkpoints.with(|c| c.last_of(group, producer)),
@@ -292,9 +293,10 @@ impl Worker {
         for record in BareRecords::new(header, &section) {
             let record = record?;
             walked += 1;
-            let hash = match record.offset < self.sieve.mapped {
-                true => self.hash(record.key).await?,
-                false => None,
+            let hash = if record.offset < self.sieve.mapped {
+                self.hash(record.key).await?
+            } else {
+                None
             };
             if self.sieve.stays(header, &record, hash) {
                 thinning.keep(&record);

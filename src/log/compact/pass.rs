@@ -44,9 +44,10 @@ async fn both_steps(worker: &mut Worker, plan: &Plan) -> Result<(), Error> {
     let last = parts.len().saturating_sub(1);
     for (at, parts) in parts.iter().enumerate() {
         // Only when every key below has met the table.
-        let clean = match at == last {
-            true => worker.sieve.mapped,
-            false => plan.clean,
+        let clean = if at == last {
+            worker.sieve.mapped
+        } else {
+            plan.clean
         };
         loop {
             let first = parts
@@ -91,7 +92,8 @@ async fn open(worker: &mut Worker, plan: &Plan, segment: &SegmentMeta) -> Result
     if map.generation != segment.generation || !map.sealed {
         return Err(Error::new(Kind::OutOfRange, "compact").group(plan.group));
     }
-    let (from, upto) = (map.base_offset, map.settled.next_offset);
+    let from = map.base_offset;
+    let upto = map.settled.next_offset;
     let (mut aborted, aside) = log.checkpoints.with(|c| {
         let known = c.aborted(plan.group, from, upto);
         (known, c.aborted_aside(plan.group, from, upto))

@@ -78,14 +78,15 @@ impl Group {
         });
         let passed = segments.last().and_then(|s| s.end).map(|end| end.last);
         let Some(last) = passed.filter(|last| last.next_offset > self.segments.clean()) else {
-            return match wanted.index >= self.start.index {
-                true => Due::Start(LogStart {
+            return if wanted.index >= self.start.index {
+                Due::Start(LogStart {
                     index: wanted.index.next(),
                     term_before: wanted.term,
                     offset: self.start.offset,
-                }),
+                })
+            } else {
                 // That start is not flushed yet.
-                false => Due::Nothing,
+                Due::Nothing
             };
         };
         Due::Pass(Plan {

@@ -74,9 +74,10 @@ impl Core {
             let found = list.get(at..at + parts.len()).unwrap_or_default();
             at + parts.len() < list.len() && found == parts
         });
-        match there {
-            true => Ok(()),
-            false => Err(Error::new(Kind::OutOfRange, "replace segments").group(group)),
+        if there {
+            Ok(())
+        } else {
+            Err(Error::new(Kind::OutOfRange, "replace segments").group(group))
         }
     }
 

@@ -26,9 +26,10 @@ pub(crate) async fn make_folder(rt: &Runtime, path: &Path) -> Result<(), Error> 
     // The data directory and the two levels below it.
     for parent in path.ancestors().skip(1).take(3) {
         // Where a relative path begins.
-        let parent = match parent.as_os_str().is_empty() {
-            true => Path::new("."),
-            false => parent,
+        let parent = if parent.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            parent
         };
         rt.sync_dir(parent)
             .await

@@ -33,9 +33,10 @@ impl FrameSizes {
         // One frame, however large, moves the mean by half of the threshold at most.
         let bytes = bytes.min(large_bytes * MEAN_FRAMES / 2);
         self.mean_bytes = (self.mean_bytes * (MEAN_FRAMES - 1) + bytes) / MEAN_FRAMES;
-        self.are_large = match self.are_large {
-            true => self.mean_bytes >= large_bytes / 2,
-            false => self.mean_bytes >= large_bytes,
+        self.are_large = if self.are_large {
+            self.mean_bytes >= large_bytes / 2
+        } else {
+            self.mean_bytes >= large_bytes
         };
     }
 }

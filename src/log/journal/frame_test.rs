@@ -18,7 +18,8 @@ fn head(group: u64, index: u64) -> EntryHead {
 
 fn build() -> Vec<u8> {
     let mut builder = Builder::new(AlignedBuf::with_capacity(4096), 0xfeed, 7);
-    let (mut a, mut b) = (RowHint::default(), RowHint::default());
+    let mut a = RowHint::default();
+    let mut b = RowHint::default();
     builder.put(&head(1, 5), b"five", &mut a);
     builder.put(&head(2, 1), &[9; 700], &mut b);
     builder.put(&head(1, 6), b"sixth one", &mut a);

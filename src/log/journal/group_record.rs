@@ -47,9 +47,10 @@ impl GroupRecord {
     /// Where the log starts. Records that were only in memory are gone, and the start may lie behind them. What is
     /// corrupt is kept as it was.
     pub(crate) fn possible_start(&self, last: Position, corruption: &[CorruptRange]) -> LogStart {
-        match corruption.is_empty() {
-            true => start_within(self.start, last),
-            false => self.start,
+        if corruption.is_empty() {
+            start_within(self.start, last)
+        } else {
+            self.start
         }
     }
 
@@ -57,9 +58,10 @@ impl GroupRecord {
         assert!(self.corruption.len() <= CORRUPT_RANGES_MAX);
         let mut bytes = vec![0u8; FIXED_BYTES + self.corruption.len() * CORRUPT_RANGE_BYTES];
         // The first release reads a group whose members have never changed.
-        let version = match self.replica == 0 && self.members.is_none() {
-            true => VERSION,
-            false => VERSION_WITH_MEMBERS,
+        let version = if self.replica == 0 && self.members.is_none() {
+            VERSION
+        } else {
+            VERSION_WITH_MEMBERS
         };
         if version == VERSION_WITH_MEMBERS {
             bytes.extend_from_slice(&self.replica.to_le_bytes());

@@ -81,9 +81,10 @@ impl Allowance {
 impl Journal {
     /// A file that is this full is left for the next one, in bytes.
     pub(crate) fn file_bytes(&self) -> u64 {
-        match self.room.is_short {
-            true => self.first_bytes(),
-            false => self.room.file_bytes,
+        if self.room.is_short {
+            self.first_bytes()
+        } else {
+            self.room.file_bytes
         }
     }
 
@@ -134,9 +135,10 @@ impl Journal {
         let own: u64 = self.all_files().map(|f| f.prewritten).sum();
         let file = self.room.file_bytes;
         let whole = file * (u64::from(self.options.files_max) + 1);
-        self.room.is_short = match self.room.is_short {
-            true => spare_bytes.saturating_add(own) < whole,
-            false => spare_bytes < file,
+        self.room.is_short = if self.room.is_short {
+            spare_bytes.saturating_add(own) < whole
+        } else {
+            spare_bytes < file
         };
         self.room.spare_bytes = spare_bytes;
         self.room.has_refused = false;
@@ -265,9 +267,10 @@ impl Journal {
         let fits = current.used + waiting <= end;
         let ahead = current.prewritten.saturating_sub(current.used);
         // Large frames only need zeros until there is a free file.
-        let is_due = match self.sizes.are_large {
-            true => ahead < EXTEND_BYTES && !self.may_add(),
-            false => ahead < AHEAD_BYTES,
+        let is_due = if self.sizes.are_large {
+            ahead < EXTEND_BYTES && !self.may_add()
+        } else {
+            ahead < AHEAD_BYTES
         };
         if fits && current.prewritten < end && (is_due || self.is_blocked()) {
             // A frame may soon wait for this step, so it is short while little is ahead.

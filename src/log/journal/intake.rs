@@ -76,9 +76,10 @@ impl Journal {
     }
 
     fn queue(&mut self, is_carried: bool) -> &mut VecDeque<Item> {
-        match is_carried {
-            true => &mut self.carry,
-            false => &mut self.backlog,
+        if is_carried {
+            &mut self.carry
+        } else {
+            &mut self.backlog
         }
     }
 

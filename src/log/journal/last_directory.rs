@@ -19,9 +19,10 @@ impl LastDirectory {
         let block = block as usize;
         let whole = |bytes: usize| bytes.next_multiple_of(block);
         let more = whole(frame_bytes + self.0.len()) - whole(frame_bytes);
-        match more <= block.max(frame_bytes / 16) {
-            true => self.0.len(),
-            false => 0,
+        if more <= block.max(frame_bytes / 16) {
+            self.0.len()
+        } else {
+            0
         }
     }
 

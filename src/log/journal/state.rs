@@ -303,9 +303,12 @@ impl Journal {
     fn make_room(&mut self, bytes: u64) -> bool {
         let file_bytes = self.file_bytes();
         let current = self.files.back();
-        let end = |f: &JournalFile| match self.is_short() {
-            true => file_bytes.min(f.prewritten),
-            false => file_bytes,
+        let end = |f: &JournalFile| {
+            if self.is_short() {
+                file_bytes.min(f.prewritten)
+            } else {
+                file_bytes
+            }
         };
         // A frame that is larger than a file has one of its own.
         let full = current.is_none_or(|f| f.used > 0 && f.used + bytes > end(f))
@@ -372,9 +375,10 @@ impl Journal {
         self.in_flight = true;
         self.flight_bytes = count(buf.len());
         let number = file.number;
-        let unflushed = match attached.flush {
-            true => self.unflushed.take(number),
-            false => None,
+        let unflushed = if attached.flush {
+            self.unflushed.take(number)
+        } else {
+            None
         };
         Frame {
             file: handle,

@@ -77,7 +77,8 @@ impl ReadPlan {
         fillers: Fillers,
         job: Option<&DiskJob>,
     ) -> Result<Vec<Bytes>, Error> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         let mut rest = *self;
         loop {
             let walk = match rest.walk(log, fillers.after(bytes), job).await {
@@ -147,10 +148,11 @@ impl ReadPlan {
         })?;
         let Some(base) = base else {
             let start = log.with(|c| c.group(self.group).map(|g| g.start.offset))?;
-            return Err(match self.from < start {
-                true => Error::new(Kind::OutOfRange, "find segment").group(self.group),
+            return Err(if self.from < start {
+                Error::new(Kind::OutOfRange, "find segment").group(self.group)
+            } else {
                 // The files of the first segment are gone.
-                false => log.lost_behind(self.group, self.from)?,
+                log.lost_behind(self.group, self.from)?
             });
         };
         let segment = log.segment(self.group, base).await?.with_job(job);
@@ -356,7 +358,8 @@ impl EntriesPlan {
             let list = state.segments.list();
             Ok(list.iter().map(|s| s.base_offset).collect::<Vec<_>>())
         })?;
-        let (mut low, mut high) = (0, bases.len());
+        let mut low = 0;
+        let mut high = bases.len();
         // Of what lies before the entry.
         let mut end = Offset(0);
         while low < high {
@@ -372,10 +375,11 @@ impl EntriesPlan {
             }
         }
         let start = log.with(|c| c.group(self.group).map(|g| g.start))?;
-        Err(match self.from < start.index {
-            true => Error::new(Kind::OutOfRange, "find entry").group(self.group),
+        Err(if self.from < start.index {
+            Error::new(Kind::OutOfRange, "find entry").group(self.group)
+        } else {
             // The files of the segment that had it are gone.
-            false => log.lost_behind(self.group, end.max(start.offset))?,
+            log.lost_behind(self.group, end.max(start.offset))?
         })
     }
 }

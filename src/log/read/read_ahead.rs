@@ -97,9 +97,10 @@ async fn fly(segment: Segment, range: Range<u64>, upto: u64) {
             c.cache.flights.land(id, range.start)
         });
         waiters.iter().for_each(Notify::notify);
-        next = match is_whole {
-            true => segment.begin_flight(range.start, upto),
-            false => None,
+        next = if is_whole {
+            segment.begin_flight(range.start, upto)
+        } else {
+            None
         };
     }
 }

@@ -173,7 +173,8 @@ impl Log {
     }
 
     pub(crate) async fn open_segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
-        let (id, group) = (map.id(), map.group);
+        let id = map.id();
+        let group = map.group;
         let path = self.with(|c| {
             let state = c.group(group)?;
             let folder = state.segments.folder();
@@ -189,9 +190,10 @@ impl Log {
             Error::io("open segment", &path, e).group(group)
         })?;
         // If a snapshot was installed meanwhile, this may be another segment of the same name.
-        match self.with(|c| c.has(map)) {
-            true => Ok(file),
-            false => Err(Error::new(Kind::OutOfRange, "open segment").group(group)),
+        if self.with(|c| c.has(map)) {
+            Ok(file)
+        } else {
+            Err(Error::new(Kind::OutOfRange, "open segment").group(group))
         }
     }
 
@@ -447,7 +449,8 @@ impl Segment {
         range: Range<u64>,
         least: u64,
     ) -> Result<(Bytes, u64), Error> {
-        let (mut found, mut at) = (BytesMut::new(), range.start);
+        let mut found = BytesMut::new();
+        let mut at = range.start;
         while at < range.end {
             let length = CHUNK_BYTES.min(range.end - at);
             match self.read_file(at, length).await {

@@ -280,9 +280,10 @@ impl Log {
                 if entry.next_offset <= start || entry.next_offset > upto {
                     continue;
                 }
-                match entry.base_offset < start {
-                    true => cut = Some(entry.clone()),
-                    false => largest = largest.max(max_timestamp(framing, entry)),
+                if entry.base_offset < start {
+                    cut = Some(entry.clone());
+                } else {
+                    largest = largest.max(max_timestamp(framing, entry));
                 }
             }
             Ok((largest, parts, start, cut))

@@ -47,12 +47,13 @@ impl Known {
         let in_rows: u64 = rows.map(|row| u64::from(row.entries)).sum();
         let has_all = self.rows.is_some() && in_rows == count(self.entries.len());
         // Then nothing but the frame's own dress is lost.
-        match self.places <= 1 && (self.is_complete || has_all) {
-            true => Content::Good(self.entries),
-            false => Content::Partial {
+        if self.places <= 1 && (self.is_complete || has_all) {
+            Content::Good(self.entries)
+        } else {
+            Content::Partial {
                 entries: self.entries,
                 rows: self.rows,
-            },
+            }
         }
     }
 }

@@ -73,7 +73,8 @@ async fn fit(
     let space = space.map_err(|e| Error::io("look at the free space", &options.dir, e))?;
     let bytes = fitting_file_bytes(&options.journal, space.total_bytes, cores);
     if bytes < options.journal.file_bytes {
-        let (dir, mib) = (options.dir.display(), bytes >> 20);
+        let dir = options.dir.display();
+        let mib = bytes >> 20;
         tracing::info!("{dir}: this file system is small: journal files take {mib} MiB each");
     }
     journal.set_file_bytes(bytes);
@@ -100,7 +101,8 @@ async fn continue_journal(
         .await
         .map_err(|e| Error::io("flush folder", journal.dir(), e))?;
     let (files, surplus) = without_surplus(found, files_max);
-    let (mut opened, mut corrupt_through) = (Vec::new(), 0);
+    let mut opened = Vec::new();
+    let mut corrupt_through = 0;
     let unsure = found.unsure();
     for f in files {
         let (file, lost) = open_reflushed(rt, &f, &unsure).await?;
@@ -144,7 +146,8 @@ async fn open_reflushed(
     file.sync_all()
         .await
         .map_err(|e| Error::io("flush journal file", path, e))?;
-    let (frames, mut lost) = (found.frames.iter(), 0);
+    let frames = found.frames.iter();
+    let mut lost = 0;
     for (at, header) in frames.filter(|(_, header)| unsure.contains(&header.sequence)) {
         let bytes = u64::from(header.bytes);
         loop {

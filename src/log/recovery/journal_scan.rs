@@ -76,9 +76,10 @@ impl FoundFile {
             None => self.end + self.block,
         };
         let behind = || self.lost.iter().filter(|at| **at >= from);
-        Ok(match behind().any(|at| *at < end) {
-            true => behind().count() - 1,
-            false => 0,
+        Ok(if behind().any(|at| *at < end) {
+            behind().count() - 1
+        } else {
+            0
         })
     }
 }
@@ -203,9 +204,10 @@ async fn read_file(
             // One that is not kept still cuts off what it replaced.
             let copied = entries.iter().map(|e| JournalEntry {
                 head: e.head,
-                data: Data::Own(match keep(&e.head) {
-                    true => Bytes::copy_from_slice(e.data),
-                    false => Bytes::new(),
+                data: Data::Own(if keep(&e.head) {
+                    Bytes::copy_from_slice(e.data)
+                } else {
+                    Bytes::new()
                 }),
             });
             let first = header.generation_first;

@@ -64,9 +64,10 @@ pub(crate) async fn look_at_compacted(
             found.unmapped.extend(unmapped);
             continue;
         }
-        let map = match base >= covered {
-            true => find_map(rt, folder, base).await?,
-            false => None,
+        let map = if base >= covered {
+            find_map(rt, folder, base).await?
+        } else {
+            None
         };
         let generation = map.as_ref().map(|map| map.generation);
         let unreadable = base >= covered && map.is_none();

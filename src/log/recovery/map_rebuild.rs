@@ -168,8 +168,10 @@ fn begin(base_offset: Offset, generation: u32, next: &SegmentMap) -> Option<Segm
 
 /// Adds all that a file has. False if something in it is not a batch of this segment.
 async fn fill(file: &File, map: &mut SegmentMap) -> io::Result<bool> {
-    let (length, block) = (file.bytes().await?, u64::from(file.alignment()));
-    let (mut held, mut next) = (BytesMut::new(), map.base_offset);
+    let length = file.bytes().await?;
+    let block = u64::from(file.alignment());
+    let mut held = BytesMut::new();
+    let mut next = map.base_offset;
     while map.bytes < length {
         let bytes = WINDOW_BYTES.min(length - map.bytes);
         let buf = AlignedBuf::uncleared(index(round_up(bytes, block)));

@@ -60,10 +60,11 @@ pub(crate) async fn resolve(
                     stored: Stored::Lost,
                     ..reference.place()
                 };
-                entry.data = match place.written > place.position {
-                    true => Data::Placed(reference.inline.clone(), place),
+                entry.data = if place.written > place.position {
+                    Data::Placed(reference.inline.clone(), place)
+                } else {
                     // The reference has all of the data, whatever has become of the file.
-                    false => Data::Placed(reference.inline.clone(), reference.place()),
+                    Data::Placed(reference.inline.clone(), reference.place())
                 };
                 let segment = (reference.topic, reference.partition, reference.base_offset);
                 let found = by_segment.entry(segment).or_default();
@@ -101,7 +102,8 @@ async fn read_all(file: File, references: Vec<(Reference, &mut Data)>) -> io::Re
 impl Segment {
     /// None if it is not what was written.
     async fn data(&mut self, reference: &Reference) -> io::Result<Option<Bytes>> {
-        let (from, end) = (reference.position, reference.file_end());
+        let from = reference.position;
+        let end = reference.file_end();
         let mut found: &[u8] = &[];
         if from < end {
             // Nothing is allocated for what the file does not have.

@@ -154,11 +154,13 @@ fn combine(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
         without_record: Vec::new(),
     };
     let mut by_group = BTreeMap::new();
-    let (mut by_folder, mut beside) = (BTreeMap::new(), BTreeMap::new());
+    let mut by_folder = BTreeMap::new();
+    let mut beside = BTreeMap::new();
     for found in segments {
-        let all = match found.is_beside {
-            true => &mut beside,
-            false => &mut by_folder,
+        let all = if found.is_beside {
+            &mut beside
+        } else {
+            &mut by_folder
         };
         all.insert((found.topic, found.partition), found);
     }
@@ -180,7 +182,8 @@ fn combine(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
                 scan.dead.extend(found.map(|f| f.path));
                 continue;
             }
-            let (sequence, record) = (*sequence, record.clone());
+            let sequence = *sequence;
+            let record = record.clone();
             scan.add(id, journal, finished, sequence, record, found);
         } else {
             scan.without_record.push(id);
@@ -400,9 +403,10 @@ impl Scan {
         let groups = self.groups.iter().zip(&self.kept);
         groups.map(move |(group, kept)| {
             let folder = folder(dir, group.topic, group.partition);
-            match kept.are_beside {
-                true => (group, beside(&folder)),
-                false => (group, folder),
+            if kept.are_beside {
+                (group, beside(&folder))
+            } else {
+                (group, folder)
             }
         })
     }

@@ -51,7 +51,8 @@ pub(crate) async fn read_segments(
     dir: &Path,
 ) -> Result<(Vec<FoundSegments>, Formers), Error> {
     let topics = dir.join("topics");
-    let (mut found, mut formers) = (Vec::new(), Formers::new());
+    let mut found = Vec::new();
+    let mut formers = Formers::new();
     for topic in list(rt, &topics).await? {
         let Some(id) = topic.name.to_str().and_then(|n| n.parse::<TopicId>().ok()) else {
             continue;
@@ -59,7 +60,8 @@ pub(crate) async fn read_segments(
         for partition in list(rt, &topics.join(&topic.name)).await? {
             let name = partition.name.to_str().filter(|_| partition.is_dir);
             let name = name.unwrap_or_default();
-            let (plain, before) = (name.strip_suffix(BESIDE), name.strip_suffix(FORMER));
+            let plain = name.strip_suffix(BESIDE);
+            let before = name.strip_suffix(FORMER);
             let Ok(number) = plain.or(before).unwrap_or(name).parse::<i32>() else {
                 continue;
             };

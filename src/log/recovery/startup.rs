@@ -63,8 +63,10 @@ async fn open(
         journal,
         block,
     );
-    let (mut orphans, mut unsure) = (Vec::new(), Vec::new());
-    let (mut replaced, mut whole) = (Vec::new(), Vec::new());
+    let mut orphans = Vec::new();
+    let mut unsure = Vec::new();
+    let mut replaced = Vec::new();
+    let mut whole = Vec::new();
     let id = share.journal;
     for (restored, mut kept) in share.groups.into_iter().zip(share.kept) {
         let folder = folder(&core.options.dir, restored.topic, restored.partition);
@@ -147,9 +149,10 @@ pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedG
         map.settled == restored.settled && !is_known || map.settled.index < map.base_index
     });
     group.segments = group.segments.replaced_by(Found {
-        flushed_upto: is_unsure.then_some(match is_behind {
-            true => restored.settled,
-            false => kept.record_settled,
+        flushed_upto: is_unsure.then_some(if is_behind {
+            restored.settled
+        } else {
+            kept.record_settled
         }),
         clean: kept.clean,
         list: kept.segments,

@@ -46,7 +46,8 @@ pub struct Hole {
 impl Hole {
     /// Of chunks from `first` (inclusive) to `last` (exclusive).
     fn new(map: &SegmentMap, first: u64, last: u64) -> Self {
-        let (from, to) = (first * CHUNK_BYTES, map.bytes.min(last * CHUNK_BYTES));
+        let from = first * CHUNK_BYTES;
+        let to = map.bytes.min(last * CHUNK_BYTES);
         let offsets = map.offsets_in(from, to);
         let begin = map.mark_for_offset(offsets.start);
         Self {
@@ -80,7 +81,8 @@ impl Segment {
         let mut holes = Vec::new();
         let mut at = first;
         while at < last {
-            let (start, end) = (at, last.min(at + PIECE_BYTES / CHUNK_BYTES));
+            let start = at;
+            let end = last.min(at + PIECE_BYTES / CHUNK_BYTES);
             let position = start * CHUNK_BYTES;
             let length = self.map.bytes.min(end * CHUNK_BYTES) - position;
             let read = match self.read_file(position, length).await {
@@ -134,9 +136,10 @@ impl Log {
             return Err(Error::corrupt("find segment", group, offsets.start..next));
         }
         let position = |offset| map.mark_for_offset(offset).map_or(0, |mark| mark.position);
-        let last = match offsets.end < map.settled.next_offset {
-            true => position(offsets.end) / CHUNK_BYTES + 1,
-            false => map.bytes.div_ceil(CHUNK_BYTES),
+        let last = if offsets.end < map.settled.next_offset {
+            position(offsets.end) / CHUNK_BYTES + 1
+        } else {
+            map.bytes.div_ceil(CHUNK_BYTES)
         };
         let last = last.min(map.bytes.div_ceil(CHUNK_BYTES));
         let first = position(offsets.start) / CHUNK_BYTES;
@@ -241,9 +244,10 @@ impl Log {
         let (upto, found) = self.with(|c| {
             let state = c.group(group)?;
             let upto = state.last().next_offset;
-            let found = match from < upto {
-                true => state.read_tail(from, upto, u64::from(READ_BYTES), true, Fillers::All),
-                false => Some(Vec::new()),
+            let found = if from < upto {
+                state.read_tail(from, upto, u64::from(READ_BYTES), true, Fillers::All)
+            } else {
+                Some(Vec::new())
             };
             let is_gone = state.segments.holding(from).is_none();
             Ok((upto, found.or(is_gone.then(Vec::new))))
@@ -323,9 +327,10 @@ async fn fill(log: &Log, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
     buf.extend_from_slice(bytes);
     buf.pad_to(block);
     file.write(buf, hole.position).await.0.map_err(failed)?;
-    let flushed = match map.sealed {
-        true => seal(&file, map.bytes).await,
-        false => file.sync_data().await,
+    let flushed = if map.sealed {
+        seal(&file, map.bytes).await
+    } else {
+        file.sync_data().await
     };
     if let Err(error) = flushed {
         if map.sealed {

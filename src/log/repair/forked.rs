@@ -47,9 +47,10 @@ impl Log {
         partition: PartitionIndex,
     ) -> Result<(), Error> {
         let folder = self.partition_folder(topic, partition);
-        match is_marked(&self.rt, &folder).await? {
-            true => remove_folder(&self.rt, &folder.join(MARK)).await,
-            false => Ok(()),
+        if is_marked(&self.rt, &folder).await? {
+            remove_folder(&self.rt, &folder.join(MARK)).await
+        } else {
+            Ok(())
         }
     }
 

@@ -50,7 +50,8 @@ impl Scrub {
             return Ok(());
         };
         window.set_job(self.job.clone());
-        let (mut at, mut looked_at) = (0, 0);
+        let mut at = 0;
+        let mut looked_at = 0;
         while at < end {
             match window.frame(at, written.id).await {
                 // A disk may try for seconds each time. The rest of the file counts as missing.
@@ -58,7 +59,8 @@ impl Scrub {
                 Ok(Some((header, _))) if header.sequence > written.last => break,
                 Ok(Some((header, _))) => {
                     found.sequences.push(header.sequence);
-                    let (first, after) = (header.generation_first, header.continues_after);
+                    let first = header.generation_first;
+                    let after = header.continues_after;
                     found.starts.insert(first, after);
                     at += u64::from(header.bytes);
                 }

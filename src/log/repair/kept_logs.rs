@@ -150,7 +150,8 @@ impl Log {
         let Some((last, (base, bytes))) = found else {
             return Ok(());
         };
-        let (LogIndex(index), Term(term)) = (last.index, last.term);
+        let LogIndex(index) = last.index;
+        let Term(term) = last.term;
         let kept = named(folder, &format!(".{index}-{term}{KEPT}"));
         make_folder(&self.rt, &kept).await?;
         if is_forked {
@@ -197,9 +198,10 @@ impl Log {
                 return Ok(Some(end));
             }
             let end = map.settled.next_offset;
-            return Ok(Some(match end == *first {
-                true => LogEnd::default(),
-                false => LogEnd::at(end, &map.terms),
+            return Ok(Some(if end == *first {
+                LogEnd::default()
+            } else {
+                LogEnd::at(end, &map.terms)
             }));
         }
         end_of_batches(self, &path).await

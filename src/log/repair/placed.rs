@@ -203,7 +203,8 @@ impl Log {
             let state = c.groups.get_mut(&group).expect("it has corrupt batches");
             for entry in entries {
                 let at = state.place(entry.index);
-                let (tail, stored) = (&mut state.tail[at], Stored::Stale);
+                let tail = &mut state.tail[at];
+                let stored = Stored::Stale;
                 tail.entry.data = entry.data.clone();
                 tail.place = tail.place.map(|place| Place { stored, ..place });
             }
@@ -312,7 +313,8 @@ impl Log {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => Some(opened?),
         };
-        let (mut map, mut chunks) = (SegmentMap::clone(&placed.map), BTreeSet::new());
+        let mut map = SegmentMap::clone(&placed.map);
+        let mut chunks = BTreeSet::new();
         for (entry, place) in &placed.entries {
             let before = std::mem::replace(&mut map.tail, entry.data.clone());
             map.extend(&before);
@@ -335,12 +337,11 @@ impl Log {
                     entry.next_offset,
                 ));
             let own = place.position.div_ceil(CHUNK_BYTES);
-            chunks.insert(
-                match has_header && (own + 1) * CHUNK_BYTES <= place.written {
-                    true => own,
-                    false => place.position / CHUNK_BYTES,
-                },
-            );
+            chunks.insert(if has_header && (own + 1) * CHUNK_BYTES <= place.written {
+                own
+            } else {
+                place.position / CHUNK_BYTES
+            });
         }
         for chunk in &chunks {
             map.chunks[index(*chunk)] ^= u32::MAX;

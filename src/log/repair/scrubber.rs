@@ -188,7 +188,9 @@ impl Scrub {
         let map = map?;
         let opened = self.log.open_segment(map.clone()).await;
         let segment = self.unless_gone(&map, opened)?.with_job(Some(&self.job));
-        let (mut position, mut piece, mut looked) = (0, PIECE_BYTES, Ok(()));
+        let mut position = 0;
+        let mut piece = PIECE_BYTES;
+        let mut looked = Ok(());
         while position < segment.map.bytes {
             let length = piece.min(segment.map.bytes - position);
             match self.scrub_piece(&segment, position, length).await {
@@ -264,7 +266,8 @@ impl Scrub {
     /// # Errors
     /// `Corrupt` if nothing is left of it, or if it shows that the next segment is gone: the broker was told.
     async fn scrub_map(&self, hold: &Hold, base_offset: Offset) -> Result<Arc<SegmentMap>, Error> {
-        let (log, group) = (&self.log, hold.group());
+        let log = &self.log;
+        let group = hold.group();
         let known = log.with(|c| c.known_map(group, base_offset))?;
         let read = match read_map_file(&log.rt, &known.path).await {
             Ok(bytes) => parse_map(&bytes),
@@ -297,9 +300,10 @@ impl Scrub {
             state.segments.after(base_offset)
         });
         let end = map.settled.next_offset;
-        match next.is_some_and(|next| map.sealed && next > end) {
-            true => Err(log.lost_behind(group, end)?),
-            false => Ok(map),
+        if next.is_some_and(|next| map.sealed && next > end) {
+            Err(log.lost_behind(group, end)?)
+        } else {
+            Ok(map)
         }
     }
 
@@ -309,7 +313,8 @@ impl Scrub {
         known: &KnownMap,
         map: &SegmentMap,
     ) -> Result<Arc<SegmentMap>, Error> {
-        let (log, path) = (&self.log, &known.path);
+        let log = &self.log;
+        let path = &known.path;
         let mut map = map.clone();
         let block = log.with(|c| {
             // The next cycle is to open the new one.

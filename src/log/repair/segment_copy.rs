@@ -205,9 +205,10 @@ impl Log {
         let is_it = |c: &mut Core| {
             let state = c.group(group)?;
             let found = state.segments.find(file.base_offset);
-            match found.and_then(SegmentFile::of) == Some(file) {
-                true => Ok(()),
-                false => Err(Error::new(Kind::OutOfRange, "find segment to copy").group(group)),
+            if found.and_then(SegmentFile::of) == Some(file) {
+                Ok(())
+            } else {
+                Err(Error::new(Kind::OutOfRange, "find segment to copy").group(group))
             }
         };
         self.with(is_it)?;

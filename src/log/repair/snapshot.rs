@@ -56,7 +56,8 @@ impl Snapshot {
     /// Segments that were never compacted have all their entries, which this log can then send to others.
     fn first_entry(&self) -> Option<LogStart> {
         let copied = &self.copied;
-        let (index, term_before) = (copied.list.first()?.end?.base_index, copied.term_before?);
+        let index = copied.list.first()?.end?.base_index;
+        let term_before = copied.term_before?;
         let has_all = copied.list.iter().all(|segment| segment.generation == 0)
             && term_at(&copied.terms, index).is_some();
         has_all.then_some(LogStart {
@@ -242,10 +243,11 @@ impl Log {
         let log = self.clone();
         self.start(async move {
             let hold = log.hold(group).await;
-            let begun = match log.with(whose) == replica {
-                true => log.install_held(&hold, &mut begin).await,
+            let begun = if log.with(whose) == replica {
+                log.install_held(&hold, &mut begin).await
+            } else {
                 // The group was removed meanwhile, and with it what was copied, and created again.
-                false => Err(Error::new(Kind::NoSuchGroup, "install snapshot").group(group)),
+                Err(Error::new(Kind::NoSuchGroup, "install snapshot").group(group))
             };
             log.release_hold(hold);
             // Nobody may wait any more.
@@ -268,12 +270,13 @@ impl Log {
         begin.copied = copied.unwrap_or_default();
         let mut map = begin.map(group, now);
         let is_alone = begin.copied.list.is_empty();
-        let written = match begin.follows_copied() {
-            true => match self.keep_before(group, &folder, begin.start.offset).await {
+        let written = if begin.follows_copied() {
+            match self.keep_before(group, &folder, begin.start.offset).await {
                 Ok(()) => self.write_first(&next, &mut map, is_alone).await,
                 failed => failed,
-            },
-            false => Err(Error::new(Kind::OutOfRange, "take over copied segments")),
+            }
+        } else {
+            Err(Error::new(Kind::OutOfRange, "take over copied segments"))
         };
         if let Err(error) = written {
             self.with(|c| {
@@ -351,9 +354,10 @@ enum Fate {
 impl Fate {
     fn of(old: &Group, start: Offset) -> Self {
         // What lies below the start may share a chunk with records that another replica needs.
-        match !old.has_lost_state && old.corruption.is_empty() && old.last().next_offset <= start {
-            true => Self::Deleted,
-            false => Self::unless_deleted(old.has_lost_state),
+        if !old.has_lost_state && old.corruption.is_empty() && old.last().next_offset <= start {
+            Self::Deleted
+        } else {
+            Self::unless_deleted(old.has_lost_state)
         }
     }
 
@@ -391,8 +395,9 @@ pub(crate) async fn take_place_again(
     folder: &Path,
     keeps: bool,
 ) -> Result<(), Error> {
-    match list(rt, &beside(folder)).await?.is_empty() {
-        true => flush_name(rt, folder).await,
-        false => take_place(rt, folder, Fate::unless_deleted(keeps)).await,
+    if list(rt, &beside(folder)).await?.is_empty() {
+        flush_name(rt, folder).await
+    } else {
+        take_place(rt, folder, Fate::unless_deleted(keeps)).await
     }
 }

@@ -80,7 +80,8 @@ pub(crate) async fn end_of_batches(log: &Log, path: &Path) -> Result<Option<LogE
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(failed)?;
     let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
     let mut walk = Walk::new(opened, None, bytes_max).await.map_err(failed)?;
-    let (mut at, mut end) = (0, None);
+    let mut at = 0;
+    let mut end = None;
     let header_bytes = count(Framing::Kafka.header_bytes());
     while let Some(header) = walk.bytes(at, header_bytes).await.map_err(failed)? {
         let Ok(header) = BatchHeader::parse(&header) else {
@@ -102,7 +103,9 @@ pub(crate) async fn end_behind_map(
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(failed)?;
     let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
     let mut walk = Walk::new(opened, None, bytes_max).await.map_err(failed)?;
-    let (mut at, mut next, mut end) = (map.whole, map.settled.next_offset, None);
+    let mut at = map.whole;
+    let mut next = map.settled.next_offset;
+    let mut end = None;
     while let Some(header) = walk
         .bytes(at, count(BatchHeader::BYTES))
         .await

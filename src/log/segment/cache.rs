@@ -118,9 +118,10 @@ impl Block {
 /// The first bytes of what was read. A part is copied: a view would keep all in memory, and the budget
 /// counts what is cached only.
 pub(crate) fn start_of(read: &Bytes, bytes: usize) -> Bytes {
-    match bytes == read.len() {
-        true => read.clone(),
-        false => Bytes::copy_from_slice(&read[..bytes]),
+    if bytes == read.len() {
+        read.clone()
+    } else {
+        Bytes::copy_from_slice(&read[..bytes])
     }
 }
 

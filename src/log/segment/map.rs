@@ -90,9 +90,10 @@ impl Summed {
     fn step(&mut self, bytes: usize, crc: u32) {
         self.end += count(bytes);
         self.sums.push(ChunkSum { end: self.end, crc });
-        self.crc = match self.end.is_multiple_of(CHUNK_BYTES) {
-            true => crc32c(&[]),
-            false => crc,
+        self.crc = if self.end.is_multiple_of(CHUNK_BYTES) {
+            crc32c(&[])
+        } else {
+            crc
         };
     }
 }
@@ -301,9 +302,10 @@ impl SegmentMap {
 
     /// The CRC of the last chunk's bytes, if more of it may follow; that of nothing otherwise.
     pub(crate) fn open_sum(&self) -> u32 {
-        match self.bytes.is_multiple_of(CHUNK_BYTES) {
-            true => crc32c(&[]),
-            false => *self.chunks.last().expect("a chunk was begun"),
+        if self.bytes.is_multiple_of(CHUNK_BYTES) {
+            crc32c(&[])
+        } else {
+            *self.chunks.last().expect("a chunk was begun")
         }
     }
 

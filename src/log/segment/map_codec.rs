@@ -75,7 +75,9 @@ impl SegmentMap {
     }
 
     fn encode(&self, block: u32, runs: usize, marks: usize, bare: usize) -> Encoded {
-        let (runs, marks, bare) = (&self.runs[runs..], &self.marks[marks..], &self.bare[bare..]);
+        let runs = &self.runs[runs..];
+        let marks = &self.marks[marks..];
+        let bare = &self.bare[bare..];
         let chunks = &self.chunks[self.file.chunk.min(self.chunks.len())..];
         let mut bytes = vec![0u8; HEADER_BYTES];
         for run in runs {

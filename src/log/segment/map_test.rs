@@ -20,8 +20,11 @@ fn entry(index: u64, base: i64, size: usize) -> Entry {
 /// A map after each of some cycles, and its file after the last.
 fn build() -> (Vec<SegmentMap>, Vec<u8>) {
     let mut map = SegmentMap::begin(GroupId(9), Position::default(), Vec::new(), TimestampMs(5));
-    let (mut states, mut file, mut data) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut index, mut base) = (1, 0);
+    let mut states = Vec::new();
+    let mut file = Vec::new();
+    let mut data = Vec::new();
+    let mut index = 1;
+    let mut base = 0;
     for cycle in 1..=5 {
         for _ in 0..cycle * 3 {
             let entry = entry(index, base, 9_000 + cycle);

@@ -338,7 +338,8 @@ async fn read_head(log: &Log, cycle: &Cycle, file: &File, block: u32) -> io::Res
     if head.is_empty() {
         return Ok(Vec::new());
     }
-    let (buf, mut lost) = (AlignedBuf::uncleared(block as usize), Vec::new());
+    let buf = AlignedBuf::uncleared(block as usize);
+    let mut lost = Vec::new();
     let (result, buf) = read_around(file, buf, head.start, &mut lost).await;
     result?;
     let bytes = index(head.end - head.start);
@@ -372,7 +373,8 @@ async fn write_map(
         return replace_map(rt, &mut cycle.map, path, block).await;
     }
     let encoded = cycle.map.encode_delta(block);
-    let (bytes, position) = (count(encoded.buf.len()), encoded.position);
+    let bytes = count(encoded.buf.len());
+    let position = encoded.position;
     file.write(encoded.buf, position).await.0?;
     file.sync_data().await?;
     if cycle.is_new {

@@ -207,7 +207,8 @@ async fn settle_all(log: &Log, groups: &[GroupId]) {
     let mut ends = Vec::new();
     for group in groups {
         let (sender, receiver) = oneshot();
-        let (log, group) = (log.clone(), *group);
+        let log = log.clone();
+        let group = *group;
         let worker = log.clone();
         log.start_journal(async move {
             let hold = worker.hold(group).await;

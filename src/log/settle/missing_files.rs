@@ -105,9 +105,10 @@ impl Log {
             Err(_) => {}
         }
         let file = open_or_create(&self.rt, path, true).await?;
-        let bytes = match map.sealed {
-            true => map.bytes,
-            false => round_up(map.bytes, u64::from(file.alignment())),
+        let bytes = if map.sealed {
+            map.bytes
+        } else {
+            round_up(map.bytes, u64::from(file.alignment()))
         };
         let made = match file.set_len(bytes).await {
             Ok(()) => file.sync_all().await,

@@ -124,7 +124,8 @@ async fn rewrite_segment(rt: &Runtime, unsure: &Unsure, path: &Path) -> io::Resu
     let from = map
         .mark_for_index(unsure.sure.index)
         .map_or(0, |mark| round_down(mark.position, CHUNK_BYTES));
-    let (mut at, mut lost) = (from, Vec::new());
+    let mut at = from;
+    let mut lost = Vec::new();
     while at < map.bytes {
         let bytes = PIECE_BYTES.min(round_up(map.bytes - at, block));
         let buf = AlignedBuf::with_capacity(index(bytes));
@@ -139,9 +140,10 @@ async fn rewrite_segment(rt: &Runtime, unsure: &Unsure, path: &Path) -> io::Resu
         }
         at += bytes;
     }
-    match map.sealed {
-        true => seal(&file, map.bytes).await?,
-        false => file.sync_all().await?,
+    if map.sealed {
+        seal(&file, map.bytes).await?
+    } else {
+        file.sync_all().await?
     }
     Ok(lost)
 }

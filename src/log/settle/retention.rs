@@ -128,7 +128,8 @@ impl Group {
     fn below_start(&self) -> Vec<SegmentMeta> {
         let kept = 1 + usize::from(self.segments.is_unsure());
         let older = self.segments.list().len().saturating_sub(kept);
-        let (list, start) = (self.segments.list(), self.flushed_start);
+        let list = self.segments.list();
+        let start = self.flushed_start;
         let begins_below = |next: &SegmentMeta| {
             next.base_offset <= start.offset
                 && next.end.is_some_and(|end| end.base_index <= start.index)
@@ -233,7 +234,8 @@ impl Log {
         self.roll_if_due(group, ages.now);
         let (found, loads, trims) = self.with(|c| {
             let state = c.groups.get(&group)?;
-            let (found, loads) = (state.retention(group, ages), state.has_unknown_ends());
+            let found = state.retention(group, ages);
+            let loads = state.has_unknown_ends();
             let trims = state.segments.is_trim_due();
             if trims {
                 c.ask(group);

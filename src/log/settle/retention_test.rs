@@ -53,7 +53,8 @@ impl Records {
             PartitionIndex(0),
             GroupConfig::default(),
         );
-        let (mut next, mut list) = (0, Vec::new());
+        let mut next = 0;
+        let mut list = Vec::new();
         for (begun, times) in &self.segments {
             let base_offset = Offset(next);
             next += times.len() as i64;
@@ -101,9 +102,10 @@ impl Records {
             let next = self.segments.get(at + 1).map_or(quiet, |next| next.0);
             let named = times.iter().any(|time| *time != -1);
             let upto = end + times.len() as i64;
-            let goes = match named {
-                true => times.iter().all(|time| old(*time)),
-                false => old(next),
+            let goes = if named {
+                times.iter().all(|time| old(*time))
+            } else {
+                old(next)
             };
             if !(times.is_empty() || goes && upto <= fresh) {
                 return end;

@@ -186,10 +186,8 @@ impl Core {
     }
 
     pub(crate) fn check_pressure(&mut self) {
-        let (used, limit) = (
-            self.memory.unsettled_bytes,
-            self.options.unsettled_bytes_max,
-        );
+        let used = self.memory.unsettled_bytes;
+        let limit = self.options.unsettled_bytes_max;
         self.set_pressure(if self.memory.pressure {
             used >= limit - limit / RELEASES || !self.has_memory(self.memory.refused_bytes)
         } else {

@@ -240,7 +240,8 @@ impl Group {
     /// The next run, if it has at least `bytes_min` bytes.
     pub(super) fn next_run(&self, bytes_min: u64, now: TimestampMs) -> Option<Run> {
         let chain = self.due_chain()?;
-        let (mut length, mut bytes) = (0, 0);
+        let mut length = 0;
+        let mut bytes = 0;
         for entry in self.placeable(chain, now) {
             let with = bytes + count(entry.data.len());
             if with > RUN_BYTES_MAX && length > 0 {

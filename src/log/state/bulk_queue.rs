@@ -71,9 +71,10 @@ impl Core {
         // would make producers wait for MiB, so the size alone decides.
         let is_by_size = self.is_repaired_beside_producers();
         let has_producers = self.has_producers();
-        let bytes_min = match is_by_size {
-            true => self.options.bulk.entry_bytes_min,
-            false => self.options.bulk.batch_bytes_min(),
+        let bytes_min = if is_by_size {
+            self.options.bulk.entry_bytes_min
+        } else {
+            self.options.bulk.batch_bytes_min()
         };
         let Some((group, state)) = self.groups.at_mut(slot) else {
             return false;
@@ -213,7 +214,8 @@ impl Core {
         let end = LogIndex(next.0 + count(placed.len()));
         self.journal.withdraw_carried(group, next..end);
         for (entry, placed) in run.entries.iter().zip(placed) {
-            let (index, term) = (entry.index, entry.term);
+            let index = entry.index;
+            let term = entry.term;
             assert!(
                 index > state.settled.index,
                 "only runs write behind a chain"

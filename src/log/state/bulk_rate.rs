@@ -33,7 +33,8 @@ mod tests {
 
     /// Each step: so many batches of so many kB, the ms before each, and how many of them count as a stream.
     fn check(steps: &[(u64, u64, u64, usize)]) {
-        let (mut rate, mut now) = (BulkRate::default(), Monotonic::default());
+        let mut rate = BulkRate::default();
+        let mut now = Monotonic::default();
         for (batches, kb, gap_ms, expected) in steps.iter().copied() {
             let streamed = (0..batches).filter(|_| {
                 now = now + Duration::from_millis(gap_ms);

@@ -169,9 +169,10 @@ impl Core {
         if again && std::mem::take(&mut self.disk.settle_stalled) {
             self.ask_large();
         }
-        match above < NEAR_BYTES {
-            true => Distance::Near,
-            false => Distance::Far,
+        if above < NEAR_BYTES {
+            Distance::Near
+        } else {
+            Distance::Far
         }
     }
 

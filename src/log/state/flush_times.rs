@@ -52,9 +52,10 @@ impl RecentFlushes {
     /// running one, or zero.
     pub(crate) fn take_slow(&mut self, running: Option<Monotonic>, now: Monotonic) -> Duration {
         let at = self.0.len() * 9 / 10;
-        let slow = match self.0.is_empty() {
-            true => running.map_or(Duration::ZERO, |began| now.since(began)),
-            false => *self.0.select_nth_unstable(at).1,
+        let slow = if self.0.is_empty() {
+            running.map_or(Duration::ZERO, |began| now.since(began))
+        } else {
+            *self.0.select_nth_unstable(at).1
         };
         self.0.clear();
         slow

@@ -189,9 +189,10 @@ impl Group {
             start: start_within(self.start, written),
             settled: self.flushed_settled(),
             // Each start finds corrupt batches by their references, until they are repaired.
-            corruption: match self.has_corrupt_batches() {
-                true => Vec::new(),
-                false => self.corruption.clone(),
+            corruption: if self.has_corrupt_batches() {
+                Vec::new()
+            } else {
+                self.corruption.clone()
             },
             removed: self.removed,
             replaced: self.removed && self.is_replaced,
@@ -319,7 +320,8 @@ impl Group {
         let framing = Framing::of(group);
         let from = self.place(self.settled.index.next());
         let to = self.place(settled.index.next());
-        let (mut memory, mut bytes) = (0, 0);
+        let mut memory = 0;
+        let mut bytes = 0;
         for t in self.tail.range(from..to) {
             memory += memory_of(&t.entry);
             bytes += framing.bytes_of(&t.entry);

@@ -25,7 +25,8 @@ impl Core {
                 ends.insert(group, at);
             }
         }
-        let (mut stopped, mut has_moved) = (BTreeSet::new(), false);
+        let mut stopped = BTreeSet::new();
+        let mut has_moved = false;
         for (at, item) in backlog.into_iter().enumerate() {
             let may_go = |group| !stopped.contains(&group) && ends.get(&group) >= Some(&at);
             let Some((group, purpose)) = self.purpose(&item).filter(|(group, _)| may_go(*group))

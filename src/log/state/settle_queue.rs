@@ -56,9 +56,10 @@ impl Core {
             && !state.is_queued
         {
             state.is_queued = true;
-            match state.is_first_placed() {
-                true => self.settle_queue.due.push_front(group),
-                false => self.settle_queue.due.push_back(group),
+            if state.is_first_placed() {
+                self.settle_queue.due.push_front(group)
+            } else {
+                self.settle_queue.due.push_back(group)
             }
         }
     }

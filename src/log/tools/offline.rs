@@ -32,7 +32,8 @@ impl Log {
     ) -> BoxFuture<'_, Result<Peeked, Error>> {
         Box::pin(async move {
             let scan = look(&rt, &options.dir, journals, &|_| ()).await?;
-            let (groups, is_incomplete) = (scan.groups().to_vec(), scan.is_incomplete());
+            let groups = scan.groups().to_vec();
+            let is_incomplete = scan.is_incomplete();
             // It has no files, and no task that writes any.
             let none = JournalId(0);
             let journal = Journal::new(none, PathBuf::new(), options.journal.clone(), 0);

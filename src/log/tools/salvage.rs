@@ -352,7 +352,8 @@ impl Saved {
     }
 
     fn batch(&mut self, header: &BatchHeader, batch: &[u8]) {
-        let (base, next) = (header.base_offset, header.next_offset());
+        let base = header.base_offset;
+        let next = header.next_offset();
         // Deleted, or the journal has it too.
         if next <= self.start || self.next.is_some_and(|known| base < known) {
             return;

@@ -82,9 +82,10 @@ pub fn verify_with<'a>(
         // A log that is to take another one's place counts instead of that one.
         let snapshots: Vec<&PathBuf> = logs.keys().filter(|folder| is_beside(folder)).collect();
         for folder in folders(rt, dir).await? {
-            let counts = match is_beside(&folder) {
-                true => snapshots.contains(&&folder),
-                false => !snapshots.contains(&&beside(&folder)),
+            let counts = if is_beside(&folder) {
+                snapshots.contains(&&folder)
+            } else {
+                !snapshots.contains(&&beside(&folder))
             };
             if counts {
                 let start = logs.get(&folder).copied();
@@ -309,7 +310,8 @@ async fn check_segment(
     };
     let failed = |e| Error::io("read segment", &path, e);
     let block = u64::from(file.alignment());
-    let (mut walk, mut lost) = (Walk::default(), Vec::new());
+    let mut walk = Walk::default();
+    let mut lost = Vec::new();
     let mut at = 0;
     while at < map.bytes {
         let length = WINDOW_BYTES.min(map.bytes - at);

@@ -112,7 +112,8 @@ fn take_off(log: &Log, group: GroupId, run: Run, file: &File, notify: &Notify) -
     };
     let writing = file.commit(buf, position);
     let landed = Shared::new(None);
-    let (place, notify) = (landed.clone(), notify.clone());
+    let place = landed.clone();
+    let notify = notify.clone();
     log.start(async move {
         let written = writing.await;
         place.with(|place| *place = Some(written));

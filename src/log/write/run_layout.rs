@@ -84,7 +84,8 @@ mod tests {
     /// Lays out runs of entries of these sizes, and compares all that comes out with plain sums of the bytes.
     fn check(block: u64, runs: &[&[usize]]) {
         let mut random = Random::new(block);
-        let (mut all, mut file) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut file = Vec::new();
         let mut chain = Chain {
             base_offset: Offset(0),
             next: LogIndex(1),

@@ -21,7 +21,8 @@ pub struct AlertOptions {
 /// A file for `rule_files`, in YAML.
 pub fn rule_file(options: &AlertOptions) -> String {
     let scrapes = |count: u32| duration(options.scrape_interval.saturating_mul(count));
-    let (window, lag) = (scrapes(WINDOW_SCRAPES), options.lag_max.as_secs_f64());
+    let window = scrapes(WINDOW_SCRAPES);
+    let lag = options.lag_max.as_secs_f64();
     let block = |text: &str, indent: usize| {
         let text = text
             .replace("WINDOW", &window)

@@ -180,9 +180,10 @@ impl Series {
     fn write(&self, text: &mut String, name: &str, labels: &str) {
         let value = self.value;
         let Some(all) = self.buckets.last() else {
-            let _ = match value == f64::INFINITY {
-                true => writeln!(text, "{name}{{{labels}}} +Inf"),
-                false => writeln!(text, "{name}{{{labels}}} {value}"),
+            let _ = if value == f64::INFINITY {
+                writeln!(text, "{name}{{{labels}}} +Inf")
+            } else {
+                writeln!(text, "{name}{{{labels}}} {value}")
             };
             return;
         };

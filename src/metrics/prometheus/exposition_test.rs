@@ -124,7 +124,8 @@ fn tallies_are_shown_as_they_are() {
 
 #[test]
 fn a_hint_is_a_series_for_just_as_long_as_it_is_reported() {
-    let (mut monitor, mut exposition) = (Monitor::new(0), Exposition::default());
+    let mut monitor = Monitor::new(0);
+    let mut exposition = Exposition::default();
     let mut logged = 0;
     for second in 0..60 {
         let mut figures = Figures::default();

@@ -121,7 +121,8 @@ fn nodes_that_are_down_are_named_with_what_follows() {
 
 #[test]
 fn a_dead_node_counts_for_the_history_only() {
-    let (one, two) = (troubled(1), troubled(2));
+    let one = troubled(1);
+    let two = troubled(2);
     let reports = [heard(1, 0, &one), heard(2, 25, &two), heard(9, 0, &two)];
     let status = cluster(&[true, false, true], 0, 1).with_reports(&reports);
     let history: Vec<u64> = status.history.iter().map(|p| p.in_bytes).collect();
@@ -157,7 +158,8 @@ fn no_cluster_is_called_healthy_before_its_findings_have_come() {
 
 #[test]
 fn what_several_nodes_report_is_summed_and_told_once() {
-    let (one, two) = (troubled(1), troubled(2));
+    let one = troubled(1);
+    let two = troubled(2);
     let status = cluster(&[true; 2], 0, 0).with_reports(&[heard(1, 0, &one), heard(2, 1, &two)]);
     let top = &status.topics[0];
     assert_eq!((&*top.name, top.size_bytes), ("secret", 1_800));

@@ -51,9 +51,10 @@ impl Point {
 impl Report {
     /// Long lists lose their ends until all nodes of the cluster can read it.
     pub fn encode(mut self, cluster: &ClusterFigures) -> Vec<u8> {
-        let bytes_max = match cluster.reads_long_reports {
-            true => LONG_REPORT_BYTES_MAX,
-            false => REPORT_BYTES_MAX,
+        let bytes_max = if cluster.reads_long_reports {
+            LONG_REPORT_BYTES_MAX
+        } else {
+            REPORT_BYTES_MAX
         };
         let mut items_max = self
             .figures

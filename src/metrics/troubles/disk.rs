@@ -112,9 +112,10 @@ impl Space {
         let (gained, fastest) = self.growth(second, figures);
         let sinks = self.sinking(second, SHORT_SECONDS, free);
         let known = self.lows.front().map_or(0, |(then, _)| second - then);
-        let steady = match known >= LONG_SECONDS_MIN {
-            true => self.sinking(second, known / 2, free),
-            false => 0,
+        let steady = if known >= LONG_SECONDS_MIN {
+            self.sinking(second, known / 2, free)
+        } else {
+            0
         };
         let forecasts = [
             // Files are allocated in large steps, and other programs write in bursts. Neither is a trend.

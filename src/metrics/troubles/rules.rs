@@ -34,7 +34,9 @@ pub(crate) struct Evidence<'a> {
 }
 
 pub(super) fn slow_disk(seen: Evidence<'_>) -> Option<Hint> {
-    let (node, figures, produce) = (seen.node, seen.figures, seen.figures.produce);
+    let node = seen.node;
+    let figures = seen.figures;
+    let produce = seen.figures.produce;
     let flush_us = slow_flush_us(figures)?;
     let usual = figures.usual_flush_us;
     let usual = usual.map_or_else(String::new, |us| format!(", {} is usual", micros(us)));
@@ -66,8 +68,11 @@ pub(super) fn growing_backlog(seen: Evidence<'_>) -> Option<Hint> {
 }
 
 pub(super) fn disk_filling(seen: Evidence<'_>) -> Option<Hint> {
-    let (node, figures, forecast) = (seen.node, seen.figures, seen.forecast);
-    let (used, free) = (figures.disk.used_percent(), figures.disk.usable_bytes());
+    let node = seen.node;
+    let figures = seen.figures;
+    let forecast = seen.forecast;
+    let used = figures.disk.used_percent();
+    let free = figures.disk.usable_bytes();
     let left = forecast.full_in_seconds.filter(|_| forecast.is_soon);
     let state = match left {
         _ if used >= 100 => "the disk is full".to_owned(),
@@ -80,7 +85,8 @@ pub(super) fn disk_filling(seen: Evidence<'_>) -> Option<Hint> {
     let state = format!("node {node}: {state}");
     let held: u64 = figures.topics.iter().map(|topic| topic.size_bytes).sum();
     let largest = figures.topics.iter().max_by_key(|topic| topic.size_bytes);
-    let (is_filling, is_ours) = (forecast.is_soon, held * 4 >= figures.disk.total_bytes);
+    let is_filling = forecast.is_soon;
+    let is_ours = held * 4 >= figures.disk.total_bytes;
     // A topic that grows a little is not why other files have filled the disk.
     let fastest = forecast.fastest.as_ref().filter(|_| is_filling || is_ours);
     let (topic, cause) = match (fastest, largest.filter(|_| is_ours && !is_filling)) {
@@ -152,7 +158,8 @@ fn hot_core(node: i32, index: u16, core: &Core) -> Option<Hint> {
 /// the same hint as that of the core, which takes over if the load grows.
 fn hot_partition(node: i32, index: u16, core: &Core) -> Option<Hint> {
     let busiest = core.busiest.as_ref()?;
-    let (partition, skew) = (busiest.partition?, busiest.skew?);
+    let partition = busiest.partition?;
+    let skew = busiest.skew?;
     let is_felt = core.busy_percent >= WARM_PERCENT && busiest.percent >= CULPRIT_PERCENT;
     if !is_felt
         || skew.percent < SKEWED_PERCENT
@@ -218,7 +225,8 @@ fn lagging_group(group: &Group, lags: &Lags) -> Hint {
         Some(members) => format!("; it has {}", counted(members.into(), "member")),
     };
     let sentence = |place: &str| {
-        let (id, age) = (name(&group.id), seconds(group.lag_seconds));
+        let id = name(&group.id);
+        let age = seconds(group.lag_seconds);
         let records = counted(group.lag_records, "record");
         format!("group {id} lags by {age} and {records}{place}, and {heading}{cause}")
     };

@@ -174,9 +174,10 @@ impl Process {
             Some(batch) => vec![batch.into()],
             None => (0..piece.count).map(|_| marker(false)).collect(),
         };
-        self.position = match kafka.write(batches, now, random) {
-            true => Position::Equal(piece.end()),
-            false => Position::Unknown,
+        self.position = if kafka.write(batches, now, random) {
+            Position::Equal(piece.end())
+        } else {
+            Position::Unknown
         };
     }
 }
@@ -185,9 +186,11 @@ impl Process {
 fn two_processes_keep_the_offsets_equal_through_lost_answers_and_restarts() {
     let corelog = Log::of(&[3, -5, 1, 9, -1, -2, 2, 4, -7, 1]);
     for seed in 1..=100 {
-        let (mut random, mut kafka, mut now) =
-            (Random::new(seed), Kafka::default(), Instant::now());
-        let (mut processes, mut holder) = ([Process::default(), Process::default()], None);
+        let mut random = Random::new(seed);
+        let mut kafka = Kafka::default();
+        let mut now = Instant::now();
+        let mut processes = [Process::default(), Process::default()];
+        let mut holder = None;
         for _ in 0..5000 {
             now += TICK;
             kafka.tick(now, &mut random);

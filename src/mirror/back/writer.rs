@@ -188,7 +188,8 @@ impl Writer {
 
     /// Goes on at Kafka's end, if the records before that end are corelog's.
     async fn resume(&mut self, sides: &Sides, grant: &Grant, end: Offset) -> Result<(), Error> {
-        let (at, promoted) = (&self.partition.at, grant.promotion_offset);
+        let at = &self.partition.at;
+        let promoted = grant.promotion_offset;
         let ours = Reader::destination(sides, at).with_held_records();
         let theirs = Reader::source(sides, at);
         if end < promoted {
@@ -227,7 +228,8 @@ impl Writer {
     }
 
     async fn write(&mut self, leader: &Connection, piece: &Piece) -> Result<(), Error> {
-        let (at, mut producer) = (&self.partition.at, self.producer);
+        let at = &self.partition.at;
+        let mut producer = self.producer;
         let Some(batch) = piece.stamped(&mut producer) else {
             leader
                 .write_abort_markers(at, producer, piece.count)

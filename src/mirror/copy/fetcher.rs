@@ -206,7 +206,9 @@ fn hand_out(
     started: Instant,
     memory: Option<Arc<OwnedSemaphorePermit>>,
 ) -> Vec<Asked> {
-    let (mut passed_over, mut idle, now) = (Vec::new(), Vec::new(), Instant::now());
+    let mut passed_over = Vec::new();
+    let mut idle = Vec::new();
+    let now = Instant::now();
     for (place, ((want, reply), outcome)) in asked.into_iter().zip(outcomes).enumerate() {
         let answer = match outcome {
             Some(Err(error)) => refusal(side, &want, &error),

@@ -129,7 +129,8 @@ impl Jobs {
     }
 
     fn start(&self, job: Job) -> Task {
-        let ((job, jobs), tracker) = (watch::channel(job), Tracker::default());
+        let (job, jobs) = watch::channel(job);
+        let tracker = Tracker::default();
         tokio::spawn(partition::serve(
             Arc::clone(&self.engine),
             jobs,
@@ -140,7 +141,10 @@ impl Jobs {
 
     fn log_progress(&mut self) {
         let now = Instant::now();
-        let (mut count, mut current, mut standby, mut left) = (0, 0, 0, 0_u64);
+        let mut count = 0;
+        let mut current = 0;
+        let mut standby = 0;
+        let mut left = 0_u64;
         for task in self
             .tasks
             .values()

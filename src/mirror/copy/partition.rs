@@ -49,7 +49,8 @@ pub(super) async fn serve(engine: Arc<Engine>, jobs: watch::Receiver<Job>, track
 impl Partition {
     /// Ends when the job is taken away.
     async fn work(&self) {
-        let (mut jobs, mut stops) = (self.jobs.clone(), Stops::default());
+        let mut jobs = self.jobs.clone();
+        let mut stops = Stops::default();
         loop {
             let job = jobs.borrow_and_update().clone();
             if let Some(Ok(facts)) = &job.topic.facts {
@@ -164,7 +165,8 @@ impl Partition {
 
     /// Reads where the log stands, and becomes its holder.
     async fn claim(&self, job: &Job) -> Result<MirrorStanding, Halt> {
-        let (to, address) = (&self.engine.to, job.to.clone()?.address);
+        let to = &self.engine.to;
+        let address = job.to.clone()?.address;
         let requested = Instant::now();
         let standing = to.standing(&address, &job.at).answer().await?;
         if standing.generation != job.topic.generation || standing.role == Role::Promoting {
@@ -226,7 +228,8 @@ impl Partition {
 
     /// Reports whatever the session waits for. A failed report is left to the next.
     async fn report(&self) {
-        let (mut last, mut sent) = (MirrorReport::default(), Instant::now());
+        let mut last = MirrorReport::default();
+        let mut sent = Instant::now();
         loop {
             self.engine.tick(TICK).await;
             let now = Instant::now();

@@ -23,7 +23,8 @@ fn the_lag_is_the_age_of_the_oldest_missing_offset_also_after_a_restart() {
     assert!((399..480).contains(&report.lag.as_secs()), "{report:?}");
     assert_eq!(report.lag_records, 400);
 
-    let (mut second, age) = (Progress::default(), Duration::from_secs(50));
+    let mut second = Progress::default();
+    let age = Duration::from_secs(50);
     let standing = MirrorStanding {
         end: ends.end,
         report: Some((report.clone(), age)),
@@ -61,7 +62,8 @@ fn a_restart_recognizes_another_last_batch_in_a_report_without_a_cause() {
 
 #[test]
 fn a_silent_source_is_not_taken_for_an_idle_one() {
-    let (mut progress, now) = (Progress::default(), Instant::now());
+    let mut progress = Progress::default();
+    let now = Instant::now();
     progress.saw(Offset(0), now);
     assert_eq!(progress.report("", now + PAUSE_MAX).lag, Duration::ZERO);
     assert_eq!(

@@ -254,7 +254,8 @@ impl Session<'_> {
             // A primary retains deleted records for its way back, from the standby's end on.
             from = if from < end { end } else { start };
         };
-        let (side, raw) = (self.engine.from.side.name, &fetched.raw);
+        let side = self.engine.from.side.name;
+        let raw = &fetched.raw;
         // Only this leader's own word lets offsets be skipped.
         if from > end.max(raw.log_start) {
             return Err(Halt::Retry(format!(

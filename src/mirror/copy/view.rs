@@ -68,7 +68,8 @@ impl View {
 
     /// Ends only if the addresses lead to another cluster.
     pub(crate) async fn follow(views: watch::Sender<Arc<Self>>) -> Result<(), Error> {
-        let (mut pause, mut pause_min) = (PAUSE_MIN, PAUSE_MIN);
+        let mut pause = PAUSE_MIN;
+        let mut pause_min = PAUSE_MIN;
         loop {
             let last = Arc::clone(&views.borrow());
             pause_min = match timeout(pause, last.changed.notified()).await {

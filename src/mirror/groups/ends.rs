@@ -99,10 +99,8 @@ impl Direction {
             .filter_map(|name| roles.flowing(name))
             .cloned()
             .collect();
-        let (from, to) = (
-            self.from.metadata(&topics).await?,
-            self.to.metadata(&topics).await?,
-        );
+        let from = self.from.metadata(&topics).await?;
+        let to = self.to.metadata(&topics).await?;
         // A topic that was created again or truncated may not have been reported as stopped yet.
         let other = if roles.to.is_some() { from } else { to };
         topics.retain(|topic| {
@@ -116,7 +114,8 @@ impl Direction {
         let ends = self.from.ends(&partitions).await;
         progress.retain(|at, progress| ends.get(at).is_some_and(|end| progress.copied <= *end));
 
-        let (mut open, deadline) = (Open::new(), Instant::now() + LAG_MAX);
+        let mut open = Open::new();
+        let deadline = Instant::now() + LAG_MAX;
         loop {
             let mut awaited = Vec::new();
             for (at, one) in progress {

@@ -157,7 +157,8 @@ fn of_state(
     state: OffsetState,
     round: &RoundContext,
 ) -> Option<Finding> {
-    let (from, to) = (round.sides.from.name, round.sides.to.name);
+    let from = round.sides.from.name;
+    let to = round.sides.to.name;
     let (both, order) = describe_offsets(group, at, round);
     let choose = advise_choice(group, round);
     let topic = &at.topic;
@@ -240,7 +241,8 @@ fn describe_offsets(
     at: &TopicPartition,
     round: &RoundContext,
 ) -> (String, &'static str) {
-    let (from, to) = (round.sides.from.name, round.sides.to.name);
+    let from = round.sides.from.name;
+    let to = round.sides.to.name;
     let offset = |view: &GroupView| view.offsets.commits.get(at).map(|(offset, _)| offset.0);
     let text = |view| offset(view).map_or("no offset".to_owned(), |offset| offset.to_string());
     let both = format!(
@@ -258,7 +260,8 @@ fn describe_offsets(
 
 /// The remedy for a group whose offsets the mirror leaves alone.
 fn advise_choice(group: &Group, round: &RoundContext) -> String {
-    let (from, to) = (round.sides.from.name, round.sides.to.name);
+    let from = round.sides.from.name;
+    let to = round.sides.to.name;
     let delete = if group.kind == GroupKind::Share {
         "delete"
     } else {
@@ -280,7 +283,8 @@ fn find_lost_metadata(group: &Group) -> Option<&TopicPartition> {
 }
 
 fn of_lost_records(group: &Group, round: &RoundContext, lost: &LostRanges) -> Option<Finding> {
-    let (from, to) = (round.sides.from.name, round.sides.to.name);
+    let from = round.sides.from.name;
+    let to = round.sides.to.name;
     group.decisions.iter().find_map(|(at, decision)| {
         let range = lost
             .get(at)
@@ -303,7 +307,8 @@ fn of_lost_records(group: &Group, round: &RoundContext, lost: &LostRanges) -> Op
 }
 
 fn of_acknowledgements(group: &Group, round: &RoundContext) -> Option<Finding> {
-    let (from, to) = (round.sides.from.name, round.sides.to.name);
+    let from = round.sides.from.name;
+    let to = round.sides.to.name;
     let remedy = format!("Stop the producers, and let the group finish all records at the {from}.");
     let mut unmoved = group
         .decisions

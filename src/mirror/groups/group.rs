@@ -112,7 +112,8 @@ impl Group {
     /// Reads the notes, then the receiver, then the sender. Writes are conditional on the first
     /// two, so a slow process can't replace an offset that another one has read later.
     pub(super) async fn read(&mut self, round: &RoundContext) {
-        let (from, to) = (&round.sides.from, &round.sides.to);
+        let from = &round.sides.from;
+        let to = &round.sides.to;
         let mut at_notes = None;
         if round.direction == SwitchDirection::ToSource {
             let done = timeout(GROUP_WAIT_MAX, from.client.authored_offsets(&self.id)).await;

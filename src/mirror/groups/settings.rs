@@ -39,7 +39,8 @@ pub(super) async fn reconcile(
     groups: &[&Group],
     round: &RoundContext,
 ) -> Result<BTreeMap<String, Vec<Finding>>, Error> {
-    let (from, to) = (&round.sides.from, &round.sides.to);
+    let from = &round.sides.from;
+    let to = &round.sides.to;
     let mut ids = Vec::new();
     for group in groups {
         // No setting applies to a classic group, and Kafka 3 logs an error for each question.

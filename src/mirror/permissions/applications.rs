@@ -208,7 +208,8 @@ impl AclComparison<'_> {
         after: &ResourceAcls<'_>,
     ) -> Difference {
         let principal = &grant.principal;
-        let (old, new) = (self.old.side, self.new.side);
+        let old = self.old.side;
+        let new = self.new.side;
         let remedy = match self.snapshot.direction {
             SwitchDirection::ToDestination => {
                 "Allow it there with 'corelog acl allow', or with 'corelog mirror run --acls'."

@@ -167,9 +167,10 @@ impl Position {
             .compaction
             .delete_retention
             .is_some_and(|kept| self.lag > kept);
-        match is_late && self.log_start < self.end && !is_trimmed {
-            true => Err(Stop::Tombstones(self.end)),
-            false => Ok(()),
+        if is_late && self.log_start < self.end && !is_trimmed {
+            Err(Stop::Tombstones(self.end))
+        } else {
+            Ok(())
         }
     }
 }

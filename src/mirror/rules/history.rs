@@ -45,9 +45,10 @@ pub fn compare(ours: &BatchHeader, theirs: &BatchHeader) -> Result<(), Stop> {
     };
     let is_rewritten = |of: &BatchHeader| lacks_records(of) || of.delete_horizon().is_some();
     let has_same_bytes = ours.crc == theirs.crc || is_rewritten(ours) || is_rewritten(theirs);
-    match is_gone || (identity(ours) == identity(theirs) && has_same_bytes) {
-        true => Ok(()),
-        false => Err(Stop::Diverged(ours.last_offset())),
+    if is_gone || (identity(ours) == identity(theirs) && has_same_bytes) {
+        Ok(())
+    } else {
+        Err(Stop::Diverged(ours.last_offset()))
     }
 }
 

@@ -47,7 +47,8 @@ fn compacted(end: i64, lag_seconds: u64) -> Position {
 #[track_caller]
 fn check(at: &Position, fetched: &RawFetched, expected: &str) -> Plan {
     let plan = plan(at, fetched).unwrap();
-    let (mut found, mut end) = (Vec::new(), at.end);
+    let mut found = Vec::new();
+    let mut end = at.end;
     for batch in plan.batches.iter().flat_map(|bytes| batches(bytes)) {
         let header = verify(batch.unwrap().1).unwrap();
         assert_eq!(header.base_offset, end);

@@ -42,13 +42,10 @@ impl Failback {
                 say(&format!(
                     "will be fenced here. Transactions that stay open for {PATIENCE:?} will be aborted"
                 ));
-                say(match self.new_offsets {
-                    true => {
-                        "the source will get the missing records at new offsets, each at least once. Groups may pass over records that only the source has. Offsets that applications store themselves will be wrong"
-                    }
-                    false => {
-                        "will be a mirror again once the source has all its records, group offsets and settings"
-                    }
+                say(if self.new_offsets {
+                    "the source will get the missing records at new offsets, each at least once. Groups may pass over records that only the source has. Offsets that applications store themselves will be wrong"
+                } else {
+                    "will be a mirror again once the source has all its records, group offsets and settings"
                 });
             } else {
                 say("takes no writes here already");

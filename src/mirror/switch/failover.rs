@@ -180,11 +180,12 @@ fn name_differences(status: Status, lines: &mut Vec<Line>) -> Vec<Difference> {
 
 fn foreseen(standing: &MirrorStanding) -> String {
     let lost = loss(standing);
-    match standing.last_stable < standing.end {
-        true => format!(
+    if standing.last_stable < standing.end {
+        format!(
             "{lost}. The transactions that are open from offset {} on will be aborted, even if other partitions have their commit",
             standing.last_stable
-        ),
-        false => lost,
+        )
+    } else {
+        lost
     }
 }

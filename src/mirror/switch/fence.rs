@@ -77,9 +77,10 @@ impl<'a> Fence<'a> {
             // The source is read first. Its compare-and-set then fails if a later record has been acted on.
             let twins = self.twins(records).await?;
             let now = self.here.reread(records).await?;
-            let aligned = match self.sides.source_has_roles {
-                true => self.align_roles(twins, &before, &now).await,
-                false => self.align_acls(&before, &now).await,
+            let aligned = if self.sides.source_has_roles {
+                self.align_roles(twins, &before, &now).await
+            } else {
+                self.align_acls(&before, &now).await
             };
             match aligned {
                 Ok(()) if is_unchanged(&now, &self.here.reread(records).await?) => return Ok(()),
@@ -229,10 +230,8 @@ impl<'a> Fence<'a> {
     }
 
     async fn acl_obstacle(self, records: &[Record]) -> Result<Obstacle, Error> {
-        let (ours, wanted) = (
-            denials(records),
-            denials(&those(records, Record::wants_fence)),
-        );
+        let ours = denials(records);
+        let wanted = denials(&those(records, Record::wants_fence));
         if ours.is_empty() {
             return Ok(None);
         }

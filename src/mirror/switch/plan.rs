@@ -94,7 +94,8 @@ impl Plan {
         timeout: Duration,
     ) -> Result<(Vec<Record>, Vec<Line>), Error> {
         let mut records = here.reread(&self.records).await?;
-        let (started, mut lines) = (Instant::now(), Vec::new());
+        let started = Instant::now();
+        let mut lines = Vec::new();
         loop {
             let mut wait = Wait::lasting(timeout.saturating_sub(started.elapsed()));
             let Err(error) = command.attempt(&mut records, &mut wait, &mut lines).await else {
@@ -127,8 +128,9 @@ fn explained(error: Error, done: &[Line], undone: Result<Vec<Line>, Error>) -> E
             "Producers may still be fenced, so run the command again: {error}"
         ));
     }
-    match more.is_empty() {
-        true => error,
-        false => Error::new(Kind::Refused, format!("{error}\n{}", more.join("\n"))),
+    if more.is_empty() {
+        error
+    } else {
+        Error::new(Kind::Refused, format!("{error}\n{}", more.join("\n")))
     }
 }

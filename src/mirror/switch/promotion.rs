@@ -194,9 +194,10 @@ impl Promotion {
     }
 
     async fn missing(&self, records: &[Record]) -> Result<Vec<String>, Error> {
-        match self.turns_source() {
-            true => self.reversal().missing(records).await,
-            false => Ok(Vec::new()),
+        if self.turns_source() {
+            self.reversal().missing(records).await
+        } else {
+            Ok(Vec::new())
         }
     }
 

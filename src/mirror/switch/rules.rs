@@ -46,9 +46,10 @@ pub(super) fn needs_failback(record: &Record, new_offsets: bool) -> Result<bool,
 
 /// A failback gives way to a failover.
 pub(super) fn check_not_reopened(before: &Record, now: &Record) -> Result<(), Error> {
-    match before.role() != Role::Writable && now.role() == Role::Writable {
-        true => Err(now.refusal("another command has made it writable, so the failback has ended")),
-        false => Ok(()),
+    if before.role() != Role::Writable && now.role() == Role::Writable {
+        Err(now.refusal("another command has made it writable, so the failback has ended"))
+    } else {
+        Ok(())
     }
 }
 

@@ -36,7 +36,9 @@ fn record(role: Role, step: Step) -> Record {
 #[test]
 fn a_command_goes_on_from_its_own_steps_and_refuses_the_others() {
     // Then: promote, promote --reverse, failback, failback --new-offsets.
-    let (work, done, no) = (Some(true), Some(false), None);
+    let work = Some(true);
+    let done = Some(false);
+    let no = None;
     let cases = [
         (Role::Mirror, Step::None, [work, work, done, done]),
         (Role::Mirror, Step::Promoting, [work, work, no, no]),

@@ -134,7 +134,8 @@ impl Cluster {
 
     /// A new connection to the core that leads.
     pub(crate) async fn open(&self, leader: Leader) -> Result<Connection, Error> {
-        let (node, address) = (leader.node, self.address(leader)?);
+        let node = leader.node;
+        let address = self.address(leader)?;
         let open = tokio::select! {
             open = self.dial(&address) => open?,
             () = self.until_lost(node) => return Err(is_down(node)),
@@ -163,7 +164,8 @@ impl Cluster {
 
     async fn until_lost(&self, node: NodeId) {
         let is_down = || self.known().nodes.down().contains(&node);
-        let (mut changes, mut was_down) = (self.changes(), is_down());
+        let mut changes = self.changes();
+        let mut was_down = is_down();
         while changes.changed().await.is_ok() {
             let is_down = is_down();
             if is_down && !was_down {
@@ -175,7 +177,8 @@ impl Cluster {
 
     /// Learns where a node listens. False if it belongs to another cluster.
     pub(super) fn meet(&self, open: &Connection) -> bool {
-        let (hello, mut is_ours) = (open.hello(), false);
+        let hello = open.hello();
+        let mut is_ours = false;
         self.change(|known| {
             is_ours = known.home.is_some_and(|home| home.cluster == hello.cluster);
             if is_ours {
@@ -230,7 +233,8 @@ impl Cluster {
                 known.nodes.report(from, &answer.nodes);
             });
         }
-        let (mut known, now) = (self.known(), Instant::now());
+        let mut known = self.known();
+        let now = Instant::now();
         let topics = answer.topics.iter();
         topics.for_each(|told| known.routes.hear_push(told, now));
     }

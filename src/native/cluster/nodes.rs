@@ -54,7 +54,8 @@ impl Nodes {
     }
 
     fn put(&mut self, id: NodeId, host: &str, ports: &[u16]) {
-        let (host, ports) = (host.trim_matches(['[', ']']).to_owned(), ports.to_vec());
+        let host = host.trim_matches(['[', ']']).to_owned();
+        let ports = ports.to_vec();
         self.all.insert(id, Listener { host, ports });
     }
 
@@ -134,9 +135,10 @@ impl Nodes {
 }
 
 fn address(host: &str, port: u16) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 
@@ -181,7 +183,8 @@ mod tests {
     #[test]
     fn an_address_that_is_missing_says_why() {
         let check = |nodes: &Nodes, node, core, expected: &str| {
-            let (node, core) = (NodeId(node), CoreId(core));
+            let node = NodeId(node);
+            let core = CoreId(core);
             let told = nodes.address(Leader { node, core });
             assert!(told.as_ref().err().is_none_or(Error::is_retriable));
             let told = told.unwrap_or_else(|error| error.context);

@@ -33,7 +33,9 @@ impl Pool {
         let mut tries = JoinSet::new();
         for target in cluster.homes() {
             if let Target::Node(node) = target {
-                let (pool, shared, core) = (self.clone(), Arc::clone(cluster), CoreId(0));
+                let pool = self.clone();
+                let shared = Arc::clone(cluster);
+                let core = CoreId(0);
                 let open = async move { pool.get(&shared, Leader { node, core }).await };
                 tries.spawn_on(open, &cluster.runtime);
             }

@@ -108,7 +108,8 @@ fn a_restored_cluster_may_give_a_generation_again() {
 #[test]
 fn nobody_is_asked_while_pushes_may_come() {
     let first = whole(2, &[(0, 1, 5)]);
-    let ((mut routes, _topic), now) = (pushed(&first), Instant::now());
+    let (mut routes, _topic) = pushed(&first);
+    let now = Instant::now();
     let asks = [0, 999, 1000, 1001, 2000];
     let asks = asks.map(|ms| routes.must_ask("t", now + Duration::from_millis(ms)));
     assert_eq!(asks, [false, false, true, false, true]);

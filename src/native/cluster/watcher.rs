@@ -51,7 +51,8 @@ async fn run(front: Front) {
     let mut running: BTreeSet<Target> = BTreeSet::new();
     let mut resting: BTreeMap<Target, (Pauses, Instant)> = BTreeMap::new();
     loop {
-        let (sources, now) = (cluster.sources(), Instant::now());
+        let sources = cluster.sources();
+        let now = Instant::now();
         // A node that was down is tried at once when it is back.
         resting.retain(|target, _| sources.contains(target));
         for target in sources {
@@ -88,7 +89,8 @@ struct Visit {
 }
 
 async fn visit(front: Front, target: Target) -> Visit {
-    let (cluster, began) = (&front.cluster, Instant::now());
+    let cluster = &front.cluster;
+    let began = Instant::now();
     let error = match &target {
         Target::Node(node) => watch(&front, *node).await.err(),
         Target::Bootstrap(address) => {
@@ -132,7 +134,8 @@ async fn watch(front: &Front, node: NodeId) -> Result<Infallible, Error> {
 
 impl Watch<'_> {
     async fn until_topics_change(&mut self) -> Result<(), Error> {
-        let (cluster, connection) = (self.cluster, &self.connection);
+        let cluster = self.cluster;
+        let connection = &self.connection;
         let mut changes = cluster.changes();
         let (names, revision) = cluster.followed();
         let request = MetadataRequest {

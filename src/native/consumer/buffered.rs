@@ -181,7 +181,8 @@ mod tests {
     }
 
     fn buffered(bytes: Bytes, aborted: Vec<(Offset, ProducerId)>) -> Buffered {
-        let (node, core) = (NodeId(0), CoreId(0));
+        let node = NodeId(0);
+        let core = CoreId(0);
         Buffered::new(
             TopicPartition::new("a", PartitionIndex(0)),
             Leader { node, core },
@@ -193,7 +194,8 @@ mod tests {
     fn check(aborted: Vec<(Offset, ProducerId)>, from: i64, expected: &[i64]) {
         let mut buffered = buffered(log(), aborted);
         assert_eq!(buffered.end().unwrap(), Some(Offset(10)));
-        let (mut found, mut from) = (VecDeque::new(), Offset(from));
+        let mut found = VecDeque::new();
+        let mut from = Offset(from);
         while let Some(next) = buffered.next(from, 1 << 20, &mut found).unwrap() {
             from = buffered.pass_markers(next, 1 << 20);
             assert!(![4, 5].contains(&from.0), "it rests on a marker");

@@ -51,9 +51,10 @@ impl Options {
     }
 
     pub(crate) fn lookup_isolation(&self) -> Isolation {
-        match self.aligns_to_transactions {
-            true => self.isolation,
-            false => Isolation::Uncommitted,
+        if self.aligns_to_transactions {
+            self.isolation
+        } else {
+            Isolation::Uncommitted
         }
     }
 }

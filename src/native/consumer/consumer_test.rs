@@ -83,7 +83,8 @@ async fn a_dropped_topic_resumes_if_it_comes_back() {
     let plan = Plan::new(TOPIC.into(), Scope::Matched);
     let mut state = State::new(client.clone(), Options::DEFAULT);
     let start = plan.resolve(&client, Options::DEFAULT).await.unwrap();
-    let (at, id) = (TopicPartition::new(TOPIC, ZERO), start.source.id());
+    let at = TopicPartition::new(TOPIC, ZERO);
+    let id = start.source.id();
     state.add(start);
     state.move_to(&at, Offset(7));
     state.drop_topic(&at.topic, id);

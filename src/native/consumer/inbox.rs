@@ -80,7 +80,8 @@ pub(crate) async fn concurrently<T: Send + 'static>(
     client: &Client,
     mut works: Vec<impl Future<Output = T> + Send + 'static>,
 ) -> Result<Vec<T>, Error> {
-    let (mut running, mut done) = (JoinSet::new(), Vec::new());
+    let mut running = JoinSet::new();
+    let mut done = Vec::new();
     loop {
         while running.len() < CONCURRENT_MAX
             && let Some(work) = works.pop()

@@ -55,9 +55,10 @@ impl Current {
     }
 
     fn progress(&self, at: &TopicPartition, cursor: &Cursor) -> Progress {
-        let (position, left) = match !self.records.is_empty() && self.at == *at {
-            true => (self.position, self.records.len() as u64),
-            false => (cursor.position, 0),
+        let (position, left) = if !self.records.is_empty() && self.at == *at {
+            (self.position, self.records.len() as u64)
+        } else {
+            (cursor.position, 0)
         };
         Progress {
             position,
@@ -116,12 +117,14 @@ impl State {
         };
         let cursor = self.cursors.get_mut(&first.at);
         let cursor = cursor.expect("a partition's batches are discarded with its cursor");
-        let (from, limit) = (cursor.position, self.options.decompressed_bytes_max);
+        let from = cursor.position;
+        let limit = self.options.decompressed_bytes_max;
         match first.next(from, limit, &mut self.current.records) {
             Ok(Some(next)) => {
-                cursor.position = match self.options.aligns_to_transactions {
-                    true => first.pass_markers(next, limit),
-                    false => next,
+                cursor.position = if self.options.aligns_to_transactions {
+                    first.pass_markers(next, limit)
+                } else {
+                    next
                 };
                 let count = self.current.records.len() as u64;
                 cursor.decoded += count;
@@ -132,7 +135,8 @@ impl State {
                 }
             }
             Ok(None) => {
-                let (leader, held) = (first.leader, first.held);
+                let leader = first.leader;
+                let held = first.held;
                 self.buffered.pop_front();
                 if let Some(subscription) = self.subscriptions.get_mut(&leader) {
                     subscription.give_back(held)?;

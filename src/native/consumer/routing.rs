@@ -178,9 +178,10 @@ impl State {
                 .is_some_and(|source| source.is_in_doubt);
             works.push(async move {
                 // Only an answer ends a doubt, and `refresh` may count on a push instead.
-                let refreshed = match is_in_doubt {
-                    true => client.find(Wanted::Named(&name)).await.map(drop),
-                    false => client.refresh(&name).await,
+                let refreshed = if is_in_doubt {
+                    client.find(Wanted::Named(&name)).await.map(drop)
+                } else {
+                    client.refresh(&name).await
                 };
                 (name, refreshed)
             });
@@ -223,7 +224,8 @@ impl State {
         let Some(source) = self.sources.get_mut(&name) else {
             return;
         };
-        let (change, grows) = (source.followed.next_change(), source.scope.grows());
+        let change = source.followed.next_change();
+        let grows = source.scope.grows();
         let client = self.client.clone();
         let watcher = self.inbox.spawn(async move {
             let ask = async {
@@ -268,9 +270,10 @@ impl State {
         let topic = source.topic.clone();
         let all: Vec<TopicPartition> = self.partitions_of(name).cloned().collect();
         for at in &all {
-            match grows && topic.partition(at.partition).is_none() {
-                true => self.remove(at),
-                false => self.move_to(at, Offset(0)),
+            if grows && topic.partition(at.partition).is_none() {
+                self.remove(at)
+            } else {
+                self.move_to(at, Offset(0))
             }
         }
     }

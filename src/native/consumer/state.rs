@@ -228,10 +228,7 @@ impl State {
             trouble.until = Instant::now() + options.retry_for;
         }
         self.find();
-        match tell {
-            true => Err(error),
-            false => Ok(()),
-        }
+        if tell { Err(error) } else { Ok(()) }
     }
 
     fn take_frame(&mut self, generation: u64, frame: Result<Reply, Error>) -> Result<(), Error> {
@@ -310,9 +307,12 @@ impl State {
         let offset = cursor.fetch_from.0;
         tracing::warn!(partition = %at, offset, to = ?position, "the offset is out of range");
         self.serial += 1;
-        let (lookup, isolation) = (self.serial, self.options.lookup_isolation());
+        let lookup = self.serial;
+        let isolation = self.options.lookup_isolation();
         cursor.lookup = Some(lookup);
-        let (client, topic, at) = (self.client.clone(), source.topic.clone(), at.clone());
+        let client = self.client.clone();
+        let topic = source.topic.clone();
+        let at = at.clone();
         self.inbox.spawn(async move {
             let located = client
                 .look_up_one(&topic, at.partition, position, isolation)

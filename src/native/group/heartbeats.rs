@@ -109,9 +109,10 @@ impl Session {
         let is_reconciled = self
             .shared
             .read(|m| m.claims.keys().eq(answer.assignment.keys()));
-        let gap = match is_reconciled {
-            true => GAP_MIN.min(answer.interval),
-            false => answer.interval,
+        let gap = if is_reconciled {
+            GAP_MIN.min(answer.interval)
+        } else {
+            answer.interval
         };
         if answer.epoch == request.member.epoch {
             tokio::select! {
@@ -135,7 +136,8 @@ impl Session {
         request.hold = !hold.is_zero();
         let sent_at = Instant::now();
         let answer = self.send(&request, hold).await?;
-        let (epoch, partitions) = (answer.epoch, answer.assignment.len());
+        let epoch = answer.epoch;
+        let partitions = answer.assignment.len();
         if self
             .shared
             .announce(|m| m.assign(epoch, &answer.assignment))

@@ -120,7 +120,8 @@ impl GroupConsumer {
         for claim in membership.claims.values_mut() {
             match std::mem::replace(&mut claim.stage, Stage::Reading) {
                 Stage::Ready(followed) => {
-                    let (at, start) = (&claim.ticket.at, claim.start);
+                    let at = &claim.ticket.at;
+                    let start = claim.start;
                     tracing::debug!(partition = %at, offset = start.0, "starting to read");
                     self.state.assign(at, claim.ticket.topic, followed, start);
                     adopted.push(at.clone());

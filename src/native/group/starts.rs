@@ -61,7 +61,8 @@ impl<'a> Round<'a> {
 
     async fn run(mut self) -> Result<(), Error> {
         let tickets = self.session.shared.read(|m| m.tickets(Claim::needs_start));
-        let (mut stable, mut names) = (Vec::new(), BTreeSet::new());
+        let mut stable = Vec::new();
+        let mut names = BTreeSet::new();
         for (ticket, fetched) in self.session.fetch(tickets).await? {
             match fetched {
                 Ok(offset) => {
@@ -76,7 +77,8 @@ impl<'a> Round<'a> {
             }
         }
         self.follow(names).await?;
-        let (mut resumed, mut fresh) = (Vec::new(), Vec::new());
+        let mut resumed = Vec::new();
+        let mut fresh = Vec::new();
         for (ticket, offset) in stable {
             match offset {
                 Some(offset) => resumed.push((ticket, offset)),
@@ -120,7 +122,8 @@ impl<'a> Round<'a> {
     /// Where the options say to start.
     async fn look_up(&mut self, tickets: Vec<Ticket>) -> Result<Vec<(Ticket, Offset)>, Error> {
         let options = self.session.options;
-        let (start, isolation) = (options.start, options.lookup_isolation());
+        let start = options.start;
+        let isolation = options.lookup_isolation();
         let mut works = Vec::new();
         for ticket in tickets {
             let partition = ticket.at.partition;
@@ -130,7 +133,8 @@ impl<'a> Round<'a> {
             else {
                 continue;
             };
-            let (client, topic) = (self.session.client.clone(), Arc::clone(topic));
+            let client = self.session.client.clone();
+            let topic = Arc::clone(topic);
             works.push(async move {
                 topic.check_id(ticket.topic)?;
                 let offset = client

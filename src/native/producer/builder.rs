@@ -163,9 +163,10 @@ impl ProducerBuilder {
         }
         let client = &self.client;
         let destination = find(client, &self.topic, &self.options).await?;
-        let identity = match self.options.idempotent && !is_transactional {
-            true => Some(client.retrying(|| identity(client)).await?),
-            false => None,
+        let identity = if self.options.idempotent && !is_transactional {
+            Some(client.retrying(|| identity(client)).await?)
+        } else {
+            None
         };
         // One batch always fits a frame.
         let front = client.retrying(|| client.front()).await?;
@@ -186,9 +187,10 @@ pub(super) async fn find(
     topic: &str,
     options: &Options,
 ) -> Result<Destination, Error> {
-    let wanted = match options.create_topic {
-        true => Wanted::OrCreate(topic),
-        false => Wanted::Named(topic),
+    let wanted = if options.create_topic {
+        Wanted::OrCreate(topic)
+    } else {
+        Wanted::Named(topic)
     };
     Ok(Destination::new(client.follow(wanted).await?))
 }

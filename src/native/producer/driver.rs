@@ -162,7 +162,8 @@ impl Driver {
     /// Takes new topics and records, and gives up the rest of a transaction that has failed.
     fn take_fresh(&mut self) {
         let mut open = self.shared.open();
-        let (added, remains) = (open.take_fresh(&mut self.ready), open.take_remains());
+        let added = open.take_fresh(&mut self.ready);
+        let remains = open.take_remains();
         drop(open);
         for destination in added {
             self.topics.push(destination);
@@ -373,7 +374,8 @@ impl Driver {
         let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error); places.len()]);
         for (place, mut outcome) in places.into_iter().zip(outcomes) {
             if let Err(error) = &mut outcome {
-                let (topic, partition) = (&self.topics[place.topic].topic.name, place.partition.0);
+                let topic = &self.topics[place.topic].topic.name;
+                let partition = place.partition.0;
                 tracing::debug!(%topic, partition, %error, "a try to write a batch has failed");
                 error.context = format!("partition {partition} of '{topic}': {}", error.context);
             }
@@ -490,7 +492,8 @@ impl Driver {
             let destination = &mut self.topics[topic];
             destination.stale |= are_old;
             if destination.may_find(now, self.client.options().backoff_min) {
-                let (client, name) = (self.client.clone(), destination.topic.name.clone());
+                let client = self.client.clone();
+                let name = destination.topic.name.clone();
                 self.spawn(async move { Event::Found(topic, client.refresh(&name).await) });
             }
         }

@@ -218,7 +218,8 @@ impl Producer {
         let shared = &self.handle.shared;
         let count = || shared.open().partitions(index);
         let choice = self.handle.options.partitioner.choose(topic, record, count);
-        let (now, mut open) = (now(), shared.open());
+        let now = now();
+        let mut open = shared.open();
         let place = open.choose(index, choice, bytes)?;
         let (ack, tell) = open.push(place, record, bytes, now, room)?;
         drop(open);

@@ -248,7 +248,8 @@ impl Lane {
         {
             self.standing = Standing::Flowing;
         }
-        let (flowing, window) = (matches!(self.standing, Standing::Flowing), self.window());
+        let flowing = matches!(self.standing, Standing::Flowing);
+        let window = self.window();
         if !flowing || self.under_way() >= window {
             return None;
         }
@@ -363,9 +364,10 @@ impl Lane {
             ErrorCode::DUPLICATE_SEQUENCE_NUMBER => self.settle(at, Err(error)),
             // The broker says no, and has not written it.
             code if code.0 > 0 => {
-                match self.batches[at].in_doubt {
-                    true => self.gap_behind = Some(self.batches[at].id),
-                    false => self.forsake_from(at + 1),
+                if self.batches[at].in_doubt {
+                    self.gap_behind = Some(self.batches[at].id);
+                } else {
+                    self.forsake_from(at + 1)
                 }
                 self.settle(at, Err(error));
                 self.drain(None);

@@ -107,7 +107,8 @@ impl Open {
 
     /// Adds a topic, unless another caller has done so meanwhile.
     pub(super) fn add(&mut self, destination: Destination) -> Result<TopicIndex, Error> {
-        let (topic, index) = (&destination.topic, self.topics.len());
+        let topic = &destination.topic;
+        let index = self.topics.len();
         if let Some(known) = self.index_of(&topic.name) {
             return Ok(known);
         }
@@ -236,7 +237,8 @@ impl Open {
 
     /// The batches of a partition that have waited since before `since`.
     pub(super) fn take_older(&mut self, place: Place, since: Instant) -> Vec<OpenBatch> {
-        let (queue, mut older) = (queue(&mut self.topics, place), Vec::new());
+        let queue = queue(&mut self.topics, place);
+        let mut older = Vec::new();
         while let Some(batch) = queue.batches.pop_front_if(|batch| batch.since < since) {
             older.push(batch);
         }
@@ -289,7 +291,8 @@ impl Open {
     /// All in one step: once the last of them is settled, the queues belong to the next transaction.
     pub(super) fn take_remains(&mut self) -> Option<Remains> {
         let error = self.failure.clone()?;
-        let (places, mut unsent) = (self.busy(), Vec::new());
+        let places = self.busy();
+        let mut unsent = Vec::new();
         for place in &places {
             unsent.extend(std::mem::take(queue(&mut self.topics, *place)).batches);
         }
@@ -342,7 +345,8 @@ mod tests {
 
     #[test]
     fn a_record_wakes_an_idle_driver_that_has_not_seen_the_queue_empty() {
-        let (mut open, room) = (one_partition(), Arc::new(Semaphore::new(9)));
+        let mut open = one_partition();
+        let room = Arc::new(Semaphore::new(9));
         for _ in 0..2 {
             let room = Arc::clone(&room).try_acquire_owned().unwrap();
             let pushed = open.push(PLACE, &Record::new("v"), 1, TimestampMs(0), room);
@@ -357,7 +361,8 @@ mod tests {
 
     #[test]
     fn a_record_after_one_that_has_expired_wakes_the_driver() {
-        let (mut open, room) = (one_partition(), Arc::new(Semaphore::new(9)));
+        let mut open = one_partition();
+        let room = Arc::new(Semaphore::new(9));
         for _ in 0..2 {
             let room = Arc::clone(&room).try_acquire_owned().unwrap();
             let pushed = open.push(PLACE, &Record::new("v"), 1, TimestampMs(0), room);

@@ -242,7 +242,8 @@ async fn time_that_is_up_is_an_error_that_says_why() {
         let refused = Fate::Refused(ErrorCode::NOT_ENOUGH_REPLICAS);
         state.fates = vec![refused; 1000].into();
     });
-    let (sent, behind) = (send(&producer, 0).await, send(&producer, 1).await);
+    let sent = send(&producer, 0).await;
+    let behind = send(&producer, 1).await;
     let error = soon(sent).await.unwrap_err();
     assert!(error.kind == Kind::TimedOut && error.is_retriable());
     assert!(error.to_string().contains("NOT_ENOUGH_REPLICAS"), "{error}");

@@ -67,7 +67,9 @@ impl Log {
 
     /// Whole batches from the one on that holds `from`.
     pub(super) fn read(&self, from: i64, bytes_max: u64) -> (Vec<Bytes>, i64) {
-        let (mut found, mut bytes, mut next) = (Vec::new(), 0, from);
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let mut next = from;
         for batch in &self.batches {
             let header = BatchHeader::parse(batch).unwrap();
             let fits = found.is_empty() || bytes + batch.len() as u64 <= bytes_max;

@@ -83,7 +83,8 @@ impl Peer {
                     streams.remove(&request.subscription.to_native());
                 }
                 Api::ListOffsets => {
-                    let (peer, out) = (self.clone(), out.clone());
+                    let peer = self.clone();
+                    let out = out.clone();
                     tasks.spawn(async move {
                         peer.change(|state| state.lookups += 1);
                         peer.wait_while(|state| state.lookups_held).await;

@@ -31,7 +31,8 @@ pub(super) fn warning<'a>(
         0 => String::new(),
         count => format!(", and {count} more soon after it"),
     };
-    let (subject, day) = (&first.subject, date(first.not_after));
+    let subject = &first.subject;
+    let day = date(first.not_after);
     Some(format!(
         "the certificate of {subject} {verb} on {day}{more}"
     ))

@@ -87,9 +87,10 @@ impl Source {
         let mut source = Self::new(Some(endpoint.clone()), config, is_own);
         source.nodes.truststore = passed.and_then(|node| node.truststore.clone());
         let tls = ListenerTls::new(&endpoint.label(), source.acceptor.clone(), names);
-        match endpoint.takes_plaintext {
-            true => (source, tls.or_plaintext()),
-            false => (source, tls),
+        if endpoint.takes_plaintext {
+            (source, tls.or_plaintext())
+        } else {
+            (source, tls)
         }
     }
 

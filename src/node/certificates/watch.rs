@@ -37,7 +37,8 @@ impl Certificates {
     /// A line for each fault.
     pub(crate) fn load(settings: &mut Settings) -> Result<Self, String> {
         let node = settings.node_stores();
-        let (mut sources, mut listeners) = (Vec::new(), TlsListeners::default());
+        let mut sources = Vec::new();
+        let mut listeners = TlsListeners::default();
         for (endpoint, config) in settings.tls_configs() {
             let (source, tls) = Source::of_listener(&endpoint, config, node.as_ref());
             sources.push(source);
@@ -156,7 +157,8 @@ impl Certificates {
                     (&source.listener, &source.identity, &source.failure)
             {
                 let certificate = identity.certificate();
-                let (subject, expires) = (&certificate.subject, date(certificate.not_after));
+                let subject = &certificate.subject;
+                let expires = date(certificate.not_after);
                 tracing::info!(
                     listener = listener.label(),
                     subject,
@@ -174,13 +176,16 @@ impl Certificates {
     pub(super) fn news(&mut self, now: TimestampMs) -> Vec<(FindingKind, Option<String>)> {
         for source in &self.sources {
             if let (Some(listener), Some(identity)) = (&source.listener, &source.identity) {
-                let (label, own) = (listener.label(), identity.certificate());
-                let (from, until) = (own.not_before.0 / 1000, own.not_after.0 / 1000);
+                let label = listener.label();
+                let own = identity.certificate();
+                let from = own.not_before.0 / 1000;
+                let until = own.not_after.0 / 1000;
                 CERTIFICATE_EXPIRY.set(&label, until as f64);
                 // The node's certificate is backdated.
-                let lifetime = match source.is_own() {
-                    true => self.own_lifetime.as_secs_f64(),
-                    false => (until - from) as f64,
+                let lifetime = if source.is_own() {
+                    self.own_lifetime.as_secs_f64()
+                } else {
+                    (until - from) as f64
                 };
                 CERTIFICATE_LIFETIME.set(&label, lifetime);
             }

@@ -24,7 +24,8 @@ fn key_store(name: &str, days: i64) -> String {
 }
 
 fn settings(dir: &Path, text: &str) -> (Settings, PathBuf) {
-    let (mut settings, path) = (Settings::default(), dir.join("broker.pem"));
+    let mut settings = Settings::default();
+    let path = dir.join("broker.pem");
     fs::write(&path, text).unwrap();
     settings.set("protocol", "SSL").unwrap();
     settings
@@ -146,7 +147,8 @@ fn a_certificate_of_short_life_is_named_in_its_last_quarter() {
 #[test]
 fn nobody_is_told_to_replace_the_files_that_the_node_writes() {
     let temp = tempfile::tempdir().unwrap();
-    let (dir, mut settings) = (Directory::at(temp.path()), Settings::default());
+    let dir = Directory::at(temp.path());
+    let mut settings = Settings::default();
     let authority = Authority::generate(now()).unwrap();
     fs::write(dir.authority_certificate(), authority.anchor().pem()).unwrap();
     fs::write(dir.node_key_store(), key_store("node", 8)).unwrap();

@@ -61,11 +61,12 @@ impl Settings {
     /// # Errors
     /// ACLs are turned off, and a listener authenticates.
     pub(super) fn check_authorization(&self) -> Result<(), String> {
-        match self.authorization.enforce == Some(false) && self.authenticates() {
-            true => Err("acl.enforce = false can't hold, because a listener authenticates its clients: leave it \
+        if self.authorization.enforce == Some(false) && self.authenticates() {
+            Err("acl.enforce = false can't hold, because a listener authenticates its clients: leave it \
                  out. To let every user do everything, create ACLs for User:*"
-                .into()),
-            false => Ok(()),
+                .into())
+        } else {
+            Ok(())
         }
     }
 
@@ -129,9 +130,10 @@ pub(super) fn super_users(value: &str) -> Result<Vec<Principal>, String> {
 }
 
 pub(super) fn audit_file(value: &str) -> Result<AuditFile, String> {
-    match value.eq_ignore_ascii_case("off") {
-        true => Ok(AuditFile::Off),
-        false => folder(value).map(AuditFile::At),
+    if value.eq_ignore_ascii_case("off") {
+        Ok(AuditFile::Off)
+    } else {
+        folder(value).map(AuditFile::At)
     }
 }
 
@@ -209,7 +211,8 @@ mod tests {
 
     #[test]
     fn kafkas_settings_are_applied_or_refused() {
-        let (class, everyone) = ("authorizer.class.name", "allow.everyone.if.no.acl.found");
+        let class = "authorizer.class.name";
+        let everyone = "allow.everyone.if.no.acl.found";
         let on = Meaning::Own("acl.enforce", "true".into());
         assert_eq!(kafka::meaning(class, AUTHORIZERS[0]), on);
         let users = Meaning::Own("acl.super_users", "User:a".into());

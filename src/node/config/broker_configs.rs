@@ -26,7 +26,8 @@ pub(crate) fn creates_topics(settings: &Settings) -> bool {
 /// The overrides of connection limits with addresses in the place of host names, and a warning per name that has none.
 /// It may ask a name server.
 pub(crate) fn with_addresses(value: &str) -> (String, Vec<String>) {
-    let (mut resolved, mut skipped) = (Vec::new(), Vec::new());
+    let mut resolved = Vec::new();
+    let mut skipped = Vec::new();
     for element in value.split(',') {
         match element.trim().split_once(':') {
             Some((host, count)) if !count.contains(':') => match first_address(host.trim()) {

@@ -35,9 +35,10 @@ impl Settings {
             let is_http = endpoint.kind == ListenerKind::Http;
             if endpoint.protocol.has_sasl() || is_http && self.authenticates() {
                 // HTTP without TLS stays on this machine, unless the risk is accepted.
-                let clear = match endpoint.protocol.has_tls() || self.insecure || is_http {
-                    true => ClearPasswords::Allowed,
-                    false => ClearPasswords::Refused,
+                let clear = if endpoint.protocol.has_tls() || self.insecure || is_http {
+                    ClearPasswords::Allowed
+                } else {
+                    ClearPasswords::Refused
                 };
                 let sasl = self.sasl.of(&endpoint.name, clear)?;
                 found.push((endpoint, sasl));
@@ -64,12 +65,13 @@ impl Settings {
     /// # Errors
     /// Whoever reaches it could join the cluster, and so read everything.
     fn check_peers_at(&self, listen: SocketAddr) -> Result<(), String> {
-        match listen.ip().is_loopback() || self.insecure || self.is_secure() {
-            true => Ok(()),
-            false => Err(format!(
+        if listen.ip().is_loopback() || self.insecure || self.is_secure() {
+            Ok(())
+        } else {
+            Err(format!(
                 "{listen} serves other nodes without TLS and authentication: {SECURE_IT}; or accept the risk with \
                  --insecure"
-            )),
+            ))
         }
     }
 
@@ -114,9 +116,10 @@ impl Settings {
         let open: Vec<String> = open.map(|at| at.to_string()).collect();
         if !open.is_empty() {
             let serve = if open.len() == 1 { "serves" } else { "serve" };
-            let remedy = match self.is_secure() || self.authenticates() {
-                true => "give each listener TLS and a login (protocol SASL_SSL)",
-                false => SECURE_IT,
+            let remedy = if self.is_secure() || self.authenticates() {
+                "give each listener TLS and a login (protocol SASL_SSL)"
+            } else {
+                SECURE_IT
             };
             wrong.push(format!(
                 "{} {serve} other hosts without TLS and authentication: {remedy}; or bind to 127.0.0.1, or accept the \

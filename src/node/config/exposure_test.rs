@@ -8,19 +8,18 @@ const OAUTH: &str = "sasl.oauthbearer.expected.issuer=i\nsasl.oauthbearer.expect
 /// A `server.properties`, with a certificate for any listener that needs one.
 fn sources(text: &str) -> (Sources, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
-    let (file, keys) = (
-        dir.path().join("server.properties"),
-        dir.path().join("keys.pem"),
-    );
+    let file = dir.path().join("server.properties");
+    let keys = dir.path().join("keys.pem");
     let authority = corelog_tls::testing::TestAuthority::new("test");
     std::fs::write(&keys, authority.issue("node", &["localhost"]).pem()).unwrap();
     std::fs::write(dir.path().join("ca.pem"), authority.pem()).unwrap();
     let dir_text = dir.path().display();
-    let stores = match text.contains("SSL") {
-        true => format!(
+    let stores = if text.contains("SSL") {
+        format!(
             "ssl.keystore.location={dir_text}/keys.pem\nssl.truststore.location={dir_text}/ca.pem"
-        ),
-        false => String::new(),
+        )
+    } else {
+        String::new()
     };
     std::fs::write(
         &file,
@@ -203,7 +202,8 @@ fn a_listeners_own_settings_lie_over_those_of_all() {
         .map(|(endpoint, _)| endpoint.name.as_str())
         .collect();
     assert_eq!(names, ["A", "SASL_SSL", "HTTP"]);
-    let (a, secure) = (&all[0].1, &all[1].1);
+    let a = &all[0].1;
+    let secure = &all[1].1;
     assert_eq!(
         (a.mechanisms.len(), a.session_max, a.passwords.is_empty()),
         (2, None, true)

@@ -105,9 +105,10 @@ fn wrong_toml(text: &str, error: &toml::de::Error) -> String {
         .lines()
         .nth(line - 1)
         .is_some_and(|l| l.contains('\u{a0}'));
-    let hint = match has_hard_blank {
-        true => " (the line has a non-breaking space: type an ordinary one)",
-        false => "",
+    let hint = if has_hard_blank {
+        " (the line has a non-breaking space: type an ordinary one)"
+    } else {
+        ""
     };
     format!("line {line}: {}{hint}", error.message())
 }
@@ -126,9 +127,10 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>)
                     |item: &toml::Value| item.as_str().map_or(item.to_string(), str::to_owned);
                 let list = items.iter().map(text).collect::<Vec<_>>().join(",");
                 // A list names CPUs, and a number without a comma would count them.
-                match name == CORES && items.len() == 1 {
-                    true => list + ",",
-                    false => list,
+                if name == CORES && items.len() == 1 {
+                    list + ","
+                } else {
+                    list
                 }
             }
             other => other.to_string(),

@@ -87,9 +87,10 @@ impl Flags {
         if let Some(path) = config {
             sources.file(path);
         }
-        match self.kafka_env {
-            true => sources.kafka_variables(variables()),
-            false => sources.unread_variables(variables()),
+        if self.kafka_env {
+            sources.kafka_variables(variables())
+        } else {
+            sources.unread_variables(variables())
         }
         sources.variables(variables());
         let flags = [

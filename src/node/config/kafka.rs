@@ -66,9 +66,10 @@ pub(super) fn meaning(name: &str, value: &str) -> Meaning {
     if let Some(definition) = definition
         && definition.parse(value).ok().as_deref() == definition.default
     {
-        return match definition.is_obeyed() {
-            true => Meaning::Applied,
-            false => Meaning::Silent,
+        return if definition.is_obeyed() {
+            Meaning::Applied
+        } else {
+            Meaning::Silent
         };
     }
     let rule =
@@ -148,13 +149,14 @@ fn folder(value: &str) -> Meaning {
 
 fn roles(value: &str) -> Meaning {
     let mut roles = value.split(',').map(str::trim);
-    match value.is_empty() || roles.any(|role| role == "broker") {
-        true => Meaning::Silent,
-        false => Meaning::Refused(
+    if value.is_empty() || roles.any(|role| role == "broker") {
+        Meaning::Silent
+    } else {
+        Meaning::Refused(
             "this is the file of a controller, and every node of corelog is a broker too: use the \
              file of a broker"
                 .into(),
-        ),
+        )
     }
 }
 
@@ -200,7 +202,8 @@ pub(super) fn client_listeners(
         }
         Ok(kept)
     };
-    let (listen, advertise) = (of(LISTEN)?, of(ADVERTISE)?);
+    let listen = of(LISTEN)?;
+    let advertise = of(ADVERTISE)?;
     let advertise: Vec<HostPort> = advertise.into_iter().map(HostPort::or_host_name).collect();
     for place in &advertise {
         let told = place.clone().for_clients();

@@ -289,9 +289,12 @@ pub(super) static RULES: &[Rule] = &[
 
 /// The rule for a name; none if it is applied, or nobody's.
 pub(super) fn rule(name: &str) -> Option<&'static Rule> {
-    let fits = |rule: &&Rule| match rule.name.ends_with('.') {
-        true => name.starts_with(rule.name),
-        false => name == rule.name,
+    let fits = |rule: &&Rule| {
+        if rule.name.ends_with('.') {
+            name.starts_with(rule.name)
+        } else {
+            name == rule.name
+        }
     };
     RULES.iter().filter(fits).max_by_key(|rule| rule.name.len())
 }

@@ -31,9 +31,10 @@ impl fmt::Display for HostPort {
         if let Some(name) = &self.name {
             write!(f, "{name}://")?;
         }
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
         }
     }
 }
@@ -76,9 +77,12 @@ impl HostPort {
             }
         });
         let places = Self::all(&parts.collect::<Vec<_>>().join(","))?;
-        let of_clients = |place: Self| match place.is_anywhere() && place.port > 0 {
-            true => Ok(place),
-            false => place.for_clients(),
+        let of_clients = |place: Self| {
+            if place.is_anywhere() && place.port > 0 {
+                Ok(place)
+            } else {
+                place.for_clients()
+            }
         };
         places.into_iter().map(of_clients).collect()
     }
@@ -259,7 +263,8 @@ pub(crate) fn listeners(
             .find(|told| is_pair || told.name_or_default() == name);
         let listener = listener(place, told)?;
         let overlaps = |other: &&Listener| {
-            let (one, two) = (other.at, listener.at);
+            let one = other.at;
+            let two = listener.at;
             let any = one.ip().is_unspecified() || two.ip().is_unspecified();
             one.port() == two.port() && (any || one.ip() == two.ip())
         };

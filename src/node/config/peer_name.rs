@@ -44,9 +44,10 @@ impl FromStr for PeerName {
 
 impl fmt::Display for PeerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
         }
     }
 }
@@ -88,9 +89,10 @@ pub(crate) fn in_order(found: io::Result<Vec<IpAddr>>) -> Result<Vec<IpAddr>, St
 
     addresses.sort_by_key(|address| (address.is_loopback(), address.is_ipv6(), *address));
     addresses.dedup();
-    match addresses.is_empty() {
-        true => Err(format!("{UNRESOLVED}: it has no address")),
-        false => Ok(addresses),
+    if addresses.is_empty() {
+        Err(format!("{UNRESOLVED}: it has no address"))
+    } else {
+        Ok(addresses)
     }
 }
 

@@ -57,7 +57,8 @@ pub(crate) struct Protocols {
 impl Protocols {
     /// `kafka.protocol`, which is also Kafka's `listener.security.protocol.map`.
     pub(super) fn set_kafka(&mut self, value: &str) -> Result<(), String> {
-        let (mut kafka, mut by_name) = (None, BTreeMap::new());
+        let mut kafka = None;
+        let mut by_name = BTreeMap::new();
         for part in value.split(',').filter(|part| !part.trim().is_empty()) {
             let Some((name, protocol)) = part.split_once(':') else {
                 if kafka.replace(part.parse()?).is_some() {
@@ -108,14 +109,16 @@ impl Settings {
             kind,
             name: name.to_owned(),
             at,
-            protocol: given.or(self.protocols.all).unwrap_or(match is_open {
-                true => Protocol::Plaintext,
-                false => secure_protocol(kind, at),
+            protocol: given.or(self.protocols.all).unwrap_or(if is_open {
+                Protocol::Plaintext
+            } else {
+                secure_protocol(kind, at)
             }),
             takes_plaintext: false,
         };
         let kafka = self.kafka_places().into_iter().map(|place| {
-            let (at, given) = (place.resolve().ok(), self.given_protocol(&place));
+            let at = place.resolve().ok();
+            let given = self.given_protocol(&place);
             endpoint(ListenerKind::Kafka, place.name_or_default(), at, given)
         });
         let mut all: Vec<Endpoint> = kafka.collect();
@@ -190,7 +193,8 @@ impl Settings {
     /// A line for each listener that would be less protected than its settings suggest.
     pub(super) fn check_protocols(&self) -> Vec<String> {
         let mut wrong = Vec::new();
-        let (endpoints, places) = (self.endpoints(), self.kafka_places());
+        let endpoints = self.endpoints();
+        let places = self.kafka_places();
         if let (Some(told), Some(first)) = (self.only_advertised_name(), endpoints.first())
             && let Some(promised) = self.protocols.of_name(told)
             && ![Protocol::Plaintext, first.protocol].contains(&promised)
@@ -273,7 +277,8 @@ mod tests {
 
     #[test]
     fn the_nearest_setting_counts() {
-        let (all, map) = (("protocol", "ssl"), "kafka.protocol");
+        let all = ("protocol", "ssl");
+        let map = "kafka.protocol";
         let three = (
             "kafka.listen",
             "A://127.0.0.1:1,PLAINTEXT://127.0.0.1:2,SSL://127.0.0.1:3",

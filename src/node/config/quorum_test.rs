@@ -6,12 +6,14 @@ const LISTENERS: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093";
 
 /// Of node 2 on a machine with four CPUs. Lines with a name of corelog's own are its settings.
 fn outcome(lines: &[&str], directory: &Directory) -> Outcome {
-    let (mut kafka, mut settings) = (BTreeMap::new(), Settings::default());
+    let mut kafka = BTreeMap::new();
+    let mut settings = Settings::default();
     settings.node_id = Some(NodeId(2));
     for (name, value) in lines.iter().map(|line| line.split_once('=').unwrap()) {
-        match Settings::has(name) {
-            true => settings.set(name, value).unwrap(),
-            false => drop(kafka.insert(name.to_owned(), value.to_owned())),
+        if Settings::has(name) {
+            settings.set(name, value).unwrap()
+        } else {
+            drop(kafka.insert(name.to_owned(), value.to_owned()))
         }
     }
     decide(&kafka, &settings, directory, 4)
@@ -100,7 +102,8 @@ fn a_directory_with_data_keeps_its_cluster() {
         name: name.parse().ok(),
         is_alone,
     };
-    let (file, alone) = ([THREE, COMBINED, LISTENERS], member("", true));
+    let file = [THREE, COMBINED, LISTENERS];
+    let alone = member("", true);
     check_in(&alone, &file, "", "--join a:9093,b:9093,c:9093");
     check_in(&alone, &[THREE, "process.roles=broker"], "", "stays alone");
     check_in(&alone, &["controller.quorum.voters=2@a,1@b"], "", "alone");

@@ -266,16 +266,18 @@ impl Settings {
         if let Err(why) = configured(self) {
             wrong.push(why);
         }
-        let (memory, request) = (self.request_memory(), self.request_bytes_max());
+        let memory = self.request_memory();
+        let request = self.request_bytes_max();
         if memory / 4 * 3 < request {
             wrong.push(format!(
                 "kafka.memory_bytes of {memory} cannot hold one request of socket.request.max.bytes \
                  {request}: raise the one or lower the other"
             ));
         }
-        match wrong.is_empty() {
-            true => Ok(()),
-            false => Err(wrong.join("\n")),
+        if wrong.is_empty() {
+            Ok(())
+        } else {
+            Err(wrong.join("\n"))
         }
     }
 
@@ -317,9 +319,10 @@ impl Settings {
 
     /// Where Kafka's protocol is served. At least one.
     pub(crate) fn kafka_places(&self) -> Vec<HostPort> {
-        match self.kafka_listen.is_empty() {
-            true => vec![HostPort::loopback(KAFKA_PORT)],
-            false => self.kafka_listen.clone(),
+        if self.kafka_listen.is_empty() {
+            vec![HostPort::loopback(KAFKA_PORT)]
+        } else {
+            self.kafka_listen.clone()
         }
     }
 
@@ -409,15 +412,14 @@ impl Settings {
     }
 
     fn set_native_listen(&mut self, value: &str) -> Result<(), String> {
-        (self.native, self.native_name) = match value.eq_ignore_ascii_case("off") {
-            true => (Native::Off, None),
-            false => {
-                let place = HostPort::parse(value.trim())?;
-                (
-                    Native::At(place.resolve()?),
-                    place.host_name().map(str::to_owned),
-                )
-            }
+        (self.native, self.native_name) = if value.eq_ignore_ascii_case("off") {
+            (Native::Off, None)
+        } else {
+            let place = HostPort::parse(value.trim())?;
+            (
+                Native::At(place.resolve()?),
+                place.host_name().map(str::to_owned),
+            )
         };
         Ok(())
     }

@@ -350,7 +350,8 @@ fn a_replication_factor_of_two_gets_a_warning() {
 #[test]
 fn an_override_for_a_host_without_an_address_is_skipped() {
     // The label is too long for DNS, so no name server is asked.
-    let (name, host) = ("max.connections.per.ip.overrides", "x".repeat(64));
+    let name = "max.connections.per.ip.overrides";
+    let host = "x".repeat(64);
     let settings = flip(&format!("broker.{name}"), &format!("{host}:1,10.0.0.7:2"));
     assert_eq!(settings.broker[name], "10.0.0.7:2");
     assert!(settings.doubts().iter().any(|doubt| doubt.contains(&host)));

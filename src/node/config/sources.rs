@@ -206,9 +206,10 @@ impl Sources {
             Ok(()) => {
                 self.listens_as_told &= name != LISTEN;
                 let value = Value {
-                    text: match is_secret(name) || is_tls_secret(name, &pair.value) {
-                        true => HIDDEN.to_owned(),
-                        false => pair.value.clone(),
+                    text: if is_secret(name) || is_tls_secret(name, &pair.value) {
+                        HIDDEN.to_owned()
+                    } else {
+                        pair.value.clone()
                     },
                     from: pair.from.clone(),
                 };
@@ -302,7 +303,8 @@ impl Sources {
         if let (Some(pair), Some(value)) = (from("advertised.listeners"), client_listeners.implied)
             && is_free
         {
-            let (name, from) = (LISTEN.to_owned(), pair.from.clone());
+            let name = LISTEN.to_owned();
+            let from = pair.from.clone();
             self.set(LISTEN, &Pair { name, value, from });
             self.listens_as_told = true;
         }
@@ -340,7 +342,8 @@ impl Sources {
         if self.of_cluster.is_some() {
             return;
         }
-        let (directory, cores) = (Directory::of(&self.settings), cores(&self.settings.cores));
+        let directory = Directory::of(&self.settings);
+        let cores = cores(&self.settings.cores);
         let outcome = quorum::decide(&self.kafka, &self.settings, &directory, cores);
         let source = outcome.source;
         let from = self.idle.get(source).map(|idle| idle.from.clone());
@@ -355,7 +358,8 @@ impl Sources {
             self.idle.remove(&format!("listener {name}"));
         }
         for (own, value) in outcome.settings {
-            let (name, from) = (own.to_owned(), from.clone());
+            let name = own.to_owned();
+            let from = from.clone();
             self.set(own, &Pair { name, value, from });
         }
         self.of_cluster = Some(outcome.lines);
@@ -369,7 +373,8 @@ impl Sources {
             .iter()
             .filter_map(|(name, Value { text, from })| {
                 let unit = Unit::of_setting(name)?;
-                let (reading, both) = (unit.reading(text)?, unit.ambiguity(text)?);
+                let reading = unit.reading(text)?;
+                let both = unit.ambiguity(text)?;
                 let text = text.trim();
                 Some(format!(
                     "warning: {from}: {name}={text} is read as {reading}. It {both}"

@@ -106,7 +106,8 @@ impl TlsSettings {
                 .map(|(_, key, value)| (*key, value))
                 .collect::<Vec<_>>()
         };
-        let (mut general, own) = (of(None), of(Some(&endpoint.name)));
+        let mut general = of(None);
+        let own = of(Some(&endpoint.name));
         for keys in SOURCES {
             if own.iter().any(|(key, _)| keys.contains(key)) {
                 general.retain(|(key, _)| !keys.contains(key));
@@ -212,7 +213,8 @@ impl Settings {
 
     /// A line for each listener that lacks a setting, and for each setting that would protect nothing.
     pub(super) fn check_tls(&self) -> Vec<String> {
-        let (endpoints, configs) = (self.endpoints(), self.tls_configs());
+        let endpoints = self.endpoints();
+        let configs = self.tls_configs();
         let lacking = |lacks: &dyn Fn(&TlsConfig) -> bool| {
             let all = configs.iter().filter(|(_, config)| lacks(config));
             let names: Vec<&str> = all.map(|(one, _)| one.name.as_str()).collect();

@@ -92,9 +92,10 @@ pub(crate) fn folder(value: &str) -> Result<PathBuf, String> {
 
 pub(crate) fn host(value: &str) -> Result<String, String> {
     let (_, bare) = value.split_once("://").unwrap_or(("", value));
-    match bare.is_empty() || bare.contains(':') && bare.parse::<IpAddr>().is_err() {
-        true => Err("is a host without a port, such as broker1.example.org".into()),
-        false => Ok(bare.to_owned()),
+    if bare.is_empty() || bare.contains(':') && bare.parse::<IpAddr>().is_err() {
+        Err("is a host without a port, such as broker1.example.org".into())
+    } else {
+        Ok(bare.to_owned())
     }
 }
 

@@ -31,7 +31,8 @@ impl Reporter {
 
     /// Runs on core 0 until it ends.
     pub(crate) fn forward(&self, broker: &Broker) {
-        let (changes, told) = (self.receiver.clone(), broker.clone());
+        let changes = self.receiver.clone();
+        let told = broker.clone();
         broker.runtime().spawn(async move {
             while let Ok((kind, subject, finding)) = changes.recv_async().await {
                 told.put_finding(kind, subject, finding);

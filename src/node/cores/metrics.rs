@@ -108,9 +108,12 @@ pub fn metrics() -> Vec<Description> {
         labels: vec!["core"],
         help,
     };
-    let kind = |metric: &Metric| match metric.counter {
-        true => Kind::Counter,
-        false => Kind::Gauge,
+    let kind = |metric: &Metric| {
+        if metric.counter {
+            Kind::Counter
+        } else {
+            Kind::Gauge
+        }
     };
     let mut found = described();
     found.extend(all().map(|metric| of_core(metric.name, kind(metric), metric.help)));

@@ -76,10 +76,8 @@ impl Plan {
 
     /// For a log line that says whom this node waits for: they may be looking for it elsewhere.
     pub(super) fn listens(&self) -> Option<String> {
-        let (name, listen) = (
-            self.node.peers.as_ref()?,
-            self.transport_plan.as_ref()?.listen.first()?,
-        );
+        let name = self.node.peers.as_ref()?;
+        let listen = self.transport_plan.as_ref()?.listen.first()?;
         Some(format!("{name}, listening on {listen}"))
     }
 

@@ -402,7 +402,8 @@ fn setup(
 /// Makes this core refuse writes while the node has a rival.
 fn fence_on_split_brain(broker: &Broker, plan: &Arc<Plan>) {
     plan.split_brain.apply(broker);
-    let (core, plan) = (broker.clone(), Arc::clone(plan));
+    let core = broker.clone();
+    let plan = Arc::clone(plan);
     broker.runtime().spawn(async move {
         loop {
             core.runtime().sleep(SPLIT_BRAIN_LOOK_EVERY).await;
@@ -418,7 +419,8 @@ async fn publish_stats(broker: &Broker, listeners: &Listeners, channels: &Channe
     rt.yield_now().await;
     // Other nodes may be slow to answer, and the statistics don't wait for them.
     let awaits = Shared::new(broker.stats().forgetful > 0);
-    let (core, known) = (broker.clone(), awaits.clone());
+    let core = broker.clone();
+    let known = awaits.clone();
     rt.spawn(async move {
         loop {
             let awaits = core.awaits_repair().await;
@@ -426,7 +428,9 @@ async fn publish_stats(broker: &Broker, listeners: &Listeners, channels: &Channe
             core.runtime().sleep(STATS_EVERY).await;
         }
     });
-    let (core, listeners, reports) = (broker.clone(), listeners.clone(), channels.reports.clone());
+    let core = broker.clone();
+    let listeners = listeners.clone();
+    let reports = channels.reports.clone();
     let publish = move || {
         let stats = listeners.stats(&core, awaits.with(|awaits| *awaits));
         let report = Report::CoreStats(core.core(), Box::new(stats));

@@ -113,16 +113,18 @@ async fn tell(
         let waits = waits.borrow().clone().filter(|_| recovered);
         let waits = waits.map(|waits| {
             let since = *waits_since.get_or_insert(rt.now());
-            match rt.now().since(since) >= WAY_OUT_AFTER {
-                true => format!("{waits}. {}", way_out(plan)),
-                false => waits,
+            if rt.now().since(since) >= WAY_OUT_AFTER {
+                format!("{waits}. {}", way_out(plan))
+            } else {
+                waits
             }
         });
         let own = plan.listens().filter(|_| waits.is_some());
         let is_news = waits.as_ref() != Some(&said.0);
         let words = waits.unwrap_or_else(|| {
             let read = plan.recovered_bytes.load(Ordering::Relaxed).min(all);
-            let (read, all) = (read >> 20, all >> 20);
+            let read = read >> 20;
+            let all = all >> 20;
             format!("recovering: {read} of {all} MiB of journals read")
         });
         let every = if is_news { SAY_EVERY } else { SAY_AGAIN_EVERY };
@@ -137,9 +139,10 @@ async fn tell(
 
 /// Health says it better, but needs a node that serves. This node can't tell a lost quorum from one that it doesn't reach.
 fn way_out(plan: &Plan) -> String {
-    let own = match plan.staleness.is_set() {
-        true => "This data directory is outdated, so its vote doesn't count. ",
-        false => "",
+    let own = if plan.staleness.is_set() {
+        "This data directory is outdated, so its vote doesn't count. "
+    } else {
+        ""
     };
     format!(
         "{own}If another node serves, ask `corelog cluster health` there. Otherwise start a majority of the controller \

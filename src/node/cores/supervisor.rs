@@ -184,7 +184,8 @@ impl<'a> Supervisor<'a> {
     }
 
     async fn open(&mut self, scan: Scan, placement: &Placement) -> Result<(), String> {
-        let (dir, cores) = (&self.plan.dir, self.plan.node.cores);
+        let dir = &self.plan.dir;
+        let cores = self.plan.node.cores;
         // Without the note, nobody would hear of a loss of power.
         let note = async || Power::under(self.rt, &self.machine.boot_id(), dir).await;
         let power = space::repeat(self.rt, "boot", note).await;

@@ -156,9 +156,10 @@ const UNDER_WAY: &str =
 
 /// Both files, with what to do.
 fn restore(file: &dyn std::fmt::Display, why: &str) -> String {
-    match why.contains("newer version") {
-        true => format!("{file} {why}"),
-        false => format!("{file} {why}: {RESTORE}"),
+    if why.contains("newer version") {
+        format!("{file} {why}")
+    } else {
+        format!("{file} {why}: {RESTORE}")
     }
 }
 

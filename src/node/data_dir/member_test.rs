@@ -81,10 +81,8 @@ fn a_member_knows_who_has_come_and_gone() {
         .update_from(&member_list(vec![me.clone()]), name.clone());
     // Nobody else needs its name: the next start may take another one.
     assert_eq!((same.name, same.level), (None, LEVEL));
-    let (b, c) = (
-        introduced(2, "b:1", 22, true),
-        introduced(3, "c:1", 33, false),
-    );
+    let b = introduced(2, "b:1", 22, true);
+    let c = introduced(3, "c:1", 33, false);
     let mut grown = alone.update_from(&member_list(vec![me.clone(), b.clone(), c]), name);
     assert_eq!(grown.name.as_deref(), Some("a:1"));
     assert_eq!((grown.voters.len(), grown.learners.len()), (2, 1));

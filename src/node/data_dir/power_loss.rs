@@ -64,7 +64,8 @@ impl Power {
     pub(crate) fn is_made_up_for(&mut self, rt: &Runtime) {
         let is_first = std::mem::take(&mut self.was_lost);
         if self.is_due.take() {
-            let (path, is_due) = (self.path.clone(), Rc::clone(&self.is_due));
+            let path = self.path.clone();
+            let is_due = Rc::clone(&self.is_due);
             let written = rt.write_small(&path, self.boot.clone().into());
             self.writing = Some(Task::spawn(rt, async move |_| {
                 let failure = written.await.err();

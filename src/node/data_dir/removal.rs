@@ -38,7 +38,8 @@ impl Stored {
 
 /// Writes it down, if the disk allows that.
 pub(crate) async fn note(rt: &Runtime, dir: &Path, identity: Identity) {
-    let (path, stored) = (dir.join(NAME), Stored::of(identity));
+    let path = dir.join(NAME);
+    let stored = Stored::of(identity);
     let why = match timeout(rt, WRITE_MAX, write(rt, dir, NAME, &stored)).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),

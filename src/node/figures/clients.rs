@@ -31,7 +31,8 @@ impl Clients {
     }
 
     pub(super) fn figures(&mut self, seconds: f64, cores: &[Interval]) -> Vec<ClientFigures> {
-        let (mut all, mut rest) = (std::mem::take(&mut self.named), ClientCost::default());
+        let mut all = std::mem::take(&mut self.named);
+        let mut rest = ClientCost::default();
         all.values_mut().for_each(|(gone, _)| *gone += seconds);
         for (name, cost) in cores.iter().flat_map(|core| &core.requests.clients) {
             let Some(name) = name else {

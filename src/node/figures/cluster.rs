@@ -33,7 +33,8 @@ pub(super) fn figures(cluster: &ClusterSample, cores: &[Interval]) -> ClusterFig
     let image = &cluster.image;
     let elections = ELECTIONS.map(|(reason, name)| {
         let won = cores.iter().filter_map(|c| c.broker.elections.get(&reason));
-        let (name, count) = (name.to_owned(), won.sum());
+        let name = name.to_owned();
+        let count = won.sum();
         Count { name, count }
     });
     let moving = MOVES.map(|(reason, name)| Count {

@@ -176,7 +176,8 @@ impl Coordinated {
 }
 
 fn key(row: &Progress) -> PartitionKey {
-    let (topic, partition) = (row.topic, row.partition);
+    let topic = row.topic;
+    let partition = row.partition;
     PartitionKey { topic, partition }
 }
 
@@ -186,10 +187,8 @@ impl Watched {
         self.wanted = now;
         let end = self.arrivals.end();
         let offsets = lag_records(row.offset.map(|at| at.0), self.log_start.0..end);
-        let (first, records) = (
-            end - offsets.cast_signed(),
-            offsets.saturating_sub(row.done),
-        );
+        let first = end - offsets.cast_signed();
+        let records = offsets.saturating_sub(row.done);
         // Some clients never commit past the marker that ends a transaction. Where it is not known what the last offset
         // holds, it may be such a marker.
         let waits = records > 0 && first < self.records_end.map_or(end - 1, |end| end.0);

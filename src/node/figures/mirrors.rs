@@ -41,15 +41,15 @@ impl Mirrors {
         replicas: &[ReplicaSample],
     ) -> Vec<Mirror> {
         let led = broker.image(|image| led(image, replicas));
-        let standings = match led.is_empty() {
-            true => Vec::new(),
-            false => {
-                broker
-                    .mirror_standings(led.iter().map(|one| one.key).collect())
-                    .await
-            }
+        let standings = if led.is_empty() {
+            Vec::new()
+        } else {
+            broker
+                .mirror_standings(led.iter().map(|one| one.key).collect())
+                .await
         };
-        let (now, before) = (broker.runtime().now(), std::mem::take(self));
+        let now = broker.runtime().now();
+        let before = std::mem::take(self);
         for (kind, subject) in before.warned {
             broker.put_finding(kind, subject, None);
         }
@@ -163,9 +163,12 @@ fn judge(
         "" => lead.to_owned(),
         message => format!("{lead}: {}", printable(message)),
     };
-    let silence = |waited: Duration| match age <= waited + limit {
-        true => age.max(waited),
-        false => waited,
+    let silence = |waited: Duration| {
+        if age <= waited + limit {
+            age.max(waited)
+        } else {
+            waited
+        }
     };
     (figures.state, figures.message) =
         match ((age < limit).then_some(report.state), waited.map(silence)) {

@@ -65,9 +65,10 @@ impl Observer {
             self.cluster = cluster;
         }
         (self.cores[core], self.fresh[core]) = (interval, true);
-        match self.fresh.iter().all(|is_fresh| *is_fresh) {
-            true => self.figures(now),
-            false => overdue,
+        if self.fresh.iter().all(|is_fresh| *is_fresh) {
+            self.figures(now)
+        } else {
+            overdue
         }
     }
 
@@ -89,7 +90,8 @@ impl Observer {
         // A core that was stuck tells of several intervals at once.
         let lengths = self.cores.iter().map(|core| core.length);
         let length = lengths.filter(|length| !length.is_zero()).min();
-        let (now, seconds) = (now.as_secs_f64(), length.unwrap_or(waited).as_secs_f64());
+        let now = now.as_secs_f64();
+        let seconds = length.unwrap_or(waited).as_secs_f64();
         let traffic = self.topics.figures(seconds, &self.cores, &self.cluster);
         let cores = (0..).zip(&self.cores).zip(traffic.shares);
         let cores = cores.map(|((core, interval), topics)| CoreFigures {
@@ -130,7 +132,8 @@ impl Observer {
     }
 
     fn disk_figures(&self) -> Figures {
-        let (mut running, mut flushes) = (None, Recorder::default());
+        let mut running = None;
+        let mut flushes = Recorder::default();
         for core in &self.cores {
             let times = &core.broker.flushes;
             times.ended.iter().for_each(|took| flushes.record(*took, 1));

@@ -104,7 +104,8 @@ fn progress(group: &str, topic: u32, offset: i64) -> Progress {
 #[test]
 fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
     const MANY: u32 = 10_000;
-    let (image, mut observer) = (image(MANY), Observer::new(NODE, 1));
+    let image = image(MANY);
+    let mut observer = Observer::new(NODE, 1);
     let groups = (0..MANY).map(|topic| progress(&format!("g{topic}"), topic, 0));
     let sample = GroupsSample {
         pages: vec![groups.collect()],
@@ -113,7 +114,8 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
     observer.take(SECOND, CoreId(0), Sample::Groups(sample));
     let mut sample = interval(&image, (0..MANY).map(|topic| replica(topic, topic)));
     sample.requests.clients.extend((0..MANY).map(|client| {
-        let (principal, id) = (Principal::anonymous(), format!("c{client}"));
+        let principal = Principal::anonymous();
+        let id = format!("c{client}");
         let cost = ClientCost {
             requests: 1,
             busy: client * Duration::from_micros(1),
@@ -122,7 +124,9 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
         (Some(Arc::new(ClientName { principal, id })), cost)
     }));
     let figures = take(&mut observer, 1, 0, sample).unwrap();
-    let (topics, groups, clients) = (&figures.topics, &figures.groups, &figures.clients);
+    let topics = &figures.topics;
+    let groups = &figures.groups;
+    let clients = &figures.clients;
     assert_eq!(
         [topics.len(), groups.len(), clients.len()],
         [NAMED_MAX + 1; 3]
@@ -150,7 +154,8 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
 
 #[test]
 fn a_stuck_core_holds_nothing_up_and_is_counted_once() {
-    let (image, mut observer) = (image(2), Observer::new(NODE, 2));
+    let image = image(2);
+    let mut observer = Observer::new(NODE, 2);
     let sample = |topic| interval(&image, [replica(topic, 100)]);
     let told = |figures: Figures| {
         let size: u64 = figures.topics.iter().map(|topic| topic.size_bytes).sum();
@@ -173,7 +178,8 @@ fn a_stuck_core_holds_nothing_up_and_is_counted_once() {
 
 #[test]
 fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
-    let (image, mut observer) = (image(4), Observer::new(NODE, 1));
+    let image = image(4);
+    let mut observer = Observer::new(NODE, 1);
     let mut last = None;
     for second in 1..=100 {
         // Topic 2 is on another node.
@@ -223,7 +229,8 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
 
 #[test]
 fn a_lag_is_only_known_while_the_leader_tells_the_end() {
-    let (image, mut observer) = (image(2), Observer::new(NODE, 1));
+    let image = image(2);
+    let mut observer = Observer::new(NODE, 1);
     for (second, end, sum) in [(1, None, 5), (2, Some(7_u32), 12), (3, None, 12)] {
         let told = end.map(|end| (key(1), Offset(end.into())));
         let sample = GroupsSample {
@@ -243,7 +250,8 @@ fn a_lag_is_only_known_while_the_leader_tells_the_end() {
 
 #[test]
 fn a_move_is_counted_by_its_reason() {
-    let (mut image, node) = (image(2), NodeId(2));
+    let mut image = image(2);
+    let node = NodeId(2);
     let _ = Arc::make_mut(&mut image).apply(&Record::Moving {
         topic: key(1).topic,
         partition: PartitionIndex(0),

@@ -52,7 +52,8 @@ async fn sample_core(broker: Broker, meter: Meter, samples: Samples) {
         // A timer may end a moment early, and no interval should be very short.
         let due = Monotonic((rt.now().0 + every / 10).next_multiple_of(every));
         rt.sleep(due.since(rt.now())).await;
-        let (at, busy) = (rt.now(), rt.busy());
+        let at = rt.now();
+        let busy = rt.busy();
         let before = std::mem::replace(&mut last, (at, busy));
         let mut interval = Interval {
             at,

@@ -58,7 +58,8 @@ impl Topics {
             *delivered.entry(*key).or_default() += bytes;
             sums.entry(key.topic).or_default().traffic.out_bytes += bytes;
         }
-        let (mut hot, mut shares) = (Vec::new(), Vec::new());
+        let mut hot = Vec::new();
+        let mut shares = Vec::new();
         for (core, interval) in (0..).zip(cores) {
             let mut active = Vec::new();
             for replica in &interval.broker.replicas {
@@ -118,7 +119,8 @@ impl Topics {
 
 impl<'a> Active<'a> {
     fn of(replica: &'a ReplicaSample, out_bytes: Option<u64>) -> Option<Self> {
-        let (counted, out_bytes) = (replica.traffic, out_bytes.unwrap_or(0));
+        let counted = replica.traffic;
+        let out_bytes = out_bytes.unwrap_or(0);
         // Batches that don't commit are work too.
         let bytes = counted.written_bytes.max(counted.in_bytes);
         let batches = counted.written_batches.max(counted.in_batches);

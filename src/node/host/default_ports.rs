@@ -53,7 +53,8 @@ fn overlap(one: Range, other: Range) -> bool {
     let ends_before = |(a, count): Range, (b, _): Range| {
         u32::from(a.port()) + u32::from(count) <= u32::from(b.port())
     };
-    let (a, b) = (one.0.ip(), other.0.ip());
+    let a = one.0.ip();
+    let b = other.0.ip();
     let same_host = a == b || a.is_unspecified() || b.is_unspecified();
     same_host && !ends_before(one, other) && !ends_before(other, one)
 }

@@ -12,7 +12,8 @@ fn parse(table: &str) -> Option<IpAddr> {
     table.lines().find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
         let mut word = || u32::from_str_radix(fields.next()?, 16).ok();
-        let (destination, gateway) = (word()?, word()?);
+        let destination = word()?;
+        let gateway = word()?;
         (destination == 0 && gateway != 0).then(|| Ipv4Addr::from(gateway.to_ne_bytes()).into())
     })
 }

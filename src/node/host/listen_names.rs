@@ -55,7 +55,8 @@ pub fn wait_for_names(hosts: &[String]) -> Result<Names, String> {
 }
 
 async fn wait(rt: &Runtime, hosts: &[String]) -> Names {
-    let (board, mut due) = (Arc::new(Board::new()), rt.now());
+    let board = Arc::new(Board::new());
+    let mut due = rt.now();
     let _systemd = Systemd::start(Arc::clone(&board));
     while let Some(why) = missing(rt, hosts).await {
         if rt.now() >= due {

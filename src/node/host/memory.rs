@@ -54,7 +54,8 @@ impl Limits {
         let sockets = others
             .iter()
             .map(|other| connections_between(cores, *other));
-        let (sockets, cores) = (sockets.sum::<u64>(), u64::from(cores.max(1)));
+        let sockets = sockets.sum::<u64>();
+        let cores = u64::from(cores.max(1));
         // What waits to be sent are records that the log's budgets hold already.
         let received = others.len() as u64 * corelog_peers::Options::default().held_bytes_max;
         let budgets = BASE_BYTES + cores * (core_bytes(settings) + received);
@@ -98,9 +99,10 @@ impl Limits {
 /// All listeners of a core share its places for connections, so the most costly kind counts.
 fn connection_bytes(settings: &Settings) -> u64 {
     let mut endpoints = settings.endpoints().into_iter();
-    match endpoints.any(|one| one.kind != ListenerKind::Http && one.protocol.has_tls()) {
-        true => CONNECTION_BYTES + TLS_CONNECTION_BYTES,
-        false => CONNECTION_BYTES,
+    if endpoints.any(|one| one.kind != ListenerKind::Http && one.protocol.has_tls()) {
+        CONNECTION_BYTES + TLS_CONNECTION_BYTES
+    } else {
+        CONNECTION_BYTES
     }
 }
 

@@ -224,9 +224,10 @@ pub(crate) fn by_default(settings: &Settings, cores: u16) -> Option<PeerAddress>
     let wanted = SocketAddr::new(first.at.ip(), PEERS_PORT);
     let listen = default_ports::for_peers(settings, wanted, cores)?;
     let mut advertised = settings.kafka_advertise.iter();
-    let name = match advertised.any(|told| told.host == first.host) {
-        true => format!("{}:{}", first.host, listen.port()),
-        false => format!("{}:{}", first.at.ip(), listen.port()),
+    let name = if advertised.any(|told| told.host == first.host) {
+        format!("{}:{}", first.host, listen.port())
+    } else {
+        format!("{}:{}", first.at.ip(), listen.port())
     };
     Some(PeerAddress {
         name: name.parse().ok()?,
@@ -287,9 +288,12 @@ async fn resolve_all(
 /// A machine's name may lead to all of its addresses, also to a bridge for containers. The first choice is one from
 /// which this machine reaches other nodes, then the one of its default route.
 fn prefer(here: &mut [IpAddr], facing: &[IpAddr], outward: Option<IpAddr>) {
-    here.sort_by_key(|at| match facing.contains(at) {
-        true => 0,
-        false => 1 + u8::from(Some(*at) != outward),
+    here.sort_by_key(|at| {
+        if facing.contains(at) {
+            0
+        } else {
+            1 + u8::from(Some(*at) != outward)
+        }
     });
 }
 

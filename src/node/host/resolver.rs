@@ -74,7 +74,9 @@ impl Resolver {
             }
         });
         if is_first {
-            let (resolver, host, core) = (self.clone(), name.to_owned(), rt.clone());
+            let resolver = self.clone();
+            let host = name.to_owned();
+            let core = rt.clone();
             rt.spawn(async move {
                 let found = in_order((resolver.find)(&core, &host).await);
                 resolver.answer(&core, &host, found.map(for_others));
@@ -154,7 +156,8 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let (release, released) = flume::bounded(1);
         let resolver = Resolver::with(Duration::ZERO, move |_, host| {
-            let (hangs, released) = (host == "hangs", released.clone());
+            let hangs = host == "hangs";
+            let released = released.clone();
             Box::pin(async move {
                 if hangs {
                     released.recv_async().await.unwrap()

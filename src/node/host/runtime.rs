@@ -9,9 +9,12 @@ use crate::config::Settings;
 /// # Errors
 /// What the named runtime lacks here, and how to allow it.
 pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, String> {
-    let choice = choose_runtime(settings.runtime).map_err(|why| match why.is_of_io_uring() {
-        true => format!("{why}. `--runtime epoll` runs without io_uring"),
-        false => why.to_string(),
+    let choice = choose_runtime(settings.runtime).map_err(|why| {
+        if why.is_of_io_uring() {
+            format!("{why}. `--runtime epoll` runs without io_uring")
+        } else {
+            why.to_string()
+        }
     })?;
     if let Choice::Fallback(why) = &choice {
         tracing::warn!(

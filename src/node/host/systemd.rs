@@ -115,7 +115,9 @@ impl Manager {
 
     /// Until the node is dropped. A message that could not be sent is due again in the next round.
     async fn attend(self, mut seen: watch::Receiver<Node>) {
-        let (started, mut told, mut has_warned) = (Instant::now(), Told::default(), false);
+        let started = Instant::now();
+        let mut told = Told::default();
+        let mut has_warned = false;
         loop {
             let Node { phase, board } = seen.borrow_and_update().clone();
             let unready = board.unready();

@@ -27,9 +27,10 @@ pub(crate) struct Enforcement {
 impl Enforcement {
     pub(crate) fn new(settings: &Settings, access: &Access) -> Self {
         Self {
-            stance: match settings.enforces_acls() {
-                true => AclStance::Enforcing,
-                false => AclStance::Open,
+            stance: if settings.enforces_acls() {
+                AclStance::Enforcing
+            } else {
+                AclStance::Open
             },
             settings: Arc::new(settings.clone()),
             access: access.clone(),
@@ -54,9 +55,10 @@ impl Enforcement {
         });
         let is_raised = is_enforced && !self.access.is_enforced();
         self.access.set_enforced(is_enforced);
-        match is_raised {
-            true => self.settings.open_default_audit(&self.access),
-            false => Ok(()),
+        if is_raised {
+            self.settings.open_default_audit(&self.access)
+        } else {
+            Ok(())
         }
     }
 

@@ -60,7 +60,8 @@ impl KeySource {
 
     /// A provider that is down stops no node: the last keys stay, and without any, no token passes.
     pub(super) async fn keep_current(self) {
-        let (refresh, mut has_failed) = (self.oauth.refresh, false);
+        let refresh = self.oauth.refresh;
+        let mut has_failed = false;
         let pause = FETCH_PAUSE.min(refresh);
         loop {
             let loaded = self.load().await;

@@ -85,7 +85,8 @@ impl Logins {
 
     /// Core 0 calls it once the node is registered, and before the listeners open.
     pub(crate) fn run_on_core(&self, broker: &Broker, audit: &Audit) {
-        let (core, rt) = (broker.clone(), broker.runtime());
+        let core = broker.clone();
+        let rt = broker.runtime();
         let Some(http) = self.http.clone() else {
             return;
         };

@@ -52,7 +52,8 @@ async fn find(
     }
     let asking =
         async move |rt: &Runtime, one: MemberInfo| (ask(rt, &one.name, &credentials).await, one);
-    let (mut blank, mut away) = (Vec::new(), Vec::new());
+    let mut blank = Vec::new();
+    let mut away = Vec::new();
     for (answer, member) in Task::for_each(rt, members, asking).await {
         match answer.ok().filter(|says| says.name == member.name) {
             Some(says) if says.founded.is_none() => blank.push(member),
@@ -64,7 +65,8 @@ async fn find(
     if 2 * (voters(&blank) + voters(&away)) >= voter_count {
         return None;
     }
-    let (blank, away) = (blank.first()?.node, away.first()?.node);
+    let blank = blank.first()?.node;
+    let away = away.first()?.node;
     let finding = Finding::new(format!(
         "node {blank} has an empty data directory, and can't take its place again while node {away} is away. Start node \
          {away}. If it stays away, give up the lost directory: node {blank} then joins as a new node"

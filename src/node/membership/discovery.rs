@@ -83,7 +83,9 @@ async fn seek(
         Match::Here(own) => return Ok(Match::Here(own)),
         Match::Elsewhere(why) => why,
     };
-    let (mut silent, mut is_wrong, mut is_of_tls) = (Vec::new(), true, true);
+    let mut silent = Vec::new();
+    let mut is_wrong = true;
+    let mut is_of_tls = true;
     for name in &each_address(rt, names).await {
         let answer = ask(rt, &name.to_string(), &settings.credentials()).await;
         is_wrong &= answer.as_ref().is_err_and(|why| why.is_final());
@@ -299,7 +301,8 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let listener = rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let listen = listener.local_addr().unwrap();
-        let (names, name) = ([PeerName::of(listen)], PeerName::of(listen));
+        let names = [PeerName::of(listen)];
+        let name = PeerName::of(listen);
         let about = introduce(&PeerAddress { name, listen }, &Member::new(), &names, 1);
         let (_tell, about) = watch::channel(about);
         let _answering = answer_all(
@@ -314,7 +317,8 @@ mod tests {
         );
         let mut settings = Settings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
-        let (past, say) = (DirState::Blank(Member::new()), |why| panic!("{why}"));
+        let past = DirState::Blank(Member::new());
+        let say = |why| panic!("{why}");
         let placed = locate(rt, &mut settings, &past, &names, say).await;
         let why = String::from(placed.map(drop).unwrap_err());
         assert!(why.contains("different values of cluster.secret"), "{why}");

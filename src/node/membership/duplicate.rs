@@ -75,10 +75,8 @@ async fn ask_all(
     member: &Member,
     credentials: &Credentials,
 ) -> Vec<Introduction> {
-    let (names, credentials) = (
-        member.all().map(|peer| peer.name.clone()),
-        credentials.clone(),
-    );
+    let names = member.all().map(|peer| peer.name.clone());
+    let credentials = credentials.clone();
     let queries = Task::for_each(rt, names, async move |rt, name| {
         timeout(rt, ROUND_MAX, ask(rt, &name, &credentials))
             .await
@@ -109,9 +107,10 @@ fn judge(identity: Identity, incarnation: u64, answers: &[Introduction]) -> Verd
         return Verdict::Answers;
     }
     // All must say so, because a member with a stuck core counts that core's connections for ever.
-    match !answers.is_empty() && answers.iter().all(is_connected) {
-        true => Verdict::Connected,
-        false => Verdict::Alone,
+    if !answers.is_empty() && answers.iter().all(is_connected) {
+        Verdict::Connected
+    } else {
+        Verdict::Alone
     }
 }
 

@@ -348,7 +348,8 @@ impl Formation {
                     self.me.join.join(",")
                 ));
             }
-            let (mine, theirs) = (&self.me.versions, &other.versions);
+            let mine = &self.me.versions;
+let theirs = &other.versions;
             if mine.start().max(theirs.start()) > mine.end().min(theirs.end()) {
                 return Some(format!(
                     "{name} runs a version of corelog that this node does not understand: start the \
@@ -379,9 +380,12 @@ impl Formation {
     /// # Errors
     /// Two want the same node id.
     fn cluster(&self) -> Result<ClusterView, String> {
-        let answered = |name: &String| match *name == self.me.name {
-            true => Some(&self.me),
-            false => self.heard.get(name)?.as_ref().ok(),
+        let answered = |name: &String| {
+            if *name == self.me.name {
+                Some(&self.me)
+            } else {
+                self.heard.get(name)?.as_ref().ok()
+            }
         };
         let nodes: Vec<&Introduction> = self.me.join.iter().filter_map(answered).collect();
         let mut taken = BTreeMap::new();

@@ -80,7 +80,8 @@ pub(crate) async fn form(
         hear_contacts(rt, &mut knocks, &mut listening, &mut formation);
         for name in formation.names() {
             if asked.insert(name.clone()) {
-                let (heard, called) = (heard.clone(), called.clone());
+                let heard = heard.clone();
+                let called = called.clone();
                 tasks.push(ask_again(rt, name, credentials.clone(), heard, called));
             }
         }

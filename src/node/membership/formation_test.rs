@@ -127,9 +127,10 @@ impl Run {
     }
 
     fn deliver(&mut self, at: usize, again: bool) {
-        let (from, to, answer) = match again {
-            true => self.under_way[at].clone(),
-            false => self.under_way.swap_remove(at),
+        let (from, to, answer) = if again {
+            self.under_way[at].clone()
+        } else {
+            self.under_way.swap_remove(at)
         };
         if let Some(running) = &mut self.nodes[from].running {
             running.hear(self.join[to], Ok(answer));
@@ -137,7 +138,8 @@ impl Run {
     }
 
     fn event(&mut self, emptied: bool) {
-        let (one, other) = (self.some(), self.some());
+        let one = self.some();
+        let other = self.some();
         match self.random.below(if emptied { 101 } else { 100 }) {
             0..40 if one != other => self.ask(one, other),
             40..75 if !self.under_way.is_empty() => {
@@ -259,7 +261,8 @@ fn waits(answers: &[Introduction], says: &[&str]) {
 
 #[test]
 fn nobody_founds_before_all_are_there_and_agree() {
-    let (b, c) = (about("b:1", JOIN, 2), about("c:1", JOIN, 3));
+    let b = about("b:1", JOIN, 2);
+    let c = about("c:1", JOIN, 3);
     waits(&[], &["waits for b:1 (not asked yet) and c:1"]);
     waits(std::slice::from_ref(&b), &["waits for c:1 (not asked yet)"]);
     let Decision::Agree(founded) = decide(&[b.clone(), c.clone()]) else {
@@ -284,7 +287,8 @@ fn nobody_founds_before_all_are_there_and_agree() {
 
 #[test]
 fn what_does_not_fit_is_told() {
-    let (b, c) = (about("b:1", JOIN, 2), about("c:1", JOIN, 3));
+    let b = about("b:1", JOIN, 2);
+    let c = about("c:1", JOIN, 3);
     let with = |change: fn(&mut Introduction)| {
         let mut c = c.clone();
         change(&mut c);

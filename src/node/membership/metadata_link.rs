@@ -96,7 +96,8 @@ pub(crate) fn open() -> (CoreEnd, MetadataLink) {
 
 /// Runs on core 0 from when it has the metadata until it ends.
 pub(crate) fn run_on_core(broker: &Broker, core_end: &CoreEnd) {
-    let (look, told) = (broker.clone(), core_end.clone());
+    let look = broker.clone();
+    let told = core_end.clone();
     broker.runtime().spawn(async move {
         loop {
             let member_list = look.image(MemberList::of);
@@ -108,7 +109,8 @@ pub(crate) fn run_on_core(broker: &Broker, core_end: &CoreEnd) {
             look.runtime().sleep(LOOK_EVERY).await;
         }
     });
-    let (asked, core_end) = (broker.clone(), core_end.clone());
+    let asked = broker.clone();
+    let core_end = core_end.clone();
     broker.runtime().spawn(async move {
         while let Ok(JoinRequest { admission, answer }) = core_end.join_requests.recv_async().await
         {

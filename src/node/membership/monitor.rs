@@ -78,7 +78,8 @@ pub(crate) async fn monitor(
     let removed = Arc::new(Notify::new());
     // The monitor may wait for the disk, and a node is often removed because its disk hangs. So a removal doesn't wait
     // for the monitor's turn.
-    let (mut list, me) = (link.member_list.clone(), member.clone());
+    let mut list = link.member_list.clone();
+    let me = member.clone();
     let delisted =
         list.wait_for(|list| is_removed(identity, &me, &list.members, list.next_replica));
     let monitor = Monitor {
@@ -147,7 +148,8 @@ impl Monitor<'_> {
         link: &MetadataLink,
         split_brain: &SplitBrain,
     ) -> End {
-        let (mut member_list, mut next_look) = (link.member_list.clone(), self.rt.now());
+        let mut member_list = link.member_list.clone();
+        let mut next_look = self.rt.now();
         self.tell();
         self.poll_all();
         loop {
@@ -245,14 +247,16 @@ impl Monitor<'_> {
                         return None;
                     }
                     self.tell();
-                    let (node, name) = (heard.node.0, heard.says.name);
+                    let node = heard.node.0;
+                    let name = heard.says.name;
                     tracing::info!(node, name, "a member comes back without its data");
                 }
                 None
             }
             Event::Older(incarnation) => {
                 if self.older.insert(heard.node, incarnation) != Some(incarnation) {
-                    let (level, name) = (self.member.level, heard.says.name);
+                    let level = self.member.level;
+                    let name = heard.says.name;
                     tracing::warn!(
                         "the cluster has reached feature level {level}, and {name} comes back without its data and with an \
                          older version of corelog, which doesn't know it: start a newer one there"
@@ -276,7 +280,8 @@ impl Monitor<'_> {
             }
             Event::WentOn(cluster) => {
                 if self.seceded_to.insert(heard.node) {
-                    let (node, name) = (heard.node.0, heard.says.name);
+                    let node = heard.node.0;
+                    let name = heard.says.name;
                     tracing::warn!(
                         node,
                         name,

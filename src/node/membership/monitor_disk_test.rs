@@ -108,7 +108,8 @@ impl Node {
     /// Takes a step whose write hangs and then fails. Meanwhile the thread is free, and the answers stay.
     async fn hangs_in<O>(&self, step: impl Future<Output = Option<O>>) {
         let path = self.dir.path().join("member.json.tmp");
-        let (hung, before) = (Hung::at(path.clone()), self.answers());
+        let hung = Hung::at(path.clone());
+        let before = self.answers();
         let mut step = pin!(step);
         assert!(
             poll_once(&mut step).await.is_none(),
@@ -188,15 +189,16 @@ async fn check_removal(is_in_own_metadata: bool) {
     }
     assert!(!removal::is_noted(&node.rt, node.dir.path(), identity).await);
     let without = member_list(&[1, 3], 4);
-    match is_in_own_metadata {
-        true => drop(list.send_replace(without)),
-        false => answer.send_modify(|about| {
+    if is_in_own_metadata {
+        drop(list.send_replace(without))
+    } else {
+        answer.send_modify(|about| {
             about.founded = Some(ClusterView {
                 cluster: CLUSTER,
                 members: without.members,
                 next_replica: 4,
             });
-        }),
+        })
     }
     let end = running.await;
     hung.release();

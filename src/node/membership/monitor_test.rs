@@ -109,7 +109,8 @@ impl Run {
 
     /// Two members are connected whenever both let the other one in.
     fn is_connected(&self, one: usize, other: usize) -> bool {
-        let (a, b) = (&self.nodes[one], &self.nodes[other]);
+        let a = &self.nodes[one];
+        let b = &self.nodes[other];
         matches!((&a.state, &b.state), (State::Serves, State::Serves))
             && a.knows(other) == b.disk.member.incarnation
             && b.knows(one) == a.disk.member.incarnation
@@ -172,9 +173,10 @@ impl Run {
         let node = &mut self.nodes[at];
         if matches!(node.state, State::Down | State::Refused) {
             let me = about(at, node.disk.member.incarnation, count);
-            node.state = match node.disk.is_member {
-                true => State::Serves,
-                false => State::Looks(Box::new(Formation::new(me, None))),
+            node.state = if node.disk.is_member {
+                State::Serves
+            } else {
+                State::Looks(Box::new(Formation::new(me, None)))
             };
         }
     }
@@ -217,7 +219,8 @@ impl Run {
     }
 
     fn event(&mut self) {
-        let (one, other) = (self.some(), self.some());
+        let one = self.some();
+        let other = self.some();
         // Whoever loses two directories at a time may have lost what was agreed on.
         let others_are_whole = (0..self.nodes.len()).all(|at| at == one || self.is_whole(at));
         match self.random.below(100) {

@@ -108,13 +108,16 @@ async fn query(
         Err(error) if is_local(&error) => return Err(Unanswered::NotAsked(error.to_string())),
         found => in_order(found).map_err(Unanswered::Unreachable)?,
     };
-    let (mut queries, (done, answers)) = (Vec::new(), flume::bounded(addresses.len()));
+    let mut queries = Vec::new();
+    let (done, answers) = flume::bounded(addresses.len());
     for (place, address) in for_others(addresses).into_iter().enumerate() {
         let mut nonce = [0; 16];
         rt.secret_random(&mut nonce);
         let question = Question::new(nonce, credentials.secret.clone());
-        let (credentials, done) = (credentials.clone(), done.clone());
-        let (address, me) = (SocketAddr::new(address, parsed.port), me.map(str::to_owned));
+        let credentials = credentials.clone();
+        let done = done.clone();
+        let address = SocketAddr::new(address, parsed.port);
+        let me = me.map(str::to_owned);
         queries.push(Task::spawn(rt, async move |rt| {
             let outcome = query_at(rt, address, &credentials, &question, me.as_deref()).await;
             drop(done.send((place, outcome)));

@@ -83,7 +83,8 @@ impl Reclaim {
     ) -> Result<Self, String> {
         let path = dir.join(NAME);
         let again = |why| {
-            let (path, dir) = (dir.join(NAME), dir.display());
+            let path = dir.join(NAME);
+            let dir = dir.display();
             format!(
                 "{} {why}: run `corelog log reclaim {dir}` again",
                 path.display()
@@ -161,7 +162,8 @@ mod tests {
     async fn a_start_goes_on_where_the_last_one_was_killed() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let (dir, mut member) = (dir.path(), member());
+        let dir = dir.path();
+        let mut member = member();
         store(rt, dir, IDENTITY, &member).await.unwrap();
         assert_eq!(
             Reclaim::of(rt, dir, IDENTITY, &member).await,

@@ -135,7 +135,8 @@ mod tests {
     #[tokio::test(flavor = "local")]
     async fn a_member_keeps_its_name_while_that_can_be_right() {
         let listen = |at| [("peers.listen", at)];
-        let (here, named) = ("127.0.0.1:9292", "localhost:9292");
+        let here = "127.0.0.1:9292";
+        let named = "localhost:9292";
         check(here, &[], Ok(here)).await;
         check(here, &listen("0.0.0.0:9292"), Ok(here)).await;
         check(here, &[("join", "127.0.0.1:9392")], Ok(here)).await;

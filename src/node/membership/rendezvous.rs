@@ -58,14 +58,16 @@ impl Rendezvous<'_> {
         let join = self.settings.join.iter().map(ToString::to_string);
         let mut names: Vec<String> = voters.map(|voter| voter.name).chain(join).collect();
         let (told, mut answers) = mpsc::channel(ASKERS_MAX);
-        let (mut heard, mut tasks) = (BTreeMap::new(), Vec::new());
+        let mut heard = BTreeMap::new();
+        let mut tasks = Vec::new();
         loop {
             for name in std::mem::take(&mut names) {
                 if !heard.contains_key(&name) && heard.len() < NAMES_MAX {
                     heard.insert(name.clone(), Err(NOT_ASKED.to_owned()));
-                    let (credentials, cluster) =
-                        (self.settings.credentials(), self.identity.cluster);
-                    let (me, told) = ((cluster, me.clone()), told.clone());
+                    let credentials = self.settings.credentials();
+                    let cluster = self.identity.cluster;
+                    let me = (cluster, me.clone());
+                    let told = told.clone();
                     tasks.push(Task::spawn(rt, async |rt| {
                         seek(rt, name, credentials, me, told).await
                     }));
@@ -143,12 +145,15 @@ async fn seek(
     (cluster, me): (ClusterId, MemberInfo),
     told: mpsc::Sender<Heard>,
 ) {
-    let (mut called, mut refuses, mut every) = (rt.now(), None, None);
+    let mut called = rt.now();
+    let mut refuses = None;
+    let mut every = None;
     loop {
         let is_due = every.is_some_and(|every| rt.now().since(called) >= every);
-        let mut answer = match is_due {
-            true => call(rt, &name, &credentials, &me.name).await,
-            false => ask(rt, &name, &credentials).await,
+        let mut answer = if is_due {
+            call(rt, &name, &credentials, &me.name).await
+        } else {
+            ask(rt, &name, &credentials).await
         };
         every = None;
         if let Ok(says) = &mut answer

@@ -58,9 +58,10 @@ pub(crate) fn cluster(heard: &Answers) -> Option<Result<(&str, ClusterView), Str
 /// members, and the later one counts as a whole. A node that took the earlier replica's id would ignore its leader.
 fn merge(one: ClusterView, other: ClusterView) -> ClusterView {
     let newest = |view: &ClusterView| view.members.iter().map(|member| member.replica).max();
-    let (mut latest, earlier) = match newest(&other) > newest(&one) {
-        true => (other, one),
-        false => (one, other),
+    let (mut latest, earlier) = if newest(&other) > newest(&one) {
+        (other, one)
+    } else {
+        (one, other)
     };
     for told in earlier.members {
         let mut members = latest.members.iter_mut();
@@ -146,12 +147,13 @@ impl<'a> Others<'a> {
             return None;
         }
         let names: Vec<&str> = self.lost.iter().map(|(name, _)| *name).collect();
-        let who = match names.is_empty() {
-            true => "this node has lost its data directory, and with it".to_owned(),
-            false => format!(
+        let who = if names.is_empty() {
+            "this node has lost its data directory, and with it".to_owned()
+        } else {
+            format!(
                 "{} and this node have lost their data directories, and with them",
                 names.join(" and ")
-            ),
+            )
         };
         Some(format!(
             "{who} the controller quorum of cluster {}: start one of them from its old \
@@ -171,7 +173,8 @@ pub(crate) fn rejoin(
 ) -> Decision {
     let cluster = ClusterId(founded.cluster);
     if me.node_id.is_some_and(|id| id != mine.node) {
-        let (name, node) = (&me.name, mine.node);
+        let name = &me.name;
+        let node = mine.node;
         return Decision::Refuse(format!(
             "cluster {cluster} knows {name} as node {node}: leave out --node-id"
         ));
@@ -219,12 +222,13 @@ pub(crate) fn rejoin(
     let knows_me = |theirs: &ClusterView| theirs.node_of(me.incarnation).is_some();
     let unaware = others.members.iter().filter(|(_, _, f)| !knows_me(f));
     let unaware: Vec<&str> = unaware.map(|(name, ..)| *name).collect();
-    match unaware.is_empty() {
-        true => Decision::Enter(founded.clone()),
-        false => Decision::Wait(format!(
+    if unaware.is_empty() {
+        Decision::Enter(founded.clone())
+    } else {
+        Decision::Wait(format!(
             "waits for {} to let this node come back without its data",
             unaware.join(" and ")
-        )),
+        ))
     }
 }
 

@@ -61,7 +61,8 @@ fn waits(a: Introduction, b: Result<Introduction, &str>, says: &str) {
 
 #[test]
 fn a_node_comes_back_once_all_others_know() {
-    let (a, b) = (member("a:1", 11, LOST), member("b:1", 22, LOST));
+    let a = member("a:1", 11, LOST);
+    let b = member("b:1", 22, LOST);
     let lost = Decision::Rejoin {
         cluster: [5; 16],
         lost: LOST,
@@ -72,7 +73,8 @@ fn a_node_comes_back_once_all_others_know() {
         agreed: Some([5; 16]),
         ..about("c:1", now)
     };
-    let (a_knows, b_knows) = (member("a:1", 11, now), member("b:1", 22, now));
+    let a_knows = member("a:1", 11, now);
+    let b_knows = member("b:1", 22, now);
     for (a, b, missing) in [
         (&a, &b, "waits for a:1 and b:1 to let"),
         (&a, &b_knows, "waits for a:1 to let"),
@@ -93,7 +95,8 @@ fn a_node_comes_back_once_all_others_know() {
 
 #[test]
 fn it_waits_and_says_for_what() {
-    let (a, b) = (member("a:1", 11, LOST), member("b:1", 22, LOST));
+    let a = member("a:1", 11, LOST);
+    let b = member("b:1", 22, LOST);
     waits(
         a.clone(),
         Err("not started"),
@@ -151,7 +154,8 @@ fn only_those_that_decide_are_a_majority_and_only_those_that_take_part_must_know
 
 #[test]
 fn what_cannot_come_true_is_refused() {
-    let (a, b) = (member("a:1", 11, LOST), member("b:1", 22, LOST));
+    let a = member("a:1", 11, LOST);
+    let b = member("b:1", 22, LOST);
     let earlier = Introduction {
         hears: None,
         ..b.clone()
@@ -183,7 +187,8 @@ fn nothing_is_taken_over_from_the_earlier_owner_of_a_node_id() {
     };
     // The incarnations of different members are random, so either may look like the later one.
     for (earlier, later) in [(LOST, successor(LOST, 1)), (successor(LOST, 1), LOST)] {
-        let (stale, current) = (says(3, earlier), says(9, later));
+        let stale = says(3, earlier);
+        let current = says(9, later);
         for (a, b) in [(&stale, &current), (&current, &stale)] {
             let heard =
                 [("a:1", a), ("b:1", b)].map(|(name, says)| (name.into(), Ok(says.clone())));

@@ -155,7 +155,8 @@ mod tests {
 
     #[track_caller]
     fn check(says: &Introduction, expected: &[Row<'_>]) {
-        let (known, now) = (cluster(&KNOWN, 5), Monotonic(0));
+        let known = cluster(&KNOWN, 5);
+        let now = Monotonic(0);
         let mut sightings = Sightings::default();
         assert_eq!(
             sightings.note(&known, says, now).is_some(),
@@ -190,7 +191,8 @@ mod tests {
 
     #[test]
     fn a_member_that_moves_back_or_is_removed_is_not_kept() {
-        let (known, now) = (cluster(&KNOWN, 5), Monotonic(0));
+        let known = cluster(&KNOWN, 5);
+        let now = Monotonic(0);
         let mut sightings = Sightings::default();
         for row in [(2, "c:2", 3), KNOWN[1], (3, "c:1", 6)] {
             let _ = sightings.note(&known, &says(row), now);

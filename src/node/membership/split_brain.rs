@@ -97,16 +97,20 @@ impl SplitBrain {
         let Some(known) = theirs.members.iter().find(|known| known.name == name) else {
             return;
         };
-        let (id, mut rivals) = (ClusterId(theirs.cluster).to_string(), self.rivals());
+        let id = ClusterId(theirs.cluster).to_string();
+        let mut rivals = self.rivals();
         if rivals.dismissed.contains(&id) || rivals.fencing.contains_key(&id) {
             return;
         }
-        let (caller, node, dismiss) = (&says.name, known.node, self.command(&id));
+        let caller = &says.name;
+        let node = known.node;
+        let dismiss = self.command(&id);
         let knows = format!("{caller} knows {name} as node {node} of cluster {id}");
         let is_backup = is_recovered(ClusterId(theirs.cluster)) && known.incarnation == incarnation;
-        let cause = match is_backup {
-            true => "This data directory is a backup from before `corelog log recover`",
-            false => "One of the two was formed on empty data directories",
+        let cause = if is_backup {
+            "This data directory is a backup from before `corelog log recover`"
+        } else {
+            "One of the two was formed on empty data directories"
         };
         if !is_recovered(ours)
             && (is_backup || lists_all(theirs, own_cluster))
@@ -153,7 +157,8 @@ impl SplitBrain {
 
     /// Writes rivals down for later starts, and looks for dismissals. A write that has failed is repeated.
     pub(crate) async fn keep(&self, rt: &Runtime) -> Infallible {
-        let (path, mut noted) = (self.dir.join(NAME), self.noted.clone());
+        let path = self.dir.join(NAME);
+        let mut noted = self.noted.clone();
         let mut has_warned = false;
         loop {
             let dismissed = read_dismissed(rt, &self.dir).await;

@@ -234,7 +234,8 @@ impl corelog_broker::Peers for Transport {
         }
         let before = self.nodes.with(|nodes| nodes.insert(node.id, node.clone()));
         if before.as_ref() != Some(node) {
-            let (transport, node) = (self.clone(), node.clone());
+            let transport = self.clone();
+            let node = node.clone();
             self.rt.spawn(async move { transport.find(&node).await });
         }
     }
@@ -328,7 +329,9 @@ mod tests {
         let (found, end) = flume::bounded::<()>(1);
         let transport_plan = transport_plan.clone();
         let main = move |rt: Runtime| {
-            let (transport_plan, end, know) = (transport_plan.clone(), end.clone(), know.clone());
+            let transport_plan = transport_plan.clone();
+            let end = end.clone();
+            let know = know.clone();
             async move {
                 let transport =
                     Transport::open(&rt, &transport_plan, ClusterId([7; 16]), &node(1, 1)).await;
@@ -366,9 +369,12 @@ mod tests {
         let port = there.local_addr().unwrap().port();
         // The first answer is the address that it had before.
         let moved = AtomicBool::new(false);
-        let find = move || match moved.swap(true, Ordering::Relaxed) {
-            false => vec![IpAddr::from([127, 0, 0, 1])],
-            true => vec![IpAddr::from([127, 0, 0, 2])],
+        let find = move || {
+            if moved.swap(true, Ordering::Relaxed) {
+                vec![IpAddr::from([127, 0, 0, 2])]
+            } else {
+                vec![IpAddr::from([127, 0, 0, 1])]
+            }
         };
         let transport_plan = transport_plan(Resolver::answering(Duration::ZERO, find));
         check(&transport_plan, there, move |transport| async move {

@@ -126,14 +126,17 @@ fn on_core<T: Send + 'static>(
     dir: &Path,
     work: impl AsyncFnOnce(&Runtime, &Path) -> Result<T, String> + Clone + Send + Sync + 'static,
 ) -> Result<T, String> {
-    let (dir, (sender, receiver)) = (dir.to_owned(), mpsc::channel());
+    let dir = dir.to_owned();
+    let (sender, receiver) = mpsc::channel();
     let plan = CorePlan {
         core: CoreId(0),
         cpu: None,
     };
     let runtime = choose_runtime(None).map_err(|missing| missing.to_string())?;
     let cores = corelog_rt::start(runtime.kind(), vec![plan], Options::default(), move |rt| {
-        let (work, dir, sender) = (work.clone(), dir.clone(), sender.clone());
+        let work = work.clone();
+        let dir = dir.clone();
+        let sender = sender.clone();
         async move {
             // The receiver waits for it.
             let _ = sender.send(work(&rt, &dir).await);

@@ -63,9 +63,10 @@ async fn list_or_recover(
     let me = me.clone();
     let others = member.all().filter(|peer| peer.replica != me.replica);
     let mut others: Vec<Peer> = others.cloned().collect();
-    let looked = match others.is_empty() {
-        true => Some(look_beyond_the_list(rt, dir, (identity.node, &member), &mut others).await?),
-        false => None,
+    let looked = if others.is_empty() {
+        Some(look_beyond_the_list(rt, dir, (identity.node, &member), &mut others).await?)
+    } else {
+        None
     };
     let is_copy = lost.is_some() && is_running(rt, &me, credentials).await;
     if let Some(lost) = lost.filter(|_| !is_copy && !others.is_empty()) {
@@ -83,13 +84,14 @@ async fn list_or_recover(
         let cluster = *member.recovers.get_or_insert_with(|| recovered_cluster(rt));
         member.save(rt, dir).await?;
         go_on_alone(rt, dir, found, (cluster, me.replica), placement).await?;
-        let me = match is_copy {
-            true => Peer {
+        let me = if is_copy {
+            Peer {
                 name: String::new(),
                 address: None,
                 ..me
-            },
-            false => me,
+            }
+        } else {
+            me
         };
         let member = Member {
             name: member.name.filter(|_| !is_copy),
@@ -147,9 +149,10 @@ async fn look_beyond_the_list(
         incarnation: one.incarnation,
         address: None,
     }));
-    match others.is_empty() && !found.is_forked && member.recovers.is_none() {
-        true => Err(alone),
-        false => Ok((found, placement)),
+    if others.is_empty() && !found.is_forked && member.recovers.is_none() {
+        Err(alone)
+    } else {
+        Ok((found, placement))
     }
 }
 
@@ -254,7 +257,9 @@ async fn has_space(
     if space.free_bytes >= needed {
         return Ok(());
     }
-    let (dir, free, needed) = (dir.display(), space.free_bytes >> 20, needed >> 20);
+    let dir = dir.display();
+    let free = space.free_bytes >> 20;
+    let needed = needed >> 20;
     Err(format!(
         "{dir} has {free} MiB free, and {needed} MiB are needed"
     ))

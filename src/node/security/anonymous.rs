@@ -45,7 +45,8 @@ impl AnonymousAcls {
 
     /// Runs on core 0 from when it has the metadata until it ends.
     pub(crate) fn run_on_core(&self, broker: &Broker) {
-        let (this, core) = (self.clone(), broker.clone());
+        let this = self.clone();
+        let core = broker.clone();
         broker.runtime().spawn(async move {
             while let Ok(attempt) = this.receiver.recv_async().await {
                 let created =

@@ -90,11 +90,13 @@ impl Attendant {
             cluster: OnceLock::new(),
         });
         tokio::spawn(Keeper::renew(Arc::clone(&attendant.keeper)));
-        let (this, housekeeping) = (Arc::clone(&attendant), Handle::current());
+        let this = Arc::clone(&attendant);
+        let housekeeping = Handle::current();
         let turns = [(); 2].map(|()| Arc::new(Semaphore::new(REQUESTS_MAX)));
         attendant.tls.attend(move |from, request| {
             let turns = Arc::clone(&turns[usize::from(from.holder == Holder::Operator)]);
-            let (this, housekeeping) = (Arc::clone(&this), housekeeping.clone());
+            let this = Arc::clone(&this);
+            let housekeeping = housekeeping.clone();
             Box::pin(async move {
                 let turn = turns.acquire_owned().await;
                 // A task of its own finishes its writes also if the connection ends.
@@ -212,10 +214,8 @@ impl Attendant {
             None if self.tls.is_forming() => Grant::Key,
             None => Grant::Later("it is no member yet"),
         };
-        let (id, used) = (
-            token.id(),
-            TokenRecord::of(token).used_by(hash(machine, address)),
-        );
+        let id = token.id();
+        let used = TokenRecord::of(token).used_by(hash(machine, address));
         match grant {
             Grant::Later(why) => return Ok(Reply::Later(why.into())),
             Grant::Key => self.ledger.note(&id, used).await?,
@@ -257,7 +257,8 @@ impl Attendant {
         let change = match request {
             Manage::Rotate(step) => return Ok(self.rotate(&step, address).await),
             Manage::ListTokens => {
-                let (mut all, has) = (self.ledger.list().await?, Authorities::of(&self.keys()));
+                let mut all = self.ledger.list().await?;
+                let has = Authorities::of(&self.keys());
                 // After an interrupted `reissue`, another node may sign with either authority.
                 let trusted = [Some(has.signer), has.previous, has.next];
                 let is_trusted =
@@ -336,7 +337,8 @@ impl Attendant {
     }
 
     fn status(&self) -> Status {
-        let (tls, in_use) = (&self.tls, self.in_use.borrow().clone());
+        let tls = &self.tls;
+        let in_use = self.in_use.borrow().clone();
         // The stage first: from `Dial` on, the count that is read after it can only fall.
         let mut status = Status {
             stage: tls.stage(),
@@ -402,17 +404,17 @@ mod tests {
 
     #[tokio::test]
     async fn without_a_certificate_only_a_good_token_gets_anything() {
-        let (temp, mut settings) = (tempfile::tempdir().unwrap(), Settings::default());
+        let temp = tempfile::tempdir().unwrap();
+        let mut settings = Settings::default();
         settings.set("audit.file", "off").unwrap();
-        let (dir, keys) = (
-            Directory::at(temp.path()),
-            KeyRing::from(Authority::generate(now()).unwrap()),
-        );
+        let dir = Directory::at(temp.path());
+        let keys = KeyRing::from(Authority::generate(now()).unwrap());
         let order = order(&settings, Holder::Blank, None);
         let keeper = Keeper::open(dir.clone(), keys.clone(), order, Stage::Off, None).unwrap();
         let attendant =
             Attendant::start(keeper, Ledger::open(dir).unwrap(), Auditor::new(settings));
-        let (tls, address) = (attendant.tls(), ([127, 0, 0, 1], 1).into());
+        let tls = attendant.tls();
+        let address = ([127, 0, 0, 1], 1).into();
         let ask = |holder, request| attendant.reply(Requester { address, holder }, request);
         let join = |expires_in_ms| {
             let token = keys

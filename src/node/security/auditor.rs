@@ -46,7 +46,8 @@ impl Auditor {
 
     /// `token` is None unless the authority has signed it.
     pub(super) async fn refusal(&self, address: SocketAddr, token: Option<Principal>, why: String) {
-        let (time, logged) = (now(), &self.refusal_logged_ms[usize::from(token.is_some())]);
+        let time = now();
+        let logged = &self.refusal_logged_ms[usize::from(token.is_some())];
         if (time.0 - logged.load(Ordering::Relaxed)).abs() < REFUSAL_EVERY_MS {
             return;
         }

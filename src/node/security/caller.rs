@@ -28,7 +28,8 @@ pub(super) struct NoReply {
 
 impl NoReply {
     fn new(why: impl ToString) -> Self {
-        let (handshake, why) = (None, why.to_string());
+        let handshake = None;
+        let why = why.to_string();
         Self { handshake, why }
     }
 }

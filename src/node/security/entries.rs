@@ -44,7 +44,8 @@ impl Entries {
 
     /// Runs on core 0 from when it has the metadata until it ends.
     pub(super) fn run_on_core(&self, broker: &Broker) {
-        let (jobs, core) = (self.1.clone(), broker.clone());
+        let jobs = self.1.clone();
+        let core = broker.clone();
         broker.runtime().spawn(async move {
             while let Ok((job, answer)) = jobs.recv_async().await {
                 if !answer.is_closed() {

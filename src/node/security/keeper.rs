@@ -138,7 +138,8 @@ impl Keeper {
     }
 
     fn publish(&self) {
-        let (keys, expires) = (self.keys.clone(), self.stored.certificate().not_after);
+        let keys = self.keys.clone();
+        let expires = self.stored.certificate().not_after;
         show_expiry("node", expires);
         CERTIFICATE_LIFETIME.set("node", self.order.lifetime.as_secs_f64());
         show_expiry("authority", keys.signer().anchor().not_after());
@@ -150,7 +151,8 @@ impl Keeper {
     /// # Errors
     /// The step is out of turn, or what could not be written. It may be repeated.
     pub(super) async fn rotate(&mut self, step: &Step) -> Result<(), String> {
-        let (dir, keys) = (self.dir.clone(), step.apply(&self.keys)?);
+        let dir = self.dir.clone();
+        let keys = step.apply(&self.keys)?;
         self.keys = on_disk(move || dir.store_authority(&keys).map(|()| keys)).await?;
         self.tls.trusted().replace(self.keys.anchors());
         if self.keys.signer().anchor().holder(self.stored.chain()) != self.order.holder {
@@ -166,9 +168,10 @@ impl Keeper {
     /// What could not be written.
     pub(super) async fn reorder(&mut self, order: Order) -> Result<(), String> {
         self.order = order;
-        match self.order.is_met_by(&self.stored, now()) {
-            true => Ok(()),
-            false => self.issue().await,
+        if self.order.is_met_by(&self.stored, now()) {
+            Ok(())
+        } else {
+            self.issue().await
         }
     }
 

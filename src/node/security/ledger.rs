@@ -231,7 +231,8 @@ impl Ledger {
         if known.records == before && !known.is_unsaved {
             return;
         }
-        let (dir, text) = (self.dir.clone(), json(&known.records));
+        let dir = self.dir.clone();
+        let text = json(&known.records);
         let stored = on_disk(move || dir.store_tokens(&text)).await;
         if let (Err(why), false) = (&stored, known.is_unsaved) {
             tracing::warn!(
@@ -252,10 +253,8 @@ fn records_in(values: &Values) -> Records {
 
 /// It fails unless the entry is still as in `values`.
 fn change(values: &Values, id: &str, record: Option<&TokenRecord>) -> Job {
-    let (key, value) = (
-        format!("{PREFIX}{id}"),
-        record.map(|record| json(record).into_bytes()),
-    );
+    let key = format!("{PREFIX}{id}");
+    let value = record.map(|record| json(record).into_bytes());
     Job::Change(PolicyRequest::set_entry(
         &key,
         values.get(&key).cloned(),

@@ -109,7 +109,8 @@ impl Operator {
         if status.feature_level > *LEVELS.start() {
             check_level(status.feature_level, LEVEL_OF_JOIN_TOKENS)?;
         }
-        let (request, since) = (Request::Manage(request), Instant::now());
+        let request = Request::Manage(request);
+        let since = Instant::now();
         loop {
             match send(name, &self.connector, &request).await {
                 Ok(Reply::Refused(why)) => return Err(failed(why)),
@@ -146,10 +147,8 @@ impl Operator {
     }
 
     async fn allow_anonymous(&self) -> Result<(), String> {
-        let (request, since) = (
-            Request::AllowAnonymous { attempt: entropy() },
-            Instant::now(),
-        );
+        let request = Request::AllowAnonymous { attempt: entropy() };
+        let since = Instant::now();
         let why = loop {
             match send(&self.first, &self.connector, &request).await {
                 Ok(Reply::Done) => return Ok(()),
@@ -230,12 +229,13 @@ async fn status(name: &str, connector: &Connector, request: &Request) -> Result<
 }
 
 fn check_level(level: u16, needed: u16) -> Result<(), String> {
-    match level >= needed {
-        true => Ok(()),
-        false => Err(format!(
+    if level >= needed {
+        Ok(())
+    } else {
+        Err(format!(
             "this needs feature level {needed}, and the cluster has feature level {level}: run `corelog cluster upgrade \
              finalize` first"
-        )),
+        ))
     }
 }
 

@@ -18,13 +18,16 @@ const TOOL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// # Errors
 /// The directory has an authority already, or what could not be written.
 pub fn init(dir: &Directory) -> Result<(), String> {
-    let is_new = || match dir.has_authority() {
-        true => Err(format!(
-            "{} has an authority already, and nothing was changed. `corelog security status` shows it. For another \
+    let is_new = || {
+        if dir.has_authority() {
+            Err(format!(
+                "{} has an authority already, and nothing was changed. `corelog security status` shows it. For another \
              cluster, name an empty --dir DIR",
-            dir.path().display()
-        )),
-        false => Ok(()),
+                dir.path().display()
+            ))
+        } else {
+            Ok(())
+        }
     };
     // Before the lock, which a running node holds; and after it, because another `init` may have been faster.
     is_new()?;

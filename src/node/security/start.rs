@@ -98,7 +98,8 @@ pub(crate) async fn start(
         settings.start_security(None);
         return Ok(None);
     };
-    let (stage, source) = (settings.stage_at_start(), source(settings, &dir)?);
+    let stage = settings.stage_at_start();
+    let source = source(settings, &dir)?;
     // Only the end of the process gives the lock back, because a write may still hang on another thread.
     std::mem::forget(dir.lock()?);
     let (member, holder) = match past {
@@ -151,7 +152,8 @@ async fn attend(
     order: Order,
     earlier: Option<MutualTls>,
 ) -> Result<Arc<Attendant>, String> {
-    let (dir, stage) = (dir.clone(), settings.stage_at_start());
+    let dir = dir.clone();
+    let stage = settings.stage_at_start();
     let open = move || {
         (
             Keeper::open(dir.clone(), keys, order, stage, earlier),

@@ -32,11 +32,13 @@ pub(crate) fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &
     let ends = Ends::<u32>::new(CORES, 1);
     let complete = Tally::new();
     harness.run(CORES, move |rt| {
-        let (ends, complete) = (ends.clone(), complete.clone());
+        let ends = ends.clone();
+        let complete = complete.clone();
         async move {
             let next = Rc::new(RefCell::new([0u32; CORES as usize]));
             let arrived = Notify::new();
-            let (next2, arrived2) = (next.clone(), arrived.clone());
+            let next2 = next.clone();
+            let arrived2 = arrived.clone();
             let mesh = ends.take(rt.core()).attach(&rt, move |from, parcel| {
                 let mut next = next2.borrow_mut();
                 let next = &mut next[usize::from(from.0)];
@@ -82,11 +84,14 @@ pub(crate) fn cores_wake_each_other<H: Harness>(harness: &H) {
     let ends = Ends::<u32>::new(2, 1);
     let complete = Tally::new();
     harness.run(2, move |rt| {
-        let (ends, complete) = (ends.clone(), complete.clone());
+        let ends = ends.clone();
+        let complete = complete.clone();
         async move {
             let other = CoreId(1 - rt.core().0);
-            let (last, arrived) = (Rc::new(RefCell::new(0)), Notify::new());
-            let (last2, arrived2) = (last.clone(), arrived.clone());
+            let last = Rc::new(RefCell::new(0));
+            let arrived = Notify::new();
+            let last2 = last.clone();
+            let arrived2 = arrived.clone();
             let mesh: Mesh<u32> = ends.take(rt.core()).attach(&rt, move |_, parcel| {
                 last2.replace(parcel.into_iter().max().unwrap_or(0));
                 arrived2.notify();
@@ -116,11 +121,14 @@ pub(crate) fn cores_wake_each_other<H: Harness>(harness: &H) {
 
 pub(crate) fn messages_to_a_core_that_is_gone_are_dropped<H: Harness>(harness: &H) {
     let ends = Ends::<Counted>::new(2, 1);
-    let (posted, dropped) = (Tally::new(), Tally::new());
-    let (posted2, dropped2) = (posted.clone(), dropped.clone());
+    let posted = Tally::new();
+    let dropped = Tally::new();
+    let posted2 = posted.clone();
+    let dropped2 = dropped.clone();
     harness.run(2, move |rt| {
         let end = ends.take(rt.core());
-        let (posted, dropped) = (posted2.clone(), dropped2.clone());
+        let posted = posted2.clone();
+        let dropped = dropped2.clone();
         async move {
             if rt.core().0 == 1 {
                 // Gone, with its end.

@@ -36,7 +36,8 @@ pub(crate) fn files_keep_what_is_written<H: Harness>(harness: &H) {
             let unit = file.alignment();
             assert!(unit >= 4096 && unit.is_power_of_two());
             assert_eq!(file.bytes().await.unwrap(), 0);
-            let (first, second) = (pattern(1, 3 << 20), pattern(2, 5 * unit as usize));
+            let first = pattern(1, 3 << 20);
+            let second = pattern(2, 5 * unit as usize);
             let (result, buf) = file.commit(filled(&first, unit), 0).await;
             result.unwrap();
             assert!(*buf == first[..], "the buffer comes back as it was");

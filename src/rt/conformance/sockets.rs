@@ -181,9 +181,12 @@ pub(crate) fn many_connections_at_once<H: Harness>(harness: &H) {
 pub(crate) fn cores_share_a_port<H: Harness>(harness: &H) {
     const CONNECTIONS: usize = 50;
     let port = Arc::new(Mutex::new(None));
-    let (listening, served) = (Tally::new(), Tally::new());
+    let listening = Tally::new();
+    let served = Tally::new();
     harness.run(2, move |rt| {
-        let (port, listening, served) = (port.clone(), listening.clone(), served.clone());
+        let port = port.clone();
+        let listening = listening.clone();
+        let served = served.clone();
         async move {
             // The first core takes any port, the second the same one.
             if rt.core().0 == 1 {

@@ -17,7 +17,8 @@ pub(crate) fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
         let started = Rc::new(Cell::new(0));
         let tasks: Vec<_> = (0..TASKS)
             .map(|_| {
-                let (rt2, started) = (rt.clone(), started.clone());
+                let rt2 = rt.clone();
+                let started = started.clone();
                 beside(&rt, async move {
                     started.set(started.get() + 1);
                     rt2.yield_now().await;
@@ -59,7 +60,8 @@ pub(crate) fn sleeps_end_in_order_and_never_early<H: Harness>(harness: &H) {
         let tasks: Vec<_> = [60u64, 0, 20, 40, 20]
             .into_iter()
             .map(|ms| {
-                let (rt2, ended) = (rt.clone(), ended.clone());
+                let rt2 = rt.clone();
+                let ended = ended.clone();
                 let limit = Duration::from_millis(ms);
                 let begin = rt.now();
                 let sleep = rt.sleep(limit);
@@ -105,7 +107,8 @@ pub(crate) fn a_busy_core_starves_neither_timers_nor_sockets_nor_files<H: Harnes
             let stop = Rc::new(Cell::new(false));
             let busy: Vec<_> = (0..100)
                 .map(|_| {
-                    let (rt2, stop) = (rt.clone(), stop.clone());
+                    let rt2 = rt.clone();
+                    let stop = stop.clone();
                     beside(&rt, async move {
                         while !stop.get() {
                             rt2.yield_now().await;
@@ -157,7 +160,8 @@ pub(crate) fn shutdown_drops_every_task<H: Harness>(harness: &H) {
                     sleep.await;
                     drop(guard);
                 });
-                let (guard, rt2) = (tally.guard(), rt.clone());
+                let guard = tally.guard();
+                let rt2 = rt.clone();
                 rt.spawn(async move {
                     let _guard = guard;
                     loop {
@@ -230,7 +234,8 @@ pub(crate) fn shutdown_ends_operations_in_flight<H: Harness>(harness: &H) {
     let tally = dropped.clone();
     let folder = harness.folder();
     harness.run(1, move |rt| {
-        let (tally, folder) = (tally.clone(), folder.clone());
+        let tally = tally.clone();
+        let folder = folder.clone();
         async move {
             rt.create_dir_all(&folder).await.unwrap();
             let path = folder.join("in-flight");

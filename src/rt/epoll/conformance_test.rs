@@ -148,7 +148,8 @@ fn a_socket_that_is_always_ready_lets_other_tasks_run() {
         let (mut peer, stream) = connection(&rt).await;
         peer.write_all(&[1; CALLS]).unwrap();
         let turns = Rc::new(Cell::new(0));
-        let (counted, other) = (Rc::clone(&turns), rt.clone());
+        let counted = Rc::clone(&turns);
+        let other = rt.clone();
         rt.spawn(async move {
             loop {
                 counted.set(counted.get() + 1);

@@ -60,7 +60,9 @@ pub(super) struct Direction {
 impl Poller {
     /// Also returns the bell: a signal to it ends a park. The poller hears it for as long as it is open.
     pub(super) fn new() -> io::Result<(Self, OwnedFd)> {
-        let (epoll, timer, bell) = (syscalls::epoll()?, syscalls::timer()?, sys::event()?);
+        let epoll = syscalls::epoll()?;
+        let timer = syscalls::timer()?;
+        let bell = sys::event()?;
         // Neither is ever read: each expiry and each signal is an edge of its own.
         syscalls::watch(&epoll, &timer, libc::EPOLLIN, TIMER)?;
         syscalls::watch(&epoll, &bell, libc::EPOLLIN, BELL)?;

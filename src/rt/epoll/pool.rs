@@ -171,7 +171,8 @@ mod tests {
         let (release, hold) = flume::bounded::<()>(0);
         let (started, starts) = flume::unbounded();
         let jobs = (0..THREADS_MAX).map(|_| {
-            let (hold, started) = (hold.clone(), started.clone());
+            let hold = hold.clone();
+            let started = started.clone();
             pool.run(Arc::clone(buffer), move |_| {
                 started.send(()).unwrap();
                 Ok(hold.recv().is_err())
@@ -184,7 +185,8 @@ mod tests {
 
     #[test]
     fn a_dropped_job_keeps_its_buffer_until_its_call_returns() {
-        let (pool, buffer) = (Pool::start("test").unwrap(), Arc::new(()));
+        let pool = Pool::start("test").unwrap();
+        let buffer = Arc::new(());
         let (release, jobs) = hang(&pool, &buffer);
         drop(jobs);
         assert_eq!(Arc::strong_count(&buffer), 1 + THREADS_MAX);
@@ -199,7 +201,8 @@ mod tests {
         let (release, _jobs) = hang(&pool, &Arc::new(()));
         let (ran, runs) = flume::unbounded();
         let job = |number: u8| pool.run(ran.clone(), move |ran| Ok(ran.send(number).is_ok()));
-        let (dropped, kept) = (job(1), job(2));
+        let dropped = job(1);
+        let kept = job(2);
         assert_eq!(pool.threads.borrow().len(), THREADS_MAX);
         drop((dropped, release));
         assert!(block_on(kept).0.unwrap());

@@ -52,7 +52,8 @@ impl Reactor for Epoll {
 
     fn open() -> io::Result<(Rc<Self>, OwnedFd)> {
         let (poller, bell) = Poller::new()?;
-        let (poller, disk) = (Rc::new(poller), Rc::new(Disk::start()?));
+        let poller = Rc::new(poller);
+        let disk = Rc::new(Disk::start()?);
         Ok((Rc::new(Self { poller, disk }), bell))
     }
 

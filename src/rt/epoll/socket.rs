@@ -107,7 +107,8 @@ impl Stream for EpollStream {
     }
 
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
-        let (connection, mut parts) = (Rc::clone(&self.0), Parts::new(parts));
+        let connection = Rc::clone(&self.0);
+        let mut parts = Parts::new(parts);
         async move { poll_fn(|cx| connection.poll_send(&mut parts, cx)).await }
     }
 

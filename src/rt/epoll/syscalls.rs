@@ -44,14 +44,16 @@ pub(super) fn watch(
         events: (interest | libc::EPOLLET).cast_unsigned(),
         u64: token,
     };
-    let (epoll, fd) = (epoll.as_raw_fd(), fd.as_raw_fd());
+    let epoll = epoll.as_raw_fd();
+    let fd = fd.as_raw_fd();
     // SAFETY: the pointer is to a live local.
     check(unsafe { libc::epoll_ctl(epoll, libc::EPOLL_CTL_ADD, fd, &raw mut event) }).map(drop)
 }
 
 /// Also discards the events of `fd` that nobody has fetched yet.
 pub(super) fn unwatch(epoll: &OwnedFd, fd: &impl AsRawFd) -> io::Result<()> {
-    let (epoll, fd) = (epoll.as_raw_fd(), fd.as_raw_fd());
+    let epoll = epoll.as_raw_fd();
+    let fd = fd.as_raw_fd();
     // SAFETY: a removal doesn't read the event.
     check(unsafe { libc::epoll_ctl(epoll, libc::EPOLL_CTL_DEL, fd, null_mut()) }).map(drop)
 }
@@ -106,7 +108,8 @@ pub(super) fn start_connecting(socket: &impl AsRawFd, address: SocketAddr) -> io
 /// Appends what has arrived, up to the spare capacity. `WouldBlock` if that is nothing.
 pub(super) fn receive_now(socket: &impl AsRawFd, buf: &mut BytesMut) -> io::Result<usize> {
     let spare = buf.spare_capacity_mut();
-    let (start, room) = (spare.as_mut_ptr().cast(), spare.len());
+    let start = spare.as_mut_ptr().cast();
+    let room = spare.len();
     // SAFETY: `start` has `room` spare bytes, and the kernel has written those that it counts.
     unsafe {
         let received = count(libc::recv(

@@ -72,11 +72,13 @@ fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
             ..Options::default()
         };
         let main = |rt: Runtime| async move {
-            let (mut least_idle, mut most_working) = (Duration::MAX, Duration::ZERO);
+            let mut least_idle = Duration::MAX;
+            let mut most_working = Duration::ZERO;
             for _ in 0..500 {
                 let before = rt.busy();
                 rt.sleep(SPAN).await;
-                let (between, until) = (rt.busy(), rt.now() + SPAN);
+                let between = rt.busy();
+                let until = rt.now() + SPAN;
                 while rt.now() < until {}
                 least_idle = least_idle.min(between - before);
                 most_working = most_working.max(rt.busy() - between);

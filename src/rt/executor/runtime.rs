@@ -136,7 +136,8 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (from, to) = (from.to_path_buf(), to.to_path_buf());
+        let from = from.to_path_buf();
+        let to = to.to_path_buf();
         self.cold(move || std::fs::rename(from, to))
     }
 

@@ -47,7 +47,8 @@ fn idle_share(spin: bool) -> u64 {
     let cores = start(RuntimeKind::Glommio, vec![plan], options, move |rt| {
         let sender = sender.clone();
         async move {
-            let (before, begin) = (ran_ns(), rt.now());
+            let before = ran_ns();
+            let begin = rt.now();
             rt.sleep(Duration::from_millis(300)).await;
             let passed = rt.now().since(begin).as_nanos() as u64;
             sender
@@ -68,7 +69,8 @@ fn ran_ns() -> u64 {
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_core_that_spins_does_not_park() {
-    let (parked, spinning) = (idle_share(false), idle_share(true));
+    let parked = idle_share(false);
+    let spinning = idle_share(true);
     assert!(spinning > 3 * parked, "{spinning} beside {parked}");
 }
 

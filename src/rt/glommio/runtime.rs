@@ -293,7 +293,8 @@ impl RuntimeBackend for GlommioRuntime {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (from, to) = (from.to_path_buf(), to.to_path_buf());
+        let from = from.to_path_buf();
+        let to = to.to_path_buf();
         self.0.cold(move || std::fs::rename(from, to))
     }
 

@@ -67,7 +67,8 @@ impl RuntimeBackend for Housekeeping {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         blocking(move || fs::rename(from, to))
     }
 

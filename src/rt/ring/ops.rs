@@ -56,7 +56,8 @@ pub(super) async fn read(
     // SAFETY: `start` has `room` bytes inside the buffer's heap memory, which Keep owns.
     let op = unsafe { driver.submit(file, Keep::Aligned(buf), Chain::One(entry)) };
     let done = op.await;
-    let (result, mut buf) = (outcome(done.results[0]), aligned(done.keep));
+    let result = outcome(done.results[0]);
+    let mut buf = aligned(done.keep);
     if let Ok(count) = result {
         // SAFETY: what lies before them was read before, and these the kernel has written.
         unsafe { buf.set_filled(at.skip + count as usize) };
@@ -186,9 +187,10 @@ pub(super) async fn receive(
     let Keep::Chunk(mut buf) = done.keep else {
         unreachable!("the driver gives back what it was given")
     };
-    let expect = match cqueue::sock_nonempty(done.flags) {
-        true => Expect::Data,
-        false => Expect::Silence,
+    let expect = if cqueue::sock_nonempty(done.flags) {
+        Expect::Data
+    } else {
+        Expect::Silence
     };
     let result = outcome(done.results[0]).map(|count| {
         let count = count as usize;

@@ -32,7 +32,8 @@ pub fn probe_commit(dir: &Path) -> io::Result<CommitMode> {
     let path = dir.join(NAME);
     let place = Arc::clone(&verdict);
     let cores = start(vec![plan], Options::default(), move |rt| {
-        let (path, place) = (path.clone(), Arc::clone(&place));
+        let path = path.clone();
+        let place = Arc::clone(&place);
         async move {
             let measured = measure(&rt, &path).await;
             // Nothing is left behind, whatever happened; a file that was never made is no news.
@@ -71,7 +72,8 @@ async fn measure(rt: &RingRuntime, path: &Path) -> io::Result<CommitMode> {
         }
         position = (position + buf.len() as u64) % FILE_BYTES as u64;
     }
-    let (linked, dsync) = (median(linked), median(dsync));
+    let linked = median(linked);
+    let dsync = median(dsync);
     tracing::debug!(?linked, ?dsync, "measured the ways to commit");
     Ok(if dsync < linked {
         CommitMode::Dsync

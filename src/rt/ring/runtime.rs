@@ -118,7 +118,8 @@ impl Reactor for Driver {
         at: At,
         goal: Goal,
     ) -> (io::Result<Step>, AlignedBuf) {
-        let (driver, file) = (file.reactor(), file.descriptor());
+        let driver = file.reactor();
+        let file = file.descriptor();
         match goal {
             Goal::Written => {
                 let (result, buf) = ops::write(driver, file, buf, at, Durable::No).await;

@@ -192,7 +192,8 @@ fn a_move_reads_all_files_first_and_leaves_those_of_an_operator() {
     let dir = Directory::at(from.path());
     let keys = KeyRing::from(Authority::generate(now()).unwrap());
     dir.store_authority(&keys).unwrap();
-    let (own, unreadable) = (dir.client_properties(), dir.node_address());
+    let own = dir.client_properties();
+    let unreadable = dir.node_address();
     fs::write(&own, "mine").unwrap();
     fs::create_dir(&unreadable).unwrap();
     assert!(dir.move_files(to.path()).is_err());

@@ -110,7 +110,8 @@ impl Directory {
     /// # Errors
     /// A node uses the directory, `to` has another authority, or what could not be read or written.
     pub fn move_files(&self, to: &Path) -> Result<(), String> {
-        let (_lock, target) = (self.lock()?, Self::at(to));
+        let _lock = self.lock()?;
+        let target = Self::at(to);
         let files = |dir: &Self| {
             [
                 (dir.authority_key(), PRIVATE),
@@ -134,7 +135,8 @@ impl Directory {
                 ));
             }
             // All is read first, so a file that can't be read leaves no second copy of a key.
-            let (mut links, mut copies) = (Vec::new(), Vec::new());
+            let mut links = Vec::new();
+            let mut copies = Vec::new();
             for ((old, mode), (new, _)) in files(self).into_iter().zip(files(&target)) {
                 // An operator's link stays one, because its file may be renewed by another program.
                 if let Ok(linked) = old.read_link() {
@@ -257,7 +259,8 @@ impl Directory {
     /// What could not be written.
     pub fn store_authority(&self, keys: &KeyRing) -> Result<(), String> {
         // The file may be a read-only mount, and spell the same keys in another way.
-        let (pem, stored) = (keys.pem(), self.authority()?.map(|stored| stored.pem()));
+        let pem = keys.pem();
+        let stored = self.authority()?.map(|stored| stored.pem());
         if stored.is_none_or(|stored| stored.expose_secret() != pem.expose_secret()) {
             self.write(&self.authority_key(), pem.expose_secret(), PRIVATE)?;
         }
@@ -323,7 +326,8 @@ impl Directory {
         let stored = self.read(&self.admin_password())?;
         let password = stored_or_drawn(stored.as_ref());
         let properties = self.admin_properties(&password)?;
-        let (path, properties) = (self.client_properties(), properties.expose_secret());
+        let path = self.client_properties();
+        let properties = properties.expose_secret();
         let found = self.read(&path)?;
         if found.is_some_and(|found| found.expose_secret() != properties.as_bytes()) {
             let path = path.display();

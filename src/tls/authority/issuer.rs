@@ -212,7 +212,8 @@ fn new_name() -> String {
 }
 
 fn params(common_name: String, now: TimestampMs, lifetime: Duration) -> CertificateParams {
-    let (epoch, now) = (date_time_ymd(1970, 1, 1), since_epoch(now));
+    let epoch = date_time_ymd(1970, 1, 1);
+    let now = since_epoch(now);
     let mut params = CertificateParams::default();
     params.not_before = epoch + now.saturating_sub(BACKDATED);
     params.not_after = epoch + now + lifetime;

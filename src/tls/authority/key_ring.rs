@@ -163,12 +163,13 @@ impl KeyRing {
     /// # Errors
     /// That authority doesn't sign, or is being replaced itself.
     pub fn drop_old(&self, new: &str) -> Result<Self, String> {
-        match self.signer.anchor().fingerprint().to_string() == new && self.next().is_none() {
-            true => Ok(Self {
+        if self.signer.anchor().fingerprint().to_string() == new && self.next().is_none() {
+            Ok(Self {
                 other: Other::None,
                 ..self.clone()
-            }),
-            false => Err("its certificate is not reissued yet".into()),
+            })
+        } else {
+            Err("its certificate is not reissued yet".into())
         }
     }
 }

@@ -76,9 +76,10 @@ impl Token {
         let signed = signed(self.authority, self.expires, self.uses_max);
         hmac::verify(key, &signed, self.proof.expose_secret())
             .map_err(|_| TokenRefusal::Altered)?;
-        match now < self.expires {
-            true => Ok(()),
-            false => Err(TokenRefusal::Expired(self.expires)),
+        if now < self.expires {
+            Ok(())
+        } else {
+            Err(TokenRefusal::Expired(self.expires))
         }
     }
 

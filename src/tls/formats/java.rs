@@ -44,7 +44,8 @@ pub(super) fn read(bytes: &[u8], request: Request<'_>) -> Result<Contents, Error
 
 fn entries(mut body: &[u8]) -> jks::Result<Vec<Entry>> {
     let mut decoder = Decoder::new(&mut body);
-    let (_magic, version) = (decoder.read_u32()?, decoder.read_u32()?);
+    let _magic = decoder.read_u32()?;
+    let version = decoder.read_u32()?;
     let mut entries = Vec::new();
     for _ in 0..decoder.read_u32()? {
         let (_alias, entry) = decoder.read_entry(version)?;

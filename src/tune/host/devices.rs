@@ -62,9 +62,10 @@ impl Disks {
             }
             let device = Device::at(host, folder);
             let below = device.lower_devices(host);
-            match below.is_empty() {
-                true => disks.physical.push(device),
-                false => disks.stacked.push(device),
+            if below.is_empty() {
+                disks.physical.push(device)
+            } else {
+                disks.stacked.push(device)
             }
             waiting.extend(below.into_iter().rev());
         }
@@ -120,7 +121,8 @@ impl Device {
         if self.folder.contains("/nvme-subsystem/")
             && let Some((subsystem, namespace)) = self.name.rsplit_once('n')
         {
-            let (start, end) = (format!("{subsystem}c"), format!("n{namespace}"));
+            let start = format!("{subsystem}c");
+            let end = format!("n{namespace}");
             let names = host.names("/sys/block").into_iter();
             let paths = names.filter(|name| name.starts_with(&start) && name.ends_with(&end));
             links.extend(paths.map(|name| format!("/sys/block/{name}")));

@@ -10,7 +10,8 @@ const VIRTUAL_MAKES: [&str; 6] = ["Virtual", "Msft", "VMware", "QEMU", "VBOX", "
 /// A disk that rotates gains by sorted and merged requests, so its queue stays as it is.
 pub(super) fn queue(machine: &Machine, row: Finding, disk: &Device) -> Finding {
     let path = format!("{}/queue/{}", disk.folder, row.setting.path);
-    let (setting, row) = (row.setting, machine.compare(row, [path]));
+    let setting = row.setting;
+    let row = machine.compare(row, [path]);
     let below = Disks::starting_at(machine.host, Some(disk.folder.clone())).physical;
     match row.now.clone() {
         Some(now) if below.iter().any(|one| rotates(machine, one) == Some(true)) => {
@@ -36,9 +37,10 @@ pub(super) fn write_cache(host: &Host, row: Finding, disk: &Device) -> Finding {
         return row;
     };
     let stack = Disks::starting_at(host, Some(disk.folder.clone()));
-    match stack.all().any(|layer| is_volatile(host, layer)) {
-        true => row.good_or_manual(&now),
-        false => row.good(now),
+    if stack.all().any(|layer| is_volatile(host, layer)) {
+        row.good_or_manual(&now)
+    } else {
+        row.good(now)
     }
 }
 
@@ -85,7 +87,8 @@ pub(super) fn barriers(mount: Option<&Mount>, row: Finding) -> Finding {
 }
 
 pub(super) fn trim(machine: &Machine, row: Finding) -> Finding {
-    let (host, timer) = (machine.host, &row.setting.want);
+    let host = machine.host;
+    let timer = &row.setting.want;
     let discards = |disk: &Device| {
         let bytes = host.line(&format!("{}/queue/discard_max_bytes", disk.folder));
         bytes.is_some_and(|bytes| bytes != "0")

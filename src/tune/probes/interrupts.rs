@@ -38,7 +38,8 @@ pub(super) fn movable(machine: &Machine, row: Finding, device: &Device) -> Findi
     }
     let now = cpus::named(&union(&interrupts));
     let near = machine.layout.spare_near(&machine.topology, device.node);
-    let (mut proposed, mut changes) = (Cpus::new(), Vec::new());
+    let mut proposed = Cpus::new();
+    let mut changes = Vec::new();
     for (interrupt, cpu) in interrupts.iter().zip(near.iter().cycle()) {
         if interrupt.cpus.is_subset(&machine.layout.spare) {
             proposed.extend(&interrupt.cpus);
@@ -55,7 +56,8 @@ pub(super) fn managed(machine: &Machine, row: Finding, device: &Device) -> Findi
     if interrupts.is_empty() {
         return row.good("none");
     }
-    let (layout, now) = (&machine.layout, cpus::named(&union(&interrupts)));
+    let layout = &machine.layout;
+    let now = cpus::named(&union(&interrupts));
     let avoided = avoided_at_boot(machine);
     // The kernel chooses among the CPUs of an interrupt's own mask, and never beyond them.
     let has_choice = |interrupt: &Affinity| {
@@ -70,7 +72,8 @@ pub(super) fn managed(machine: &Machine, row: Finding, device: &Device) -> Findi
 }
 
 pub(super) fn packet_steering(machine: &Machine, row: Finding, card: &Device) -> Finding {
-    let (folder, form) = (format!("{}/queues", card.folder), Form::CpuMask);
+    let folder = format!("{}/queues", card.folder);
+    let form = Form::CpuMask;
     let numbers = machine.host.numbered(&folder, "rx-").into_iter();
     let read = |queue| Affinity::read(machine, form, format!("{folder}/rx-{queue}/rps_cpus"));
     let queues: Vec<Affinity> = numbers.filter_map(read).collect();
@@ -99,9 +102,10 @@ pub(super) fn irqbalance(machine: &Machine, row: Finding) -> Finding {
         return row.good("not running");
     };
     let banned = banned_by_irqbalance(host, pid).unwrap_or_default();
-    let now = match banned.is_empty() {
-        true => "running".to_owned(),
-        false => format!("avoids {}", cpus::list(&banned)),
+    let now = if banned.is_empty() {
+        "running".to_owned()
+    } else {
+        format!("avoids {}", cpus::list(&banned))
     };
     let spare = &machine.layout.spare;
     let to_ban = &machine.topology.online - spare;

@@ -34,7 +34,8 @@ impl<'a> Machine<'a> {
     pub(super) fn of(host: &'a Host, broker: &Broker) -> Self {
         let mount = Mount::of(host, &broker.data);
         let disks = mount.as_ref().map(|mount| Disks::below(host, mount));
-        let (disks, cards) = (disks.unwrap_or_default(), network_cards(host));
+        let disks = disks.unwrap_or_default();
+        let cards = network_cards(host);
         let topology = Topology::of(host);
         let devices = disks.physical.iter().chain(&cards);
         let nodes = devices.filter_map(|device| device.node).collect();

@@ -62,7 +62,9 @@ pub(super) fn governor(machine: &Machine, row: Finding) -> Finding {
 pub(super) fn idle_states(machine: &Machine, row: Finding) -> Finding {
     let host = machine.host;
     let wake_up_us_max: u64 = row.setting.want.parse().expect("tests read the table");
-    let (mut is_shown, mut names, mut changes) = (false, BTreeSet::new(), Vec::new());
+    let mut is_shown = false;
+    let mut names = BTreeSet::new();
+    let mut changes = Vec::new();
     for cpu in &machine.topology.online {
         let states = sleep_states(host, *cpu);
         is_shown |= !states.is_empty();
@@ -70,7 +72,8 @@ pub(super) fn idle_states(machine: &Machine, row: Finding) -> Finding {
         for (folder, name) in states.into_iter().skip(1) {
             let wake_up_us = host.line(&format!("{folder}/latency"));
             let is_deep = wake_up_us.and_then(|us| us.parse().ok()) > Some(wake_up_us_max);
-            let (path, form) = (format!("{folder}/disable"), Form::Disabled);
+            let path = format!("{folder}/disable");
+            let form = Form::Disabled;
             if let Some(from) = form.read(host, &path).filter(|from| is_deep && from == "0") {
                 let to = "1".to_owned();
                 changes.push(Change {

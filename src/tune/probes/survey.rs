@@ -43,7 +43,8 @@ pub fn dropped_flushes(host: &Host, data: &Path) -> Vec<String> {
     let Some(mount) = Mount::of(host, data) else {
         return Vec::new();
     };
-    let (disks, mut findings) = (Disks::below(host, &mount), Vec::new());
+    let disks = Disks::below(host, &mount);
+    let mut findings = Vec::new();
     for setting in Setting::all() {
         let row = |subject: &str| Finding::about(setting, subject);
         match setting.probe {
@@ -61,7 +62,9 @@ pub fn dropped_flushes(host: &Host, data: &Path) -> Vec<String> {
         }
     }
     let sentence = |found: &Finding| {
-        let (name, now, how) = (&found.name, found.now.as_ref()?, found.verdict.by_hand()?);
+        let name = &found.name;
+        let now = found.now.as_ref()?;
+        let how = found.verdict.by_hand()?;
         Some(format!(
             "flushes don't reach the disk ({name}: {now}), so {how}"
         ))
@@ -78,7 +81,8 @@ fn probe(machine: &Machine, setting: &'static Setting) -> Vec<Finding> {
         let rows = devices.map(|d| probe(machine, Finding::about(setting, &d.name), d));
         rows.collect::<Vec<_>>()
     };
-    let (disks, cards) = (&machine.disks, &machine.cards);
+    let disks = &machine.disks;
+    let cards = &machine.cards;
     match setting.probe {
         Probe::Sysctl => of_host(system::sysctl),
         Probe::File => of_host(system::file),

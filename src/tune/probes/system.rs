@@ -22,7 +22,8 @@ pub(super) fn kernel(machine: &Machine, row: Finding) -> Finding {
         Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     };
     let release = machine.host.line("/proc/sys/kernel/osrelease");
-    let (release, want) = (release.unwrap_or_default(), &row.setting.want);
+    let release = release.unwrap_or_default();
+    let want = &row.setting.want;
     match version(&release) {
         None => row,
         now if now >= version(want) => row.good(release),
@@ -51,7 +52,8 @@ pub(super) fn seccomp(machine: &Machine, row: Finding) -> Finding {
 }
 
 pub(super) fn clock_source(machine: &Machine, row: Finding) -> Finding {
-    let (setting, form) = (row.setting, Form::Text);
+    let setting = row.setting;
+    let form = Form::Text;
     let path = format!("{CLOCK}/current_clocksource");
     let Some(from) = form.read(machine.host, &path) else {
         return row;

@@ -75,7 +75,8 @@ fn has(lines: &[String], expected: &str) {
 #[test]
 fn apply_leaves_only_what_is_done_by_hand_and_undo_takes_all_back() {
     for tree in [Tree::server(&temp_dir()), Tree::cloud(&temp_dir())] {
-        let (before, host) = (tree.values(), host(&tree));
+        let before = tree.values();
+        let host = host(&tree);
         let done = apply(&host, &broker(Cores::All), &Selection::default()).unwrap();
         assert!(
             done.outcomes
@@ -237,7 +238,8 @@ fn a_refusal_holds_up_nothing_and_a_managed_interrupt_is_remembered() {
 #[test]
 fn a_selection_bounds_apply_and_undo() {
     let tree = Tree::cloud(&temp_dir());
-    let (host, swappiness) = (host(&tree), ["vm.swappiness".to_owned()]);
+    let host = host(&tree);
+    let swappiness = ["vm.swappiness".to_owned()];
     let others = Selection::default().without(&swappiness).unwrap();
     apply(&host, &broker(Cores::All), &others).unwrap();
     assert_eq!(applied(&host), ["changed | vm.swappiness | 60 | 1"]);
@@ -285,7 +287,9 @@ fn nothing_is_changed_without_permission_or_a_place_for_the_former_values() {
     ] {
         let tree = Tree::cloud(&temp_dir());
         tree.put(path, value);
-        let (before, host, all) = (tree.values(), host(&tree), Selection::default());
+        let before = tree.values();
+        let host = host(&tree);
+        let all = Selection::default();
         let apply = apply(&host, &broker(Cores::All), &all).unwrap_err();
         for refused in [apply, undo(&host, &all).unwrap_err()] {
             assert_eq!(refused.kind, kind);
@@ -298,7 +302,8 @@ fn nothing_is_changed_without_permission_or_a_place_for_the_former_values() {
 
 #[test]
 fn no_write_reaches_a_write_cache_or_leaves_the_tree() {
-    let (tree, other) = (Tree::server(&temp_dir()), Tree::cloud(&temp_dir()));
+    let tree = Tree::server(&temp_dir());
+    let other = Tree::cloud(&temp_dir());
     let cache = format!("{NVME0}/queue/write_cache");
     tree.put("/etc/passwd", "");
     std::os::unix::fs::symlink(other.path(SWAPPINESS), tree.path("/proc/out")).unwrap();
@@ -316,7 +321,8 @@ fn undo_brings_back_the_energy_preference_that_went_with_the_governor() {
         .map(|file| format!("/sys/devices/system/cpu/cpu0/cpufreq/{file}"));
     tree.put(&governor, "powersave");
     tree.put(&preference, "balance_power");
-    let (before, file) = (tree.values(), tree.path(&preference));
+    let before = tree.values();
+    let file = tree.path(&preference);
     let governor = tree.path(&governor);
     let amd_pstate = host(&tree).with_writer(Box::new(move |path: &Path, value: &str| {
         fs::write(path, value)?;

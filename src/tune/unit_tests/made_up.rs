@@ -77,10 +77,8 @@ impl Tree {
             self.mark_managed(first + 2);
             self.disk(disk, "none [mq-deadline] kyber", "0");
         }
-        let (md, dm) = (
-            "/sys/devices/virtual/block/md0",
-            "/sys/devices/virtual/block/dm-0",
-        );
+        let md = "/sys/devices/virtual/block/md0";
+        let dm = "/sys/devices/virtual/block/dm-0";
         for (disk, name) in [(NVME0, "nvme0n1p2"), (NVME1, "nvme1n1p2")] {
             self.put(&format!("{disk}/{name}/partition"), "2");
             self.link(&format!("{md}/slaves/{name}"), &format!("{disk}/{name}"));
@@ -111,10 +109,8 @@ impl Tree {
     /// with one queue and a virtio card. Its kernel is older, and forbids io_uring.
     pub(crate) fn cloud(parent: &Path) -> Self {
         let tree = Self::linux(parent, 4, "5.14.0-503.el9.x86_64");
-        let (disk, card) = (
-            "/sys/devices/pci0000:00/0000:00:04.0",
-            "/sys/devices/pci0000:00/0000:00:03.0",
-        );
+        let disk = "/sys/devices/pci0000:00/0000:00:04.0";
+        let card = "/sys/devices/pci0000:00/0000:00:03.0";
         tree.function(disk, "-1", &[(24, "0-7"), (25, "0-7")]);
         let vda = format!("{disk}/virtio1/block/vda");
         tree.disk(&vda, "[mq-deadline] kyber none", "1");

@@ -19,7 +19,9 @@ fn look(tree: &Tree, data: &str, cores: Cores) -> Survey {
 
 fn line(one: &Finding) -> String {
     let cell = |value: &Option<String>| value.clone().unwrap_or("-".into());
-    let (status, now, proposed) = (one.verdict.word(), cell(&one.now), cell(&one.proposed));
+    let status = one.verdict.word();
+    let now = cell(&one.now);
+    let proposed = cell(&one.proposed);
     format!("{status} | {} | {now} | {proposed}", one.name)
 }
 
@@ -233,7 +235,8 @@ fn disks_are_found_as_the_kernel_finds_them() {
 
 #[test]
 fn a_volatile_cache_that_is_called_write_through_is_told() {
-    let (server, cloud) = (Tree::server(&temp_dir()), Tree::cloud(&temp_dir()));
+    let server = Tree::server(&temp_dir());
+    let cloud = Tree::cloud(&temp_dir());
     server.put(&format!("{NVME0}/queue/write_cache"), "write through");
     server.put("/sys/block/dm-0/queue/write_cache", "write through");
     check(
@@ -357,7 +360,8 @@ fn a_wrong_id_is_refused_with_the_one_that_was_meant() {
 fn irqbalance_is_judged_by_the_value_that_it_reads() {
     let tree = Tree::cloud(&temp_dir());
     tree.put("/proc/8/comm", "irqbalance");
-    let (file, process) = ("/etc/default/irqbalance", "/proc/8/environ");
+    let file = "/etc/default/irqbalance";
+    let process = "/proc/8/environ";
     let good = "ok | irqbalance | avoids 1-3,5-7 | -";
     let bad = "manual | irqbalance | avoids 0 | avoid 1-3,5-7";
     for (path, text, expected) in [

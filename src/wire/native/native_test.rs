@@ -121,7 +121,8 @@ fn lengths_beyond_the_limits_are_refused_by_the_header_alone() {
 #[test]
 fn an_archive_of_garbage_is_refused_or_harmless() {
     let mut random = Random::new(11);
-    let (mut refused, mut read) = (0, 0);
+    let mut refused = 0;
+    let mut read = 0;
     let frame = produce_frame();
     let header = Header::parse(&frame, LIMITS).unwrap();
     let meta = &frame[HEADER_BYTES..HEADER_BYTES + header.meta_bytes as usize];
@@ -131,9 +132,10 @@ fn an_archive_of_garbage_is_refused_or_harmless() {
             let at = random.below(bad.len() as u64) as usize;
             bad[at] = random.next_u64() as u8;
         }
-        let root = match random.chance(100) {
-            true => random.below(bad.len() as u64 + 1) as u32,
-            false => header.root,
+        let root = if random.chance(100) {
+            random.below(bad.len() as u64 + 1) as u32
+        } else {
+            header.root
         };
         let sealed = Header::seal(0, (6, 1), 7, (&bad, root), 0);
         let sealed = Header::parse(&sealed, LIMITS).unwrap();

@@ -32,8 +32,10 @@ pub(crate) async fn heal(
     commands: Commands,
 ) -> Result<u64, String> {
     let since = Instant::now();
-    let (mut named, mut third_named) = (None::<Instant>, None::<Instant>);
-    let (mut count, mut answer) = (0, String::new());
+    let mut named = None::<Instant>;
+    let mut third_named = None::<Instant>;
+    let mut count = 0;
+    let mut answer = String::new();
     loop {
         restart_refusing(site)?;
         let Err(trouble) = look(site).await else {

@@ -12,12 +12,14 @@ use crate::host::succeed;
 use crate::{Run, remove};
 
 pub(super) async fn back_up(run: &mut Run, site: &mut Site) -> Result<(), String> {
-    let (notes, at) = (site.notes(), run.index(site.nodes()));
+    let notes = site.notes();
+    let at = run.index(site.nodes());
     let member = &mut site.members[at];
     // A snapshot of a running machine looks like the directory of a killed process.
-    match run.random.chance(500) {
-        true => member.node.kill(&notes),
-        false => member.stop(&notes).await?,
+    if run.random.chance(500) {
+        member.node.kill(&notes)
+    } else {
+        member.stop(&notes).await?
     }
     notes.fault(format!("back up {}", member.setup().host));
     copy(&member.setup().data, &member.backup())?;
@@ -29,7 +31,8 @@ pub(super) async fn restore(run: &mut Run, site: &mut Site) -> Result<Commands, 
     let commands = replicate(run, site, 2).await?;
     let backed_up = (0..site.nodes()).filter(|at| site.members[*at].backup().exists());
     let backed_up: Vec<usize> = backed_up.collect();
-    let (notes, at) = (site.notes(), backed_up[run.index(backed_up.len())]);
+    let notes = site.notes();
+    let at = backed_up[run.index(backed_up.len())];
     let member = &mut site.members[at];
     member.node.kill(&notes);
     notes.fault(format!("restore the backup of {}", member.setup().host));
@@ -44,7 +47,8 @@ pub(super) async fn restore(run: &mut Run, site: &mut Site) -> Result<Commands, 
 /// A file of a partition, or of the metadata, is gone when its node starts again. Sometimes its whole folder is.
 pub(super) async fn lose_file(run: &mut Run, site: &mut Site) -> Result<Commands, String> {
     let commands = replicate(run, site, 2).await?;
-    let (notes, at) = (site.notes(), run.index(site.nodes()));
+    let notes = site.notes();
+    let at = run.index(site.nodes());
     let unchecked = site.unchecked_id()?;
     let member = &mut site.members[at];
     member.stop(&notes).await?;
@@ -126,12 +130,14 @@ pub(super) async fn lose_two_disks(run: &mut Run, site: &mut Site) -> Result<Com
 pub(super) async fn lose_majority(run: &mut Run, site: &mut Site) -> Result<(), String> {
     replicate(run, site, site.nodes()).await?;
     read_each_replica(run, site).await?;
-    let (notes, left) = (site.notes(), run.index(site.nodes()));
+    let notes = site.notes();
+    let left = run.index(site.nodes());
     site.members.iter_mut().for_each(|m| m.node.kill(&notes));
     site.members.swap(0, left);
     let lost = site.members.split_off(1);
     let lost: Result<Vec<String>, String> = lost.iter().map(|member| member.id()).collect();
-    let (lost, data) = (lost?.join(","), site.members[0].setup().data.clone());
+    let lost = lost?.join(",");
+    let data = site.members[0].setup().data.clone();
     notes.fault(format!("corelog log recover {data:?} --lost {lost}"));
     let ended = site.corelog(["log", "recover", &data.to_string_lossy(), "--lost", &lost])?;
     if !ended.status.success() {

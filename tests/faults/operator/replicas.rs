@@ -87,7 +87,8 @@ async fn locate(site: &Site) -> Result<Vec<Replica>, String> {
 
 /// Reads the replicas of one stopped node.
 fn salvage(site: &Site, at: usize, replicas: &mut [Replica]) -> Result<(), String> {
-    let (data, id) = (&site.members[at].setup().data, site.members[at].id()?);
+    let data = &site.members[at].setup().data;
+    let id = site.members[at].id()?;
     let out = data.with_extension("salvaged");
     remove(&out)?;
     let ended = site.corelog([Path::new("log"), Path::new("salvage"), data, &out])?;

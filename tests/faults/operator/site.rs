@@ -137,7 +137,8 @@ impl Site {
     pub(super) async fn create_checked(&mut self, run: &mut Run, more: &str) -> Result<(), String> {
         let ports = (1..=NODES_MAX).map(|n| format!("{}:{}", Cluster::host(run, n), run.plan.port));
         let bench = run.bench_of(ports.collect(), PARTITIONS)?;
-        let (name, replicas) = (bench.topic.clone(), self.replicas);
+        let name = bench.topic.clone();
+        let replicas = self.replicas;
         self.topics.push(bench);
         let create = format!("topic create {name} --partitions {PARTITIONS} --replicas {replicas}");
         let create = format!("{create} --if-not-exists -c segment.ms=3000 {more}");

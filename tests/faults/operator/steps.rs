@@ -36,7 +36,8 @@ pub(crate) enum Step {
 impl Step {
     /// One of the steps that this cluster permits.
     pub(crate) fn choose(run: &mut Run, site: &Site) -> Self {
-        let (nodes, nodes_max) = (site.nodes(), usize::from(NODES_MAX));
+        let nodes = site.nodes();
+        let nodes_max = usize::from(NODES_MAX);
         let has_backup = site.members.iter().any(|member| member.backup().exists());
         // How often each is chosen, and whether it is possible.
         let weights = [
@@ -114,7 +115,8 @@ pub(super) async fn disturb(run: &mut Run, site: &mut Site) -> Result<(), String
 
 /// One node is killed, stopped or frozen for a moment.
 async fn interrupt(run: &mut Run, site: &mut Site) -> Result<(), String> {
-    let (notes, away) = (site.notes(), run.between(Duration::ZERO, MEANWHILE_MAX));
+    let notes = site.notes();
+    let away = run.between(Duration::ZERO, MEANWHILE_MAX);
     let at = run.index(site.nodes());
     let member = &mut site.members[at];
     // The wait that follows judges a node that has ended by itself.
@@ -208,12 +210,14 @@ async fn drain(run: &mut Run, site: &mut Site) -> Result<(), String> {
 
 /// All nodes end, and come back one by one. The first ones are without a quorum of the metadata for a while.
 async fn restart_all(run: &mut Run, site: &mut Site) -> Result<(), String> {
-    let (notes, nodes) = (site.notes(), site.nodes());
+    let notes = site.notes();
+    let nodes = site.nodes();
     let is_killed = run.random.chance(500);
     for member in &mut site.members {
-        match is_killed {
-            true => member.node.kill(&notes),
-            false => member.stop(&notes).await?,
+        if is_killed {
+            member.node.kill(&notes)
+        } else {
+            member.stop(&notes).await?
         }
     }
     let first = run.index(nodes);
@@ -268,7 +272,8 @@ async fn alter_retention(run: &mut Run, site: &mut Site) -> Result<(), String> {
 async fn lift_retention(run: &mut Run, site: &mut Site) -> Result<(), String> {
     site.create_checked(run, "-c retention.ms=1000").await?;
     heal(run, site, Commands::ForUnchecked).await?;
-    let (notes, topic) = (site.notes(), site.topics[site.topics.len() - 1].clone());
+    let notes = site.notes();
+    let topic = site.topics[site.topics.len() - 1].clone();
     let frozen = (site.nodes() > 2).then(|| run.index(site.nodes()));
     // Commands don't go to it meanwhile.
     let frozen = frozen.map(|at| site.members.remove(at));

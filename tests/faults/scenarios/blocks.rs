@@ -159,9 +159,10 @@ fn sites(image: &Image, most: u64) -> Result<Vec<Site>, String> {
             byte,
         };
         // A text of a few bytes has no checksum: each byte is tried.
-        match bytes < SECTOR {
-            true => found.extend((0..bytes).map(|byte| site(0, Some(byte)))),
-            false => found.extend((0..bytes.div_ceil(SECTOR)).map(|block| site(block, None))),
+        if bytes < SECTOR {
+            found.extend((0..bytes).map(|byte| site(0, Some(byte))))
+        } else {
+            found.extend((0..bytes.div_ceil(SECTOR)).map(|block| site(block, None)))
         }
     }
     let mut left = usize::try_from(most).unwrap_or(usize::MAX);

@@ -23,9 +23,10 @@ const REFUSALS: [&str; 2] = ["KAFKA_STORAGE_ERROR (56)", "REQUEST_TIMED_OUT (7)"
 pub async fn disk_full(run: &mut Run) -> Result<(), String> {
     let mut tally = Tally::default();
     while run.outcome.rounds < run.plan.rounds {
-        let inodes = match (run.outcome.rounds / ROUNDS_OF_AN_EPOCH).is_multiple_of(2) {
-            true => Inodes::Plenty,
-            false => Inodes::Few,
+        let inodes = if (run.outcome.rounds / ROUNDS_OF_AN_EPOCH).is_multiple_of(2) {
+            Inodes::Plenty
+        } else {
+            Inodes::Few
         };
         let mount = match Mount::make(&run.plan.dir, run.outcome.rounds, DISK_BYTES, inodes) {
             Ok(mount) => mount,

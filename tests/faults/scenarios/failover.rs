@@ -132,7 +132,8 @@ impl Load {
         let producer = producer.map_err(|e| e.to_string())?;
         let stop = Arc::new(AtomicBool::new(false));
         let longest = Arc::new(Mutex::new(Ok(Duration::ZERO)));
-        let (stopped, found) = (Arc::clone(&stop), Arc::clone(&longest));
+        let stopped = Arc::clone(&stop);
+        let found = Arc::clone(&longest);
         let writing = tokio::spawn(async move {
             let mut tasks = JoinSet::new();
             let mut ticks = tokio::time::interval(RECORD_EVERY);
@@ -141,7 +142,8 @@ impl Load {
                 if stopped.load(Ordering::Relaxed) {
                     break;
                 }
-                let (producer, found) = (producer.clone(), Arc::clone(&found));
+                let producer = producer.clone();
+                let found = Arc::clone(&found);
                 tasks.spawn(async move {
                     let since = Instant::now();
                     let written = write(&producer, partition).await;

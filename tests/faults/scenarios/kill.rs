@@ -86,10 +86,12 @@ impl Kills {
                 }
             }
             let found = bench.history().findings().0.is_empty();
-            let (kills, recovery) = (self.under_load + self.in_recovery, self.recovery);
+            let kills = self.under_load + self.in_recovery;
+            let recovery = self.recovery;
             run.round(|| {
                 let counts = bench.history().findings().1;
-                let (read, clean) = (counts.read, if found { "clean" } else { "ANOMALIES" });
+                let read = counts.read;
+                let clean = if found { "clean" } else { "ANOMALIES" };
                 let ms = recovery.as_millis();
                 format!("{kills} kills, {read} records read, {clean}, recovery {ms} ms")
             });

@@ -90,8 +90,10 @@ fn cuts(shape: Shape, nodes: u8, first: u8) -> Vec<Cut> {
     let place = |node: u8| (node + nodes - 1 - first) % nodes;
     let pairs = (1..=nodes).flat_map(|from| (1..=nodes).map(move |to| Cut { from, to }));
     let is_cut = |cut: &Cut| {
-        let (from, to) = (place(cut.from), place(cut.to));
-        let (from_small, to_small) = (from < spare, to < spare);
+        let from = place(cut.from);
+        let to = place(cut.to);
+        let from_small = from < spare;
+        let to_small = to < spare;
         match shape {
             Shape::Apart | Shape::Flapping => from_small != to_small,
             Shape::Unheard => from_small && !to_small,

@@ -163,7 +163,9 @@ async fn endure(
         Fault::Slow => disks.slow.delay(SLOW_BY),
         Fault::Full => {}
     }
-    let (since, before, mut said) = (Instant::now(), watch.counts(), Instant::now());
+    let since = Instant::now();
+    let before = watch.counts();
+    let mut said = Instant::now();
     loop {
         // Again and again, because the node frees space.
         if matches!(fault, Fault::Full) {
@@ -198,7 +200,8 @@ async fn endure(
 
 impl Disks {
     fn make(dir: &Path) -> Result<Self, String> {
-        let (image, served) = (dir.join("image"), dir.join("served"));
+        let image = dir.join("image");
+        let served = dir.join("served");
         mount::make_image(&image, DISK_BYTES, Inodes::Plenty)?;
         std::fs::create_dir_all(&served).map_err(|e| e.to_string())?;
         let slow = Disk::serve(&image, &served)?;
@@ -224,7 +227,8 @@ impl Watch {
             for partition in 0..bench.partitions {
                 let client = bench.client(PAUSE_MAX).await;
                 let client = client.map_err(|e| format!("connect: {e}"))?;
-                let (shared, count) = (Arc::clone(&watch.shared), Arc::default());
+                let shared = Arc::clone(&watch.shared);
+                let count = Arc::default();
                 watch.counts.push(Arc::clone(&count));
                 watch.clients.spawn(write_and_read(
                     bench.clone(),
@@ -256,12 +260,13 @@ impl Watch {
         for node in &mut cluster.nodes {
             self.memory_bytes = self.memory_bytes.max(node.resident_bytes()?);
         }
-        match self.memory_bytes > MEMORY_BYTES_MAX {
-            true => Err(format!(
+        if self.memory_bytes > MEMORY_BYTES_MAX {
+            Err(format!(
                 "a node has {} MiB of memory",
                 self.memory_bytes >> 20
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -292,10 +297,8 @@ async fn write_and_read(
 ) -> Result<(), String> {
     let place = format!("{}-{partition}", bench.topic);
     let failed = |e| format!("read {place}: {e}");
-    let (mut writer, reader) = (
-        Writer::new(bench.clone(), &client, Style::Idempotent, 0),
-        bench.process(),
-    );
+    let mut writer = Writer::new(bench.clone(), &client, Style::Idempotent, 0);
+    let reader = bench.process();
     let consumer = bench.assign(&client, reader, &[(partition, 0)]).await;
     let mut consumer: Consumer = consumer.map_err(failed)?;
     while !shared.is_over.load(Ordering::Relaxed) {

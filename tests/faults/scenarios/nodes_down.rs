@@ -17,11 +17,13 @@ const START_MAX: Duration = Duration::from_millis(600);
 /// # Errors
 /// What keeps the scenario from being run.
 pub async fn nodes_down(run: &mut Run) -> Result<(), String> {
-    let (mut together, mut moving) = (0, 0);
+    let mut together = 0;
+    let mut moving = 0;
     rounds(run, Work::Records, async |run, cluster, bench| {
-        match run.random.chance(ALL_PER_MILLE) {
-            true => together += kill_all(run, cluster, bench).await?,
-            false => moving += change_cores(run, cluster, bench).await?,
+        if run.random.chance(ALL_PER_MILLE) {
+            together += kill_all(run, cluster, bench).await?;
+        } else {
+            moving += change_cores(run, cluster, bench).await?;
         }
         cluster.start_all()?;
         cluster.ready().await?;

@@ -111,10 +111,8 @@ pub async fn nodes_explain(run: &mut Run, only: &[Situation]) -> Result<(), Stri
         only => only.to_vec(),
     };
     (run.plan.nodes, run.plan.rounds) = (3, left.len() as u64);
-    let (kept, mut answers) = (
-        run.plan.dir.with_file_name("nodes-explain-said"),
-        String::new(),
-    );
+    let kept = run.plan.dir.with_file_name("nodes-explain-said");
+    let mut answers = String::new();
     remove(&kept)?;
     for number in 1..=left.len() {
         let situation = left.remove(run.index(left.len()));
@@ -148,13 +146,16 @@ impl Stage {
             ("log.journal_files_max", "4".to_owned()),
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
         ];
-        let (mut cluster, dir) = (Cluster::plan(run, 1, &settings)?, &run.plan.dir);
+        let mut cluster = Cluster::plan(run, 1, &settings)?;
+        let dir = &run.plan.dir;
         for (index, node) in cluster.nodes.iter_mut().enumerate() {
             node.setup.log = dir.join(format!("broker-{number}-{}.log", index + 1));
         }
-        let (mut mount, mut slow) = (None, None);
+        let mut mount = None;
+        let mut slow = None;
         if situation == Situation::SlowFollower {
-            let (image, served) = (dir.join("image"), dir.join("served"));
+            let image = dir.join("image");
+            let served = dir.join("served");
             mount::make_image(&image, 2 << 30, Inodes::Plenty)?;
             fs::create_dir_all(&served).map_err(|e| e.to_string())?;
             slow = Some(Disk::serve(&image, &served)?);
@@ -223,7 +224,8 @@ impl Stage {
 
     async fn provoke(&mut self, run: &mut Run, situation: Situation) -> Result<(), String> {
         let brokers = self.cluster.addresses();
-        let (mut traffic, mut partitions) = (CALM, &[0, 1, 2][..]);
+        let mut traffic = CALM;
+        let mut partitions = &[0, 1, 2][..];
         (traffic.client, traffic.topic, traffic.pause) = ("web-tracker", "clicks", Duration::ZERO);
         match situation {
             Situation::NodeDown | Situation::QuorumLost => {
@@ -273,7 +275,8 @@ impl Stage {
             pause(LOOK_EVERY).await;
             health = self.output(&["cluster", "health"])?;
         }
-        let (took, top) = (since.elapsed(), self.output(&["top"])?);
+        let took = since.elapsed();
+        let top = self.output(&["top"])?;
         write(&folder.join("health.txt"), &health)?;
         write(&folder.join("top.txt"), &top)?;
         let mut browser = Command::new("python3");

@@ -57,7 +57,10 @@ async fn flips(
     run: &mut Run,
     choose: impl Fn(&mut Run, usize) -> (usize, usize),
 ) -> Result<(), String> {
-    let (mut flips, mut hit, mut refused, mut led) = (0, 0, 0, 0);
+    let mut flips = 0;
+    let mut hit = 0;
+    let mut refused = 0;
+    let mut led = 0;
     rounds(run, Work::Records, async |run, cluster, bench| {
         let written = bench.write(Style::Idempotent, RECORDS, run.random.next_u64());
         written.await.map_err(|e| format!("write: {e}"))?;

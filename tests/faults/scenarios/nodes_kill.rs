@@ -19,7 +19,8 @@ const START_MAX: Duration = Duration::from_millis(400);
 /// # Errors
 /// What keeps the scenario from being run.
 pub async fn nodes_kill(run: &mut Run) -> Result<(), String> {
-    let (mut kills, mut starting) = (0, 0);
+    let mut kills = 0;
+    let mut starting = 0;
     rounds(run, Work::Records, async |run, cluster, bench| {
         kills += kill_some(run, cluster, bench).await?;
         while run.random.chance(AGAIN_PER_MILLE) {
@@ -44,9 +45,10 @@ pub(super) async fn kill_some(
     bench: &Bench,
 ) -> Result<usize, String> {
     let is_majority = run.random.chance(MAJORITY_PER_MILLE);
-    let count = match is_majority {
-        true => cluster.spare() + 1 + run.index(cluster.spare() + 1),
-        false => 1 + run.index(cluster.spare()),
+    let count = if is_majority {
+        cluster.spare() + 1 + run.index(cluster.spare() + 1)
+    } else {
+        1 + run.index(cluster.spare())
     };
     let first = run.index(cluster.nodes.len());
     for n in 0..count {

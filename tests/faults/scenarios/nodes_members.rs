@@ -23,7 +23,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// # Errors
 /// What keeps the scenario from being run.
 pub async fn nodes_members(run: &mut Run) -> Result<(), String> {
-    let (mut wiped, mut changed, mut kills) = (0, 0, 0);
+    let mut wiped = 0;
+    let mut changed = 0;
+    let mut kills = 0;
     rounds(run, Work::Records, async |run, cluster, bench| {
         if run.random.chance(WIPE_PER_MILLE) {
             let node = run.index(cluster.nodes.len());

@@ -45,9 +45,10 @@ pub async fn nodes_operator(run: &mut Run) -> Result<(), String> {
         drop(site);
         for topic in &topics {
             // The history says what the operator did, so it is of use also if it has no anomaly of its own.
-            match run.outcome.is_clean() && topics.iter().all(is_sound) {
-                true => run.close(topic),
-                false => run.keep(topic),
+            if run.outcome.is_clean() && topics.iter().all(is_sound) {
+                run.close(topic)
+            } else {
+                run.keep(topic)
             }
         }
         if run.outcome.is_clean() {
@@ -68,7 +69,8 @@ async fn epoch(run: &mut Run, site: &mut Site, tally: &mut Tally) -> Result<(), 
     site.create_topics(run).await?;
     heal(run, site, Commands::ForUnchecked).await?;
     for _ in 0..ROUNDS_OF_AN_EPOCH.min(run.plan.rounds - run.outcome.rounds) {
-        let (step, nodes) = (Step::choose(run, site), site.nodes());
+        let step = Step::choose(run, site);
+        let nodes = site.nodes();
         let what = format!("{step:?} on {nodes} nodes");
         site.notes().fault(format!("step {what}"));
         let ended = round(run, site, step).await;

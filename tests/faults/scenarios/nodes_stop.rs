@@ -20,12 +20,14 @@ const MAJORITY_PER_MILLE: u64 = 250;
 /// # Errors
 /// What keeps the scenario from being run.
 pub async fn nodes_stop(run: &mut Run) -> Result<(), String> {
-    let (mut stops, mut longest) = (0, Duration::ZERO);
+    let mut stops = 0;
+    let mut longest = Duration::ZERO;
     rounds(run, Work::Records, async |run, cluster, bench| {
         let is_majority = run.random.chance(MAJORITY_PER_MILLE);
-        let count = match is_majority {
-            true => cluster.spare() + 1,
-            false => 1 + run.index(cluster.spare()),
+        let count = if is_majority {
+            cluster.spare() + 1
+        } else {
+            1 + run.index(cluster.spare())
         };
         let time = time_of(run);
         let first = run.index(cluster.nodes.len());

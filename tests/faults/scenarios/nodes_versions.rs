@@ -25,7 +25,9 @@ const HEARD_WITHIN: Duration = Duration::from_secs(30);
 pub async fn nodes_versions(run: &mut Run) -> Result<(), String> {
     // Clusters are founded with the older one: a new cluster has the highest level of its founders.
     let newer = std::mem::replace(&mut run.plan.binary, run.plan.older.clone());
-    let (mut changes, mut back, mut kills) = (0, 0, 0);
+    let mut changes = 0;
+    let mut back = 0;
+    let mut kills = 0;
     rounds(run, Work::Transactions, async |run, cluster, bench| {
         let first = run.index(cluster.nodes.len());
         for n in 0..1 + run.index(cluster.nodes.len()) {
@@ -64,13 +66,15 @@ async fn change_version(
     cluster.healthy().await?;
     let is_stopped = run.random.chance(STOP_PER_MILLE);
     let node = &mut cluster.nodes[node];
-    match is_stopped {
-        true => node.drain(bench).await?,
-        false => node.kill(bench),
+    if is_stopped {
+        node.drain(bench).await?
+    } else {
+        node.kill(bench)
     }
-    let next = match node.setup.binary == newer {
-        true => &run.plan.older,
-        false => newer,
+    let next = if node.setup.binary == newer {
+        &run.plan.older
+    } else {
+        newer
     };
     bench.fault(format!("{} runs {}", node.setup.host, next.display()));
     node.setup.binary = next.to_owned();

@@ -51,7 +51,8 @@ pub async fn planted(run: &mut Run) -> Result<(), String> {
         let found = &inner.outcome.anomalies;
         let count: u64 = case.seen.iter().map(|name| found.count(*name)).sum();
         if count == 0 {
-            let (bug, scenario) = (case.bug, case.scenario);
+            let bug = case.bug;
+            let scenario = case.scenario;
             run.fail(format!("{scenario} does not see {bug}: {}", inner.outcome));
         }
         run.note(

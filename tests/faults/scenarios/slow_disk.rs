@@ -98,7 +98,9 @@ async fn round(
     bench.fault(format!("{delay:?} a write"));
     disk.delay(delay);
     let slow_for = SLOW_FOR_MIN.max(delay * 2);
-    let (mut reads, mut growth, since) = (Vec::new(), 0, Instant::now());
+    let mut reads = Vec::new();
+    let mut growth = 0;
+    let since = Instant::now();
     while since.elapsed() < slow_for {
         let begin = Instant::now();
         bench.read_first().await.map_err(failed)?;

@@ -40,7 +40,8 @@ enum Way {
 /// # Errors
 /// What keeps the scenario from being run.
 pub async fn small_disk(run: &mut Run) -> Result<(), String> {
-    let (mut longest, mut least) = (Duration::ZERO, u64::MAX);
+    let mut longest = Duration::ZERO;
+    let mut least = u64::MAX;
     while run.outcome.rounds < run.plan.rounds {
         let round = run.outcome.rounds;
         let (cores, bytes) = DISKS[usize::try_from(round).unwrap_or(0) % DISKS.len()];
@@ -68,7 +69,8 @@ pub async fn small_disk(run: &mut Run) -> Result<(), String> {
 /// Gives how long writes took to come back, at most, and the least free space.
 async fn fill_and_free(run: &mut Run, setup: &Setup) -> Result<(Duration, u64), String> {
     let (broker, _) = setup.serve().await?;
-    let (mut longest, mut least) = (Duration::ZERO, u64::MAX);
+    let mut longest = Duration::ZERO;
+    let mut least = u64::MAX;
     for way in [Way::Topic, Way::Records, Way::Retention] {
         let bench = run.bench(setup, 8)?;
         let failed = |e: Error| format!("{way:?}: {e}");
@@ -101,9 +103,10 @@ async fn fill_and_free(run: &mut Run, setup: &Setup) -> Result<(Duration, u64), 
         free(&bench, Way::Topic).await.map_err(failed)?;
     }
     broker.drain().await?;
-    match least + SLACK_BYTES < RESERVE_BYTES {
-        true => Err(format!("only {} MiB are left of the reserve", least >> 20)),
-        false => Ok((longest, least)),
+    if least + SLACK_BYTES < RESERVE_BYTES {
+        Err(format!("only {} MiB are left of the reserve", least >> 20))
+    } else {
+        Ok((longest, least))
     }
 }
 

@@ -24,7 +24,8 @@ pub async fn torn_tail(run: &mut Run) -> Result<(), String> {
     let step = (cuts * 3 / rounds.max(1)).max(1);
     let sites: Vec<usize> = (0..cuts).step_by(step).collect();
     run.plan.rounds = 3 * u64::try_from(sites.len()).unwrap_or(0);
-    let (mut kept, mut dropped) = (0_u64, 0_u64);
+    let mut kept = 0_u64;
+    let mut dropped = 0_u64;
     for cut in sites {
         for how in ["ends", "zeros", "garbage"] {
             let data = image.restore()?.to_owned();
@@ -84,7 +85,8 @@ async fn without(image: &Image, frame: &Frame) -> Result<Records, String> {
         .iter()
         .all(|(place, value)| image.records.get(place) == Some(value));
     if !is_part || flushed.len() + frame.records != image.records.len() {
-        let (left, all) = (flushed.len(), image.records.len());
+        let left = flushed.len();
+        let all = image.records.len();
         return Err(format!(
             "{left} of {all} records are left without {frame:?}"
         ));
@@ -137,13 +139,15 @@ async fn check(
     let again = image.serve(&findings).await?.records;
     let anomalies = &mut run.outcome.anomalies;
     if again != first {
-        let (first, again) = (first.len(), again.len());
+        let first = first.len();
+        let again = again.len();
         let what = || format!("{what}: {first} records, and {again} after another start");
         anomalies.add(Name::InconsistentOffsets, what);
     }
     let whole = first == image.records;
     if !whole && first != *flushed {
-        let (found, owed) = (first.len(), flushed.len());
+        let found = first.len();
+        let owed = flushed.len();
         let what = || format!("{what}: {found} records are served, {owed} were flushed");
         anomalies.add(Name::LostWrite, what);
     }

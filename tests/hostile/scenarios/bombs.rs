@@ -59,7 +59,10 @@ pub async fn bombs(plan: &Plan) -> Result<Report, String> {
         vec![CAP - (1 << 20), CAP + (1 << 20)],
         vec![CAP / 2, CAP - (1 << 20), CAP + (1 << 20), 8 * CAP],
     );
-    let (mut count, mut refused, mut ratio, mut slowest) = (0, 0, 0, Duration::ZERO);
+    let mut count = 0;
+    let mut refused = 0;
+    let mut ratio = 0;
+    let mut slowest = Duration::ZERO;
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         for size in &sizes {
             let bomb = bomb(codec, *size);

@@ -118,9 +118,10 @@ async fn seeds(port: u16) -> Result<(Seeds, usize), String> {
         }
     }
     let apis = served.api_keys.len();
-    match seeds.len() < apis {
-        true => Err(format!("{} seeds for {apis} APIs", seeds.len())),
-        false => Ok((seeds, apis)),
+    if seeds.len() < apis {
+        Err(format!("{} seeds for {apis} APIs", seeds.len()))
+    } else {
+        Ok((seeds, apis))
     }
 }
 
@@ -202,7 +203,8 @@ fn mutant(random: &mut Random, seeds: &Seeds) -> Vec<u8> {
             [head, &mutate(random, body, other)].concat()
         }
         _ => {
-            let (one, other) = (pick(random), pick(random));
+            let one = pick(random);
+            let other = pick(random);
             mutate(random, one, other)
         }
     };

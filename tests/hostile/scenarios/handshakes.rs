@@ -40,7 +40,8 @@ pub async fn handshakes(plan: &Plan) -> Result<Report, String> {
     let hello = Arc::new(hello(stage.port())?);
     pause(phase).await;
     let before = stage.judge(LATENCY_MAX);
-    let (port, bytes) = (stage.port(), Arc::clone(&hello));
+    let port = stage.port();
+    let bytes = Arc::clone(&hello);
     let flooding = tokio::task::spawn_blocking(move || flood(port, &bytes, phase));
     pause(phase / 2).await;
     // HTTP shakes hands on the same thread.
@@ -79,7 +80,8 @@ fn compare(report: &mut Report, before: &Latency, during: &Latency) {
         ("produce", &before.produce, &during.produce),
         ("fetch", &before.fetch, &during.fetch),
     ] {
-        let (before, during) = (before.per_mille(990), during.per_mille(990));
+        let before = before.per_mille(990);
+        let during = during.per_mille(990);
         let ratio = during.as_secs_f64() / before.as_secs_f64();
         let figure =
             format!("{before:.2?} before, {during:.2?} during the flood: {ratio:.1} times");

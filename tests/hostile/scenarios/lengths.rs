@@ -24,7 +24,8 @@ pub async fn lengths(plan: &Plan) -> Result<Report, String> {
     // Each frame has a connection of its own, and so a handshake.
     let rounds = plan.pick(if plan.tls { 5 } else { 60 }, 2_000);
     let (forged, native) = (forged(), native::forged());
-    let (port, native_port) = (stage.port(), stage.native_port());
+    let port = stage.port();
+    let native_port = stage.native_port();
     for round in 0..rounds {
         plan.tell(format_args!("round {round} of {rounds}"));
         for (name, bytes) in &forged {
@@ -128,7 +129,8 @@ fn compact_counts() -> Vec<(&'static str, Vec<u8>)> {
         head.push(0);
         whole(head, body)
     };
-    let (tags, many) = (varint(20_000_000), varint(0x7fff_ffff));
+    let tags = varint(20_000_000);
+    let many = varint(0x7fff_ffff);
     let software = [&[2, b'a', 2, b'1'], &tags[..]].concat();
     vec![
         (

@@ -196,9 +196,10 @@ impl Cgroup {
 
     /// How often the kernel has killed a process of it.
     fn kills(&self) -> Option<u64> {
-        let file = match self.is_second {
-            true => "memory.events",
-            false => "memory.oom_control",
+        let file = if self.is_second {
+            "memory.events"
+        } else {
+            "memory.oom_control"
         };
         let text = fs::read_to_string(self.dir.join(file)).ok()?;
         let line = text.lines().find_map(|line| line.strip_prefix("oom_kill "));

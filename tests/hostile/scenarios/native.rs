@@ -168,7 +168,8 @@ fn of_groups() -> Vec<Vec<u8>> {
 }
 
 fn of_transactions() -> Vec<Vec<u8>> {
-    let (id, batch) = ("a-fuzzed-producer", batch(Codec::None, b"value"));
+    let id = "a-fuzzed-producer";
+    let batch = batch(Codec::None, b"value");
     let producer = transactions::Producer { id: 0, epoch: 0 };
     let init = transactions::InitTransactionsRequest {
         transactional_id: id.into(),
@@ -299,7 +300,8 @@ fn mutant(random: &mut Random, valid: &[Vec<u8>]) -> Vec<u8> {
         let at = usize::try_from(random.below(valid.len() as u64)).unwrap_or(0);
         valid.get(at).map_or(&[][..], Vec::as_slice)
     };
-    let (one, other) = (pick(random), pick(random));
+    let one = pick(random);
+    let other = pick(random);
     if random.chance(200) {
         return mutate(random, one, other);
     }

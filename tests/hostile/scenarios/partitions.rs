@@ -196,7 +196,8 @@ async fn restart(
         "produce p99 meanwhile",
         format_args!("{:.1?}", seen.produce.per_mille(990)),
     );
-    let (memory, descriptors) = (process.memory()?, process.descriptors()?);
+    let memory = process.memory()?;
+    let descriptors = process.descriptors()?;
     report.bytes("peak", memory.peak);
     report.figure("descriptors", descriptors);
     report.require(

@@ -39,7 +39,8 @@ pub async fn slow_loris(plan: &Plan) -> Result<Report, String> {
     let (_, http) = stage.ask_http().await?;
     // The sweep is late by a second at most, and what it goes by by another; the machine is busy.
     let bound = Duration::from_secs(wait + 10);
-    let (mut slowest, mut closed) = (Duration::ZERO, 0);
+    let mut slowest = Duration::ZERO;
+    let mut closed = 0;
     while let Some(ended) = attacks.join_next().await {
         let (name, took) = ended.map_err(|e| e.to_string())?;
         let took = took.map_err(|e| format!("{name}: {e}"))?;

@@ -74,9 +74,10 @@ impl Content {
             end: data.end,
         });
         part.put_some(data, random);
-        let end = match random.chance(500) {
-            true => data.end,
-            false => data.end.min(self.now.bytes()),
+        let end = if random.chance(500) {
+            data.end
+        } else {
+            data.end.min(self.now.bytes())
         };
         let inside = |index: usize| (index * PAGE_BYTES) as u64 <= end;
         let pages = data.pages.iter().filter(|(index, _)| inside(*index));

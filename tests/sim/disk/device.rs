@@ -146,9 +146,10 @@ impl Disk {
             return self.tree.create(path);
         }
         let inode = self.tree.find(path)?;
-        match self.tree.is_dir(inode) {
-            true => Err(io::ErrorKind::IsADirectory.into()),
-            false => Ok(inode),
+        if self.tree.is_dir(inode) {
+            Err(io::ErrorKind::IsADirectory.into())
+        } else {
+            Ok(inode)
         }
     }
 
@@ -229,9 +230,10 @@ impl Disk {
     pub(crate) fn allocate(&self, random: &mut Random) -> io::Result<()> {
         let is_full =
             self.is_thin && self.faults.capacity_bytes.is_some() && self.free_bytes() == 0;
-        match is_full && random.chance(500) {
-            true => Err(full()),
-            false => Ok(()),
+        if is_full && random.chance(500) {
+            Err(full())
+        } else {
+            Ok(())
         }
     }
 
@@ -334,9 +336,10 @@ impl Disk {
     /// # Errors
     /// If there is nothing of that name.
     pub fn delete(&mut self, path: &Path) -> io::Result<()> {
-        match self.tree.is_dir(self.tree.find(path)?) {
-            true => self.tree.remove_dir_all(path, usize::MAX)?,
-            false => self.tree.remove_file(path)?,
+        if self.tree.is_dir(self.tree.find(path)?) {
+            self.tree.remove_dir_all(path, usize::MAX)?
+        } else {
+            self.tree.remove_file(path)?
         }
         self.tree.sync_dir(path.parent().unwrap_or(path))
     }

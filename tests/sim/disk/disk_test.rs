@@ -73,7 +73,8 @@ fn a_later_write_may_survive_an_earlier_one() {
         disk.write(file, data(0, 1, 1)).unwrap();
         disk.write(file, data(1, 2, 1)).unwrap();
     });
-    let (first, second) = (vec![0; PAGE_BYTES], vec![2; PAGE_BYTES]);
+    let first = vec![0; PAGE_BYTES];
+    let second = vec![2; PAGE_BYTES];
     assert!(all.contains(&[first, second].concat()));
 }
 
@@ -150,7 +151,8 @@ fn names_are_durable_after_a_flush_of_their_folder() {
         }
         seen
     };
-    let (f, g) = (Path::new("/d/f"), Path::new("/d/g"));
+    let f = Path::new("/d/f");
+    let g = Path::new("/d/g");
     let [none, old, new, both] = survives(&|disk| disk.rename(f, g).unwrap());
     assert!(none == 0 && both == 0 && old > 0 && new > 0, "atomic");
     let flushed = survives(&|disk| {

@@ -92,9 +92,10 @@ impl Tree {
 
     fn find_dir(&self, path: &Path) -> io::Result<Inode> {
         let inode = self.find(path)?;
-        match self.is_dir(inode) {
-            true => Ok(inode),
-            false => Err(io::ErrorKind::NotADirectory.into()),
+        if self.is_dir(inode) {
+            Ok(inode)
+        } else {
+            Err(io::ErrorKind::NotADirectory.into())
         }
     }
 
@@ -142,15 +143,17 @@ impl Tree {
                 }
             };
         }
-        match self.is_dir(at) {
-            true => Ok(()),
-            false => Err(io::ErrorKind::AlreadyExists.into()),
+        if self.is_dir(at) {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::AlreadyExists.into())
         }
     }
 
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let inode = self.find(from)?;
-        let (from, to) = (self.place(from)?, self.place(to)?);
+        let from = self.place(from)?;
+        let to = self.place(to)?;
         if let Some(old) = self.now[&to.0].get(&to.1)
             && self.now.get(old).is_some_and(|folder| !folder.is_empty())
         {

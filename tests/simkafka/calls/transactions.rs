@@ -27,10 +27,8 @@ impl Connection {
         self.call(INIT_PRODUCER_ID, &request, |body| {
             let told = wire::InitProducerIdResponse::decode(INIT_PRODUCER_ID, body);
             let told = told.expect(WELL_FORMED);
-            let (id, epoch) = (
-                ProducerId(told.producer_id),
-                ProducerEpoch(told.producer_epoch),
-            );
+            let id = ProducerId(told.producer_id);
+            let epoch = ProducerEpoch(told.producer_epoch);
             checked(told.error_code, Producer { within, id, epoch })
         })
     }
@@ -121,7 +119,8 @@ impl Connection {
             producer_epoch: producer.epoch.0,
             committed,
         };
-        let (version, mut next) = (version(producer), producer.clone());
+        let version = version(producer);
+        let mut next = producer.clone();
         self.call(version, &request, move |body| {
             let told = wire::EndTxnResponse::decode(version, body).expect(WELL_FORMED);
             if next.within.has_epochs {

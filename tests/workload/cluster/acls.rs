@@ -43,7 +43,8 @@ fn acls_of(host: usize) -> Vec<Acl> {
 
 /// Returns once every core has the ACLs. The clients' machine follows the nodes, and the intruder's follows that.
 pub(super) async fn create(cluster: &Cluster) {
-    let (clients, intruder) = (cluster.nodes.len(), cluster.nodes.len() + 1);
+    let clients = cluster.nodes.len();
+    let intruder = cluster.nodes.len() + 1;
     for request in [
         PolicyRequest::CreateAcls(acls_of(intruder)),
         PolicyRequest::CreateAcls(acls_of(clients)),

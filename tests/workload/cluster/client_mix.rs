@@ -73,7 +73,8 @@ impl Cluster {
         let mut clients = Vec::new();
         for (process, work) in (0..).map(Process).zip(works) {
             let random = Random::new(self.random.next_u64());
-            let (cx, deliveries) = (cx.clone(), self.deliveries.clone());
+            let cx = cx.clone();
+            let deliveries = self.deliveries.clone();
             let ended = self.follow(async move {
                 match work {
                     Work::Produce => client::produce(cx, process, random).await,
@@ -98,7 +99,8 @@ impl Cluster {
     pub(super) async fn join(&self, clients: Vec<Client>) {
         for client in clients {
             let ended = timeout(&self.rt, HEALED_WITHIN, client.ended).await;
-            let (process, work) = (client.process, client.work);
+            let process = client.process;
+            let work = client.work;
             let is_done = ended == Ok(Some(()));
             assert!(
                 is_done,

@@ -116,9 +116,10 @@ impl Cluster {
             let last = |view| cx.history.with(|history| last_read(history, key, view));
             // Each copy is compacted by itself. So the group may have read a copy that had lost a replaced or aborted
             // record, and the last read another copy that still has it.
-            let owed = match cx.is_compacted(key) && self.nodes.len() > 1 {
-                true => latest_of_keys(last(View::Committed)),
-                false => last(View::All),
+            let owed = if cx.is_compacted(key) && self.nodes.len() > 1 {
+                latest_of_keys(last(View::Committed))
+            } else {
+                last(View::All)
             };
             let is_missing = |offset: &i64| {
                 !self

@@ -67,9 +67,10 @@ impl Guard {
         let end = self.rt.now() + duration;
         while self.rt.now() < end {
             self.sleep_ms(50 + self.below(1500)).await;
-            match self.wounded_max < self.nodes.len() && self.chance(200) {
-                true => self.leave_one().await,
-                false => self.step(self.any_node()).await,
+            if self.wounded_max < self.nodes.len() && self.chance(200) {
+                self.leave_one().await
+            } else {
+                self.step(self.any_node()).await
             }
             if self.rots {
                 inflict(&self, &self.nodes[0], Fault::Rot);
@@ -135,7 +136,8 @@ impl Guard {
         self.tell(format!("stop {}", node.id));
         self.harm.with(|harm| harm.stops += 1);
         self.stops.with(|stops| *stops += 1);
-        let (bed, stops) = (self.bed.clone(), self.stops.clone());
+        let bed = self.bed.clone();
+        let stops = self.stops.clone();
         let stopping = async move {
             let is_stopped = node.stop(&bed.rt).await;
             if is_stopped && bed.chance(300) {

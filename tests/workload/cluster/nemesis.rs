@@ -128,7 +128,8 @@ pub(super) fn inflict(bed: &dyn Checker, node: &Node, fault: Fault) {
             take_space(node, free_bytes);
         }
         Fault::SlowNetwork(least, most) => {
-            let (pace, own) = (draw(least, most) << 10, node.host.index());
+            let pace = draw(least, most) << 10;
+            let own = node.host.index();
             for other in bed.others(node).iter().map(|other| other.host.index()) {
                 bed.links(|links| links.slow(own, other, pace));
                 bed.links(|links| links.slow(other, own, pace));
@@ -277,7 +278,8 @@ fn flip(bed: &dyn Checker, node: &Node) {
 
 fn set_clock(bed: &Testbed, node: &Node, days_max: i64) {
     let any = |most: i64| bed.below(2 * most as u64) as i64 - most;
-    let (week, far) = (8 * DAY_MS, any(days_max * DAY_MS));
+    let week = 8 * DAY_MS;
+    let far = any(days_max * DAY_MS);
     let skew_ms = bed.one_of([
         0,
         any(10_000),
@@ -321,7 +323,8 @@ fn harm_links(bed: &Testbed, node: &Node, fault: Fault) {
     if !is_of_all {
         peers = Vec::from_iter(bed.pick(&peers));
     }
-    let (own, is_outwards) = (node.host.index(), bed.chance(500));
+    let own = node.host.index();
+    let is_outwards = bed.chance(500);
     let lag = Duration::from_millis(100 + bed.below(900));
     bed.tell(format!("{fault:?} of {own} and {peers:?}"));
     bed.harm.with(|harm| harm.cuts += 1);

@@ -256,7 +256,9 @@ impl Node {
         let flags = format!("{place} --cores {cores} {file}");
         self.serve(&flags, self.log.clone().unwrap_or(log));
         if self.guarded == Some(1) {
-            let (node, life, late) = (self.clone(), self.life(), driver.sleep(READY_WITHIN));
+            let node = self.clone();
+            let life = self.life();
+            let late = driver.sleep(READY_WITHIN);
             driver.spawn(async move {
                 late.await;
                 let is_late = node.life() == life && node.stage() == Stage::Starting;

@@ -32,9 +32,10 @@ pub(super) async fn run(bed: &Testbed, command: Command) -> bool {
 pub(super) fn start(bed: &Testbed, node: &Node, resizes: u64) {
     if node.is_member() && !node.is_running() {
         bed.tell(format!("start {}", node.id));
-        match bed.chance(resizes) {
-            true => node.start(1 + bed.below(3) as u16, &bed.rt),
-            false => node.restart(&bed.rt),
+        if bed.chance(resizes) {
+            node.start(1 + bed.below(3) as u16, &bed.rt)
+        } else {
+            node.restart(&bed.rt)
         }
     }
 }

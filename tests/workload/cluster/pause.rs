@@ -55,7 +55,8 @@ async fn lose(cluster: &Cluster, node: &Node, loss: Loss) {
         }
         Loss::Hang => node.host.pause(AWAY_FOR),
         Loss::Cut => {
-            let (nodes, side) = (cluster.nodes.len(), [node.host.index()]);
+            let nodes = cluster.nodes.len();
+            let side = [node.host.index()];
             rt.sim().links(|links| links.split(nodes, &side));
         }
     }

@@ -123,7 +123,8 @@ async fn early_start(cluster: &Cluster, cleanup: Cleanup) {
 pub fn compaction_without_a_replica(seed: u64, end: WaitEnds) {
     run(seed, 3, async move |cluster| {
         let topic = Topic::limited(cluster, Cleanup::Compaction).await;
-        let (leader, away) = (&cluster.nodes[0], &cluster.nodes[2]);
+        let leader = &cluster.nodes[0];
+        let away = &cluster.nodes[2];
         topic.alter(leader, ("delete.retention.ms", "60000")).await;
         assert!(away.stop(&cluster.rt).await);
         if end == WaitEnds::ByTimeAfterElection {

@@ -44,7 +44,8 @@ pub struct Repaired {
 /// If a record is refused, the node leads what it doesn't hold, or its copies never become whole.
 pub fn repair(seed: u64, repair: Repair) -> Repaired {
     on_three_nodes(seed, async move |cluster, _| {
-        let (rt, node) = (&cluster.rt, &cluster.nodes[seed as usize % 3]);
+        let rt = &cluster.rt;
+        let node = &cluster.nodes[seed as usize % 3];
         let keys = make_topic(&cluster).await;
         let fill = Load::new(&cluster, &keys, FILL_BYTES);
         fill.during(rt.sleep(FILL_FOR)).await;
@@ -53,7 +54,8 @@ pub fn repair(seed: u64, repair: Repair) -> Repaired {
         limit(&cluster, node, repair).await;
         let before = Load::new(&cluster, &keys, RECORD_BYTES);
         before.during(rt.sleep(600 * RECORD_EVERY)).await;
-        let (meanwhile, began) = (Load::new(&cluster, &keys, RECORD_BYTES), rt.now());
+        let meanwhile = Load::new(&cluster, &keys, RECORD_BYTES);
+        let began = rt.now();
         meanwhile.during(mend(&cluster, node, &keys, repair)).await;
         let took_ms = rt.now().since(began).as_millis() as u64;
         let held_bytes = fill.count() * FILL_BYTES as u64

@@ -115,9 +115,10 @@ impl Setting {
 
     /// So many nodes may lack what they have acknowledged at a time.
     fn wounded_max(&self) -> usize {
-        match self.is_written {
-            true => (self.nodes - 1) / 2,
-            false => self.nodes,
+        if self.is_written {
+            (self.nodes - 1) / 2
+        } else {
+            self.nodes
         }
     }
 }
@@ -173,12 +174,13 @@ struct Changes {
 impl Cluster {
     /// Its machines, and the one that its clients run on. Nothing is started yet.
     pub(super) fn new(sim: &Sim, setting: &Setting) -> (Self, Host) {
-        let file: &[_] = match setting.is_bounded {
-            true => &[
+        let file: &[_] = if setting.is_bounded {
+            &[
                 ("replica.lag.time.max.ms", "2000"),
                 ("log.retention.check.interval.ms", "500"),
-            ],
-            false => &[],
+            ]
+        } else {
+            &[]
         };
         let nodes: Vec<Node> = (0..setting.nodes)
             .map(|_| {
@@ -197,9 +199,10 @@ impl Cluster {
             node.join(&nodes[..founders]);
         }
         let cluster = Self {
-            topics: match setting.is_bounded {
-                true => topics::bounded(),
-                false => topics::choose(founders, setting.is_written, &mut random),
+            topics: if setting.is_bounded {
+                topics::bounded()
+            } else {
+                topics::choose(founders, setting.is_written, &mut random)
             },
             rt: bed.rt.clone(),
             bed,

@@ -87,7 +87,9 @@ pub(super) fn flags<'a>(settings: impl Iterator<Item = &'a (&'a str, &'a str)>) 
 
 /// How a node is told who it is, and whom it joins. A node that is to be alone names nobody.
 pub(super) fn place<'a>(node: &SimNode, join: impl IntoIterator<Item = &'a SimNode>) -> String {
-    let (id, address, name) = (node.host.index(), node.host.address(), node.name());
+    let id = node.host.index();
+    let address = node.host.address();
+    let name = node.name();
     let own = format!("--node-id {id} --listen-peers {address}:9292 --advertise-peers {name}");
     match Vec::from_iter(join.into_iter().map(SimNode::name)).join(",") {
         join if join == name => own,

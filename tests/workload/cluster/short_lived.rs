@@ -131,12 +131,14 @@ impl Passing {
     fn open(&mut self, cx: &Context) -> Vec<Receiver<()>> {
         let writers = [true, true, false];
         let clients = (0..).map(Process).zip(writers).map(|(process, writes)| {
-            let (cx, random) = (cx.clone(), Random::new(self.random.next_u64()));
+            let cx = cx.clone();
+            let random = Random::new(self.random.next_u64());
             let (tx, ended) = oneshot();
             self.cx.rt.spawn(async move {
-                match writes {
-                    true => client::produce(cx, process, random).await,
-                    false => client::consume(cx, process, View::All, random).await,
+                if writes {
+                    client::produce(cx, process, random).await
+                } else {
+                    client::consume(cx, process, View::All, random).await
                 }
                 // Nobody waits for the clients of a topic that is deleted.
                 let _ = tx.send(());

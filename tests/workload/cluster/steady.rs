@@ -130,7 +130,8 @@ impl Load {
     /// If a record is refused.
     pub(super) async fn during(&self, work: impl Future<Output = ()>) {
         let writes = Gate::new();
-        let (load, gate) = (self.clone(), writes.clone());
+        let load = self.clone();
+        let gate = writes.clone();
         self.rt.spawn(async move {
             for key in load.keys.iter().copied().cycle() {
                 let Some(pass) = gate.enter() else { return };
@@ -200,9 +201,10 @@ impl Load {
             is_transactional: false,
             has_keys: true,
         };
-        let value = match self.has_unique_keys {
-            true => Value(3 * (self.rt.random() >> 8)),
-            false => Value(self.count()),
+        let value = if self.has_unique_keys {
+            Value(3 * (self.rt.random() >> 8))
+        } else {
+            Value(self.count())
         };
         let padding = self.bytes - size_of::<Value>();
         let batch = value_batch(&[value], &kind, self.rt.wall(), padding);

@@ -68,7 +68,8 @@ impl Testbed {
             self.fail(text(panic));
         }
         let lines = |of: &Shared<Vec<String>>| of.with(|lines| lines.join("\n"));
-        let (verdicts, story) = (lines(&self.verdicts), lines(&self.story));
+        let verdicts = lines(&self.verdicts);
+        let story = lines(&self.story);
 
         match ended {
             Ok(report) if verdicts.is_empty() => report,
@@ -87,7 +88,8 @@ impl Testbed {
     }
 
     pub(super) fn tell(&self, what: impl AsRef<str>) {
-        let (what, seconds) = (what.as_ref(), self.rt.now().0 as f64 / 1e9);
+        let what = what.as_ref();
+        let seconds = self.rt.now().0 as f64 / 1e9;
         tracing::info!("==== {what}");
         self.story
             .with(|story| story.push(format!("{seconds:8.3} {what}")));
@@ -130,7 +132,8 @@ impl Testbed {
 
     /// False if the time is over first.
     pub(super) async fn wait_until(&self, limit: Duration, holds: impl Fn() -> bool) -> bool {
-        let (end, mut pause_ms) = (self.rt.now() + limit, 1);
+        let end = self.rt.now() + limit;
+        let mut pause_ms = 1;
         while !holds() {
             if self.rt.now() >= end {
                 return false;

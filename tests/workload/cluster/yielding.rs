@@ -121,7 +121,8 @@ async fn twice(cluster: &Cluster, load: &Load, work: impl Future<Output = ()>) {
 
 /// Fills the topic that is to be copied. Gives the partitions for the producers.
 async fn prepare(cluster: &Cluster, copying: Copying) -> Vec<PartitionKey> {
-    let (rt, receiver) = (&cluster.rt, &cluster.nodes[1]);
+    let rt = &cluster.rt;
+    let receiver = &cluster.nodes[1];
     let (nodes, configs): (&[i32], &[_]) = match copying {
         Copying::NewDisk | Copying::Needed => (&[0, 2, 1], &[]),
         Copying::Segments => (
@@ -159,7 +160,8 @@ async fn prepare(cluster: &Cluster, copying: Copying) -> Vec<PartitionKey> {
 
 /// Starts the copy, and waits until node 1 has four fifths of the data in its segments. The rest may be in its journal.
 async fn copy(cluster: &Cluster, copying: Copying) -> Copied {
-    let (rt, receiver) = (&cluster.rt, &cluster.nodes[1]);
+    let rt = &cluster.rt;
+    let receiver = &cluster.nodes[1];
     let wanted = segment_bytes(&cluster.nodes[0]) / 5 * 4;
     match copying {
         Copying::NewDisk => {
@@ -182,7 +184,9 @@ async fn copy(cluster: &Cluster, copying: Copying) -> Copied {
         receiver.host.disk(|disk| disk.faults.slowness *= 4);
     }
     let written = || receiver.host.disk(|disk| disk.written_bytes);
-    let (at_first, mut began, mut has_yielded) = (segment_bytes(receiver), None, false);
+    let at_first = segment_bytes(receiver);
+    let mut began = None;
+    let mut has_yielded = false;
     let until = rt.now() + HEALED_WITHIN;
     while segment_bytes(receiver) < at_first + wanted {
         assert!(rt.now() < until, "the copy starves");

@@ -72,7 +72,8 @@ impl Checker {
     /// Each batch has the offsets of one that was written, each record is as it was. Gives the
     /// offset behind the last.
     fn take(&self, facts: &Facts, from: Offset, found: &[Bytes], into: &mut Scanned) -> Offset {
-        let (id, mut next) = (self.id, from);
+        let id = self.id;
+        let mut next = from;
         let bytes = found.concat();
         for batch in batches(&bytes) {
             let (header, batch) = batch.expect("whole batches");

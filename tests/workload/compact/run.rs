@@ -75,7 +75,8 @@ fn config(random: &mut Random) -> GroupConfig {
 /// If the property does not hold.
 pub fn run(seed: u64, setting: &Setting) -> Report {
     let sim = Sim::new(seed, corelog_sim::Options::default());
-    let (driver, host) = (sim.add_host(), sim.add_host());
+    let driver = sim.add_host();
+    let host = sim.add_host();
     let mut random = sim.fork_random();
     let kit = Kit {
         options: options(&mut random),
@@ -186,8 +187,10 @@ impl Node {
     }
 
     fn work(&mut self, log: &Log) {
-        let (rt, writer) = (self.host.runtime(CoreId(0)), self.writer(log));
-        let (one, two) = (self.random.next_u64(), self.random.next_u64());
+        let rt = self.host.runtime(CoreId(0));
+        let writer = self.writer(log);
+        let one = self.random.next_u64();
+        let two = self.random.next_u64();
         rt.spawn(writer.clone().pump());
         rt.spawn(writer.clone().compact(Random::new(one)));
         rt.spawn(writer.work(Random::new(two)));

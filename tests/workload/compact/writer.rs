@@ -113,7 +113,8 @@ impl Writer {
     fn trim(&self, id: GroupId, random: &mut Random) {
         let target = self.with(id, |group| {
             let entries = group.committed_entries();
-            let (start, end) = (group.start().offset, entries.last()?.next_offset);
+            let start = group.start().offset;
+            let end = entries.last()?.next_offset;
             let room = u64::try_from(end.0 - start.0)
                 .ok()
                 .filter(|room| *room > 0)?;
@@ -191,9 +192,10 @@ impl Writer {
             let batch = marker.batch(producer, EPOCH, self.rt.wall());
             return (EntryKind::Batch, batch.freeze(), 1);
         }
-        let codec = match random.chance(500) {
-            true => Codec::None,
-            false => Codec::ALL[random.below(5) as usize],
+        let codec = if random.chance(500) {
+            Codec::None
+        } else {
+            Codec::ALL[random.below(5) as usize]
         };
         let mut builder = BatchBuilder::new(codec);
         if producer.0 > 0 {

@@ -202,9 +202,10 @@ impl GroupModel {
     /// replica commits anything before its vote is flushed.
     pub(crate) fn committable(&self) -> LogIndex {
         let voted = self.hard_states[self.hard_states_flushed].term;
-        match voted == self.term() {
-            true => self.persisted(),
-            false => self.committed,
+        if voted == self.term() {
+            self.persisted()
+        } else {
+            self.committed
         }
     }
 
@@ -237,7 +238,8 @@ impl GroupModel {
     fn told_persisted(&mut self, index: LogIndex, term: Term) {
         let is_it = |entry: &Entry| entry.index == index && entry.term == term;
         if let Some(at) = self.appended.iter().rposition(|a| is_it(&a.entry)) {
-            let (asked, count) = (self.appended[at].asked, at + 1);
+            let asked = self.appended[at].asked;
+            let count = at + 1;
             let sure = &mut self.sure;
             sure.persisted = sure.persisted.max(count);
             if asked != Durability::Memory {

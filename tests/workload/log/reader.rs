@@ -47,7 +47,8 @@ impl Limit {
         let mut batches = entries.iter().filter(|e| e.kind == EntryKind::Batch);
         let first = batches.find(|e| e.next_offset > from);
         let first = first.map_or(0, |entry| entry.data.len());
-        let (bytes, bytes_max) = (found.concat().len(), self.bytes_max as usize);
+        let bytes = found.concat().len();
+        let bytes_max = self.bytes_max as usize;
         let least = if self.first_whole { first } else { 0 };
         assert!(
             bytes <= bytes_max.max(least),
@@ -157,7 +158,8 @@ impl Reader {
         let bytes = found.concat();
         let is_wanted = |e: &&Entry| e.kind == EntryKind::Batch && e.next_offset > from;
         let mut wanted = entries.iter().filter(is_wanted);
-        let (mut count, mut end) = (0, from);
+        let mut count = 0;
+        let mut end = from;
         for batch in batches(&bytes) {
             let (header, batch) = batch.expect("whole batches");
             let entry = wanted.next().expect("no more than was written");

@@ -107,7 +107,8 @@ pub fn run(seed: u64, setting: &Setting) -> Report {
 
 fn run_on(seed: u64, setting: &Setting) -> (Report, BTreeMap<Site, u64>) {
     let sim = Sim::new(seed, corelog_sim::Options::default());
-    let (driver, host) = (sim.add_host(), sim.add_host());
+    let driver = sim.add_host();
+    let host = sim.add_host();
     host.disk(|disk| {
         disk.faults.forgets_flushes = setting.forgets_flushes;
         disk.faults.breaks = setting.breaks;
@@ -161,10 +162,7 @@ impl Node {
             .start(cores, None)
             .await
             .expect("the last start is not disturbed");
-        let disk = match self.rots {
-            true => self.rot(),
-            false => Disk::Sound,
-        };
+        let disk = if self.rots { self.rot() } else { Disk::Sound };
         self.check_all(&logs, disk).await;
         self.report.damaged = self.model.with(|model| model.damaged);
         self.report.acknowledged = self.model.with(|model| model.acknowledged);
@@ -272,7 +270,8 @@ impl Node {
             let is_segment = |path: &Path| path.extension().is_some_and(|e| e == "log");
             for (path, bytes) in disk.files() {
                 if is_segment(&path) && bytes > 0 && random.chance(500) {
-                    let (position, bit) = (random.below(bytes), random.below(8));
+                    let position = random.below(bytes);
+                    let bit = random.below(8);
                     disk.flip(&path, position, 1 << bit);
                 }
             }
@@ -335,7 +334,8 @@ impl Node {
 
     fn work(&mut self, logs: &[Log]) {
         for writer in self.writers(logs) {
-            let (one, two) = (self.random.next_u64(), self.random.next_u64());
+            let one = self.random.next_u64();
+            let two = self.random.next_u64();
             let rt = writer.rt.clone();
             rt.spawn(writer.clone().pump(Random::new(one)));
             rt.spawn(writer.work(Random::new(two)));
@@ -386,12 +386,11 @@ impl Node {
             }
         }
         self.report.closes += 1;
-        match self.random.chance(500) {
-            true => self.host.kill(),
-            false => {
-                self.host.power_loss();
-                self.model.with(Model::lost_power);
-            }
+        if self.random.chance(500) {
+            self.host.kill()
+        } else {
+            self.host.power_loss();
+            self.model.with(Model::lost_power);
         }
     }
 }

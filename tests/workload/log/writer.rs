@@ -171,7 +171,8 @@ impl Writer {
     /// A new leader's entries cut off some that were not committed.
     fn truncate(&self, id: GroupId, random: &mut Random) {
         let found = self.with(id, |group| {
-            let (first, last) = (group.committed.next(), group.last_index());
+            let first = group.committed.next();
+            let last = group.last_index();
             let cut = LogIndex(first.0 + random.below(last.next().0 + 1 - first.0));
             let end = match cut.0 - 1 {
                 0 => Offset(0),
@@ -276,7 +277,8 @@ impl Writer {
     /// The log start moves to some committed entry, or into it.
     fn trim(&self, id: GroupId, random: &mut Random) {
         let start = self.with(id, |group| {
-            let (first, last) = (group.start().index.0, group.committed.0);
+            let first = group.start().index.0;
+            let last = group.committed.0;
             let index = LogIndex(first + random.below(last.checked_sub(first)?.max(1)));
             let entry = group.entry(index)?;
             let inside = entry.next_offset.0 - entry.base_offset.0;
@@ -331,10 +333,8 @@ impl Writer {
             Some(begin)
         });
         let Some(begin) = begin.flatten() else { return };
-        let (reader, disk) = (
-            Reader::new(self.log.clone(), id, self.model.clone()),
-            settings(&self.rt),
-        );
+        let reader = Reader::new(self.log.clone(), id, self.model.clone());
+        let disk = settings(&self.rt);
         let mut other = Random::new(random.next_u64());
         self.rt
             .spawn(async move { reader.look(&mut other, disk).await });

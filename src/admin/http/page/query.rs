@@ -104,7 +104,8 @@ impl Query<'_> {
 
 /// As forms encode it: `+` is a space, and `%` begins a byte.
 fn decode(text: &str) -> Option<Vec<u8>> {
-    let (mut bytes, mut decoded) = (text.bytes(), Vec::new());
+    let mut bytes = text.bytes();
+    let mut decoded = Vec::new();
     while let Some(byte) = bytes.next() {
         let mut digit = || char::from(bytes.next()?).to_digit(16);
         decoded.push(match byte {

@@ -120,7 +120,8 @@ async fn data(board: &Board, name: &str, visit: &Visit<'_>) -> Result<String, Re
                    node's machine or through an SSH tunnel";
         return Err(Refusal::Forbidden(why.to_owned()));
     }
-    let (desk, query) = (board.desk(), Query(visit.uri.query().unwrap_or_default()));
+    let desk = board.desk();
+    let query = Query(visit.uri.query().unwrap_or_default());
     desk.metered(&viewer, route(&desk, &viewer, name, query))
         .await
 }
@@ -137,11 +138,13 @@ async fn route(
         "topic" => desk.topic(viewer, &query.topic()?).await,
         "groups" => desk.groups(viewer, query.listing()?).await,
         "group" => {
-            let (id, member) = (query.group()?, query.text("member")?);
+            let id = query.group()?;
+            let member = query.text("member")?;
             desk.group(viewer, &id, member, query.listing()?).await
         }
         "partitions" => {
-            let (topic, first) = (query.topic()?, query.number("first")?.unwrap_or(0));
+            let topic = query.topic()?;
+            let first = query.number("first")?.unwrap_or(0);
             desk.partitions(viewer, &topic, first).await
         }
         "records" => desk.records(viewer, query.search()?).await,

@@ -134,8 +134,11 @@ async fn match_filters(
     if !call.context.broker.confirm_metadata().await {
         return Err(Error::NotController { leader: None }.into());
     }
-    let (acls, rt) = (stored(call)?, call.context.broker.runtime());
-    let (mut matched, mut left, mut turn) = (Vec::new(), POLICY_PARTS_MAX, Turn::begin(rt));
+    let acls = stored(call)?;
+    let rt = call.context.broker.runtime();
+    let mut matched = Vec::new();
+    let mut left = POLICY_PARTS_MAX;
+    let mut turn = Turn::begin(rt);
     for asked in request.filters.iter() {
         matched.push(filter(&asked).and_then(|filter| {
             let found = acls.matching(&filter);

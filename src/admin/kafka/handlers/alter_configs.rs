@@ -129,7 +129,8 @@ async fn alter(
                 let why = "the resource is named twice";
                 return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
             }
-            let (resource, changes) = (resource(call, asked)?, asked.changes.clone()?);
+            let resource = resource(call, asked)?;
+            let changes = asked.changes.clone()?;
             check_cordon(call, &resource, &changes)?;
             check_dead_letters(call, &changes)?;
             Ok((resource, changes))
@@ -158,7 +159,8 @@ fn change_level(call: &Call, asked: &Asked<'_>, validate_only: bool) -> Result<(
     let changes = changes.collect::<Result<Vec<_>, _>>()?;
     if !validate_only && !changes.is_empty() {
         changes.iter().for_each(LevelChange::apply);
-        let (node, level) = (call.context.broker.node(), corelog_logging::level());
+        let node = call.context.broker.node();
+        let level = corelog_logging::level();
         let sentence = format!("set the log level of node {node} to {level}");
         Changes::new(&call.rights(), vec![sentence]).end(&vec![Ok(())]);
     }

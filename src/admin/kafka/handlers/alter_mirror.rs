@@ -128,7 +128,8 @@ async fn alter(
 ) -> Vec<Result<(), Fault>> {
     let mutations = mutations::admit(call, &mut parts, false);
     let asked = good(&parts);
-    let (count, asked) = (asked.len(), AdminRequest::Mirror(asked));
+    let count = asked.len();
+    let asked = AdminRequest::Mirror(asked);
     let outcomes = merge(
         parts,
         admin(call, asked, limit(timeout_ms), count, done).await,
@@ -147,7 +148,9 @@ fn target_after(call: &Call, asked: &MirrorChange<'_>) -> Result<MirrorTarget, F
 }
 
 fn list(call: &Call, from: &str) -> Page {
-    let (rights, mut page, mut bytes) = (call.rights(), Page::default(), 0);
+    let rights = call.rights();
+    let mut page = Page::default();
+    let mut bytes = 0;
     call.context.broker.image(|image| {
         let topics = image
             .topics()

@@ -60,7 +60,8 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
 
 pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterClientQuotasRequest::decode(call.version, call.body())?;
-    let (count, validate_only) = (request.entries.len(), request.validate_only);
+    let count = request.entries.len();
+    let validate_only = request.validate_only;
     let outcomes = match check_count(count) {
         Ok(()) => {
             let mut parts =
@@ -110,9 +111,10 @@ fn filter<'a>(request: &DescribeClientQuotasRequest<'a>) -> Result<Filter<'a>, F
             return Err(invalid(format!("the entity type {kind} is named twice")));
         }
     }
-    match filter.contains_key(QuotaEntity::IP) && filter.len() > 1 {
-        true => Err(invalid("the entity type ip can't be combined with others")),
-        false => Ok(filter),
+    if filter.contains_key(QuotaEntity::IP) && filter.len() > 1 {
+        Err(invalid("the entity type ip can't be combined with others"))
+    } else {
+        Ok(filter)
     }
 }
 

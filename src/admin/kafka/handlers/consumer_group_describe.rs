@@ -87,10 +87,7 @@ fn member(member: &DescribedConsumerMember) -> ConsumerGroupDescribeMember<'_> {
         subscribed_topic_regex: member.pattern.as_deref(),
         assignment: assignment(&member.assigned),
         target_assignment: assignment(&member.target),
-        member_type: match member.classic {
-            true => 0,
-            false => 1,
-        },
+        member_type: if member.classic { 0 } else { 1 },
     }
 }
 

@@ -82,7 +82,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 fn sees_configs(call: &Call, name: &str) -> bool {
     let needs = Needs::on_topic(AclOperation::DescribeConfigs);
-    let (rights, broker) = (call.rights().needing(needs), &call.context.broker);
+    let rights = call.rights().needing(needs);
+    let broker = &call.context.broker;
     broker.image(|image| rights.sees(image, ResourceType::Topic, name))
 }
 

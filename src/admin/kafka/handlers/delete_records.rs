@@ -67,7 +67,8 @@ fn part(call: &Call, topic: &str, partition: &DeleteRecordsPartition) -> Result<
             HIGH_WATERMARK => None,
             0.. => Some(Offset(partition.offset)),
             _ => {
-                let (start, end) = (Offset(0), Offset(0));
+                let start = Offset(0);
+                let end = Offset(0);
                 return Err(Error::OffsetOutOfRange { start, end }.into());
             }
         },

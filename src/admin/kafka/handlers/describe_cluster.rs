@@ -33,9 +33,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     if let Some(detail) = Detail::of_number(request.corelog_status) {
         return Ok(status(call, detail).await);
     }
-    let (found, stop) = match request.corelog_health {
-        true => (Some(cluster_health(call, &request).await), None),
-        false => (None, may_stop(call, NodeId(request.corelog_may_stop)).await),
+    let (found, stop) = if request.corelog_health {
+        (Some(cluster_health(call, &request).await), None)
+    } else {
+        (None, may_stop(call, NodeId(request.corelog_may_stop)).await)
     };
     let verdict = found.as_ref().map(HealthVerdict::is_healthy);
     let verdict = verdict.or(stop.as_ref().map(StopVerdict::is_safe));
@@ -47,9 +48,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     });
     let cluster_id = call.context.broker.image(|image| image.cluster_id());
     let cluster_id = cluster_id.map(|id| id.to_string()).unwrap_or_default();
-    let endpoints = match request.include_fenced_brokers {
-        true => call.context.registered(),
-        false => call.context.endpoints(),
+    let endpoints = if request.include_fenced_brokers {
+        call.context.registered()
+    } else {
+        call.context.endpoints()
     };
     let brokers = endpoints.iter().map(|endpoint| DescribeClusterBroker {
         broker_id: endpoint.node.0,
@@ -143,9 +145,10 @@ async fn may_stop(call: &Call, node: NodeId) -> Option<StopVerdict> {
                 .nodes()
                 .all(|n| *n.versions.end() >= LEVEL_OF_SAFETY_RULES)
     });
-    match can_say {
-        true => Some(broker.may_stop(node).await),
-        false => None,
+    if can_say {
+        Some(broker.may_stop(node).await)
+    } else {
+        None
     }
 }
 

@@ -147,8 +147,8 @@ pub(super) fn unknown_kind(kind: i8) -> Fault {
 }
 
 fn row(config: &DescribedConfig, detail: Detail) -> DescribeConfigsResourceResult<'_> {
-    let synonyms: Array<'_, _> = match detail.synonyms {
-        true => config
+    let synonyms: Array<'_, _> = if detail.synonyms {
+        config
             .synonyms
             .iter()
             .map(|synonym| DescribeConfigsSynonym {
@@ -156,8 +156,9 @@ fn row(config: &DescribedConfig, detail: Detail) -> DescribeConfigsResourceResul
                 value: synonym.value.as_deref(),
                 source: source_number(synonym.source),
             })
-            .collect(),
-        false => Array::EMPTY,
+            .collect()
+    } else {
+        Array::EMPTY
     };
     DescribeConfigsResourceResult {
         name: config.name,

@@ -79,10 +79,11 @@ fn partition(
 ) -> QuorumPartition<'static> {
     let replica = |node: &NodeId| {
         let told = ends.iter().find(|(other, _)| other == node);
-        let end = match *node == quorum.leader {
-            true => Some(quorum.log_end),
+        let end = if *node == quorum.leader {
+            Some(quorum.log_end)
+        } else {
             // It was asked later than the leader.
-            false => told.map(|(_, end)| quorum.log_end.min(*end)),
+            told.map(|(_, end)| quorum.log_end.min(*end))
         };
         let now_if = |is_so: bool| if is_so { now.0 } else { -1 };
         QuorumReplica {

@@ -234,9 +234,12 @@ async fn force(
     copy: Option<&RemainingReplica>,
     left: &Leaderless,
 ) -> Result<(), Error> {
-    let (broker, rights) = (&call.context.broker, call.rights());
+    let broker = &call.context.broker;
+    let rights = call.rights();
     let topic = broker.image(|image| image.topic(key.topic).map(|topic| topic.name.clone()));
-    let (topic, index, left) = (topic.unwrap_or_default(), key.partition.0, tell(left));
+    let topic = topic.unwrap_or_default();
+    let index = key.partition.0;
+    let left = tell(left);
     let sentence = format!("forced an unclean election of partition {topic}-{index}: {left}");
     let changes = Changes::new(&rights, vec![sentence]);
     let patience = broker.runtime().now() + ELECTION_MIN;
@@ -320,7 +323,9 @@ fn tell(left: &Leaderless) -> String {
     let Some(copy) = left.copies.first() else {
         return format!("no replica is left, so it would start empty; lost: {lost}");
     };
-    let (node, from, to) = (copy.replica.node, copy.offsets.start, copy.offsets.end);
+    let node = copy.replica.node;
+    let from = copy.offsets.start;
+    let to = copy.offsets.end;
     // A change of members may have stopped halfway, with nobody lost.
     let lost = if lost.is_empty() { "none" } else { &lost };
     format!("node {node} has offsets {from} to {to}; lost: {lost}")
@@ -347,7 +352,8 @@ mod tests {
 
     #[test]
     fn each_way_to_need_no_election_or_have_none() {
-        let (one, two) = (NodeId(1), NodeId(2));
+        let one = NodeId(1);
+        let two = NodeId(2);
         let check = |leader, expected| assert_eq!(judge(leader, one).code, expected);
         check(Some(one), ErrorCode::ELECTION_NOT_NEEDED);
         check(Some(two), ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);

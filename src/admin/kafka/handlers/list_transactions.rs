@@ -32,16 +32,18 @@ pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
     // Filters of which none is known match nothing.
     let nothing = known.is_empty() && !unknown.is_empty();
     let list = Asked::Transaction(Request::List(list));
-    let (answers, error_code) = match nothing {
-        true => (Vec::new(), ErrorCode::NONE),
-        false => ask_all(call, Kind::Transactions, &list).await,
+    let (answers, error_code) = if nothing {
+        (Vec::new(), ErrorCode::NONE)
+    } else {
+        ask_all(call, Kind::Transactions, &list).await
     };
     let listed = answers.into_iter().flat_map(|answer| match answer {
         AnyAnswer::Transaction(Answer::Listed(listed)) => listed,
         _ => unreachable!("a list is answered by transactions"),
     });
     let listed: Vec<Listed> = call.context.broker.image(|image| {
-        let (rights, kind) = (call.rights(), ResourceType::TransactionalId);
+        let rights = call.rights();
+        let kind = ResourceType::TransactionalId;
         listed
             .filter(|found| rights.sees(image, kind, &found.id))
             .collect()
@@ -82,7 +84,8 @@ async fn described(call: &Call, id: &str) -> Result<Described, ErrorCode> {
         unreachable!("a description is answered by one")
     };
     call.context.broker.image(|image| {
-        let (rights, topics) = (call.rights(), &mut described.partitions);
+        let rights = call.rights();
+        let topics = &mut described.partitions;
         topics.retain(|topic, _| rights.sees(image, ResourceType::Topic, topic));
     });
     Ok(described)

@@ -10,9 +10,10 @@ pub(super) fn admit<'c, M: Mutation>(
     parts: &mut [Result<M, Fault>],
     is_trial: bool,
 ) -> Mutations<'c> {
-    let excess = match is_trial {
-        true => Excess::Free,
-        false => excess(call.api.key, call.version),
+    let excess = if is_trial {
+        Excess::Free
+    } else {
+        excess(call.api.key, call.version)
     };
     Mutations::admit(&call.context.broker, call.session.account(), parts, excess)
 }

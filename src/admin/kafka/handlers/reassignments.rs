@@ -83,7 +83,8 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
             copies.push((topic.name.to_owned(), wanted));
         }
     }
-    let (count, topics) = (partitions.len(), copies.len());
+    let count = partitions.len();
+    let topics = copies.len();
     let asked = AdminRequest::Reassign {
         partitions,
         keeps_count: !request.allow_replication_factor_change,
@@ -96,8 +97,10 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
             .map(|outcome| outcome.err().map(Fault::from));
         faults.collect::<Vec<_>>()
     };
-    let (moved, copied) = (faults(moved), faults(copied));
-    let (mut moved, mut copied) = (moved.iter(), copied.iter());
+    let moved = faults(moved);
+    let copied = faults(copied);
+    let mut moved = moved.iter();
+    let mut copied = copied.iter();
     let responses = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut moved);
         let mut outcomes: Vec<_> = partitions

@@ -185,10 +185,8 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
         let id = id_of(call, topic.topic_name);
         let mut partitions = Vec::new();
         for partition in topic.partitions.iter() {
-            let (index, start) = (
-                partition.partition_index,
-                Offset(partition.start_offset.max(0)),
-            );
+            let index = partition.partition_index;
+            let start = Offset(partition.start_offset.max(0));
             let set = match id {
                 Ok(id) => set(call, request.group_id, (id, index), start).await,
                 Err(code) => Err(code),

@@ -21,7 +21,8 @@ const USER_BYTES: u64 = 512;
 pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeUserScramCredentialsRequest::decode(call.version, call.body())?;
     let asked = request.users.unwrap_or_default();
-    let (broker, names) = (&call.context.broker, || asked.iter().map(|user| user.name));
+    let broker = &call.context.broker;
+    let names = || asked.iter().map(|user| user.name);
     let count = match asked.len() {
         0 => broker.image(|image| image.users().iter().len()),
         named => named,
@@ -36,13 +37,15 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     let bytes = count as u64 * USER_BYTES + call.body().len() as u64;
     let credit = call.session.pools().take_work(bytes).await;
     let users = broker.image(|image| {
-        let (users, mut seen) = (image.users(), BTreeSet::new());
+        let users = image.users();
+        let mut seen = BTreeSet::new();
         let own =
             |(name, credentials): (&str, &[Credential])| (name.to_owned(), credentials.to_vec());
         let named = names().filter(|name| seen.insert(*name));
-        match asked.is_empty() {
-            true => users.iter().map(own).collect::<Vec<_>>(),
-            false => named.map(|name| own((name, users.of(name)))).collect(),
+        if asked.is_empty() {
+            users.iter().map(own).collect::<Vec<_>>()
+        } else {
+            named.map(|name| own((name, users.of(name)))).collect()
         }
     });
     let repeated = repeated(names());
@@ -106,7 +109,8 @@ fn parts(request: &AlterUserScramCredentialsRequest<'_>) -> Vec<Result<UserChang
     if let Some(both) = twins(request) {
         return vec![Ok(both)];
     }
-    let (repeated, mut seen) = (repeated(named(request)), BTreeSet::new());
+    let repeated = repeated(named(request));
+    let mut seen = BTreeSet::new();
     let deletions = request.deletions.iter().map(|asked| deletion(&asked));
     let changes = deletions.chain(request.upsertions.iter().map(|asked| upsertion(&asked)));
     let parts = named(request)
@@ -116,9 +120,10 @@ fn parts(request: &AlterUserScramCredentialsRequest<'_>) -> Vec<Result<UserChang
         let change = change?;
         change.check().map_err(refusal)?;
         let why = "a request changes one credential per user: send one request per mechanism";
-        match repeated.contains(name) {
-            true => Err(Fault::new(ErrorCode::DUPLICATE_RESOURCE, why)),
-            false => Ok(change),
+        if repeated.contains(name) {
+            Err(Fault::new(ErrorCode::DUPLICATE_RESOURCE, why))
+        } else {
+            Ok(change)
         }
     });
     parts.collect()
@@ -130,7 +135,8 @@ fn twins(request: &AlterUserScramCredentialsRequest<'_>) -> Option<UserChange> {
         return None;
     }
     let mut changes = request.upsertions.iter().map(|asked| upsertion(&asked));
-    let (mut first, second) = (changes.next()?.ok()?, changes.next()?.ok()?);
+    let mut first = changes.next()?.ok()?;
+    let second = changes.next()?.ok()?;
     let are_twins = first.name == second.name && first.set.first()?.is_twin_of(second.set.first()?);
     first.set.extend(second.set);
     are_twins.then_some(first)
@@ -167,7 +173,8 @@ fn no_change(name: &str) -> Result<UserChange, Fault> {
 fn upsertion(asked: &ScramCredentialUpsertion<'_>) -> Result<UserChange, Fault> {
     let mut change = no_change(asked.name)?;
     let mechanism = mechanism(asked.mechanism)?;
-    let (name, bytes) = (mechanism.name(), mechanism.key_bytes());
+    let name = mechanism.name();
+    let bytes = mechanism.key_bytes();
     if asked.salted_password.len() != bytes {
         let why = format!("a salted password of {name} has {bytes} bytes");
         return Err(Fault::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, why));
@@ -176,7 +183,8 @@ fn upsertion(asked: &ScramCredentialUpsertion<'_>) -> Result<UserChange, Fault> 
         ScramMechanism::Sha256 => Hash::Sha256,
         ScramMechanism::Sha512 => Hash::Sha512,
     };
-    let (salt, iterations) = (asked.salt, u32::try_from(asked.iterations).unwrap_or(0));
+    let salt = asked.salt;
+    let iterations = u32::try_from(asked.iterations).unwrap_or(0);
     let keys = corelog_auth::Credential::from_salted_password(
         hash,
         asked.salted_password,

@@ -50,7 +50,8 @@ pub(super) async fn run(here: &Rc<Core>, job: DeadLettersJob) {
     if let Err(why) = write(here, &key, &mut left).await
         && failures == FAILURES_TOLD
     {
-        let (group, partition) = (&key.group, name(here, &key));
+        let group = &key.group;
+        let partition = name(here, &key);
         tracing::warn!(group, partition, "dead letters wait: {why}");
     }
     let count = letters.len() - left.len();
@@ -75,9 +76,10 @@ async fn write(here: &Rc<Core>, key: &Key, left: &mut &[DeadLetter]) -> Result<(
         }
     };
     while let Some(first) = left.first() {
-        let originals = match copies {
-            true => read(here, source(key), first.offset).await?,
-            false => Originals::none_before(Offset(i64::MAX)),
+        let originals = if copies {
+            read(here, source(key), first.offset).await?
+        } else {
+            Originals::none_before(Offset(i64::MAX))
         };
         let packed = to.pack(left, &originals, here.log.stamp());
         drop(originals);

@@ -58,7 +58,8 @@ pub(crate) fn spawn(here: &Rc<Core>, job: Job) {
 fn refuse(here: &Core, job: Job) {
     let (to, reply) = match job {
         Job::Fetch(job) => {
-            let (outcomes, armed) = (stopping(job.items.len()), job.armed);
+            let outcomes = stopping(job.items.len());
+            let armed = job.armed;
             (job.reply_to, Reply::Fetch(FetchReply { outcomes, armed }))
         }
         Job::Offsets(job) => (job.reply_to, Reply::Offsets(stopping(job.sought.len()))),
@@ -90,10 +91,11 @@ async fn hear_of_ids(here: &Rc<Core>, job: IdsJob) {
 async fn flush(here: &Rc<Core>, job: FlushJob) {
     let FlushJob { to, flushed } = job;
     let flushing = here.log.flush();
-    let is_flushed = match here.other_nodes().is_empty() {
-        true => Some(flushing.await),
+    let is_flushed = if here.other_nodes().is_empty() {
+        Some(flushing.await)
+    } else {
         // A disk that hangs holds up nobody whom another replica's leader can answer.
-        false => timeout(&here.rt, FLUSH_MAX, flushing).await.ok(),
+        timeout(&here.rt, FLUSH_MAX, flushing).await.ok()
     };
     let reply = match flushed {
         Flushed::Markers(outcomes) => Reply::Produce(after_flush(outcomes, is_flushed)),

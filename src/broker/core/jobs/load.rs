@@ -40,16 +40,17 @@ pub(crate) async fn run(here: &Rc<Core>, mut job: LoadJob) {
     let mut told = String::new();
     let mut restored = false;
     while !here.stopping() {
-        let next = match restored {
-            true => here.run(|shard, fx| next(shard, &here.log, &mut job, fx)),
-            false => match rescue::restore(here, &job).await {
+        let next = if restored {
+            here.run(|shard, fx| next(shard, &here.log, &mut job, fx))
+        } else {
+            match rescue::restore(here, &job).await {
                 Ok(true) => {
                     restored = true;
                     continue;
                 }
                 Ok(false) => Next::Over,
                 Err(why) => Next::Failed(why),
-            },
+            }
         };
         let failed = match next {
             Next::Over => return,
@@ -120,10 +121,7 @@ fn next(shard: &mut Shard, log: &Log, job: &mut LoadJob, fx: &mut Effects) -> Ne
         };
     }
     if end < job.until {
-        return Next::Wait(match log.is_stalled() {
-            true => RETRY,
-            false => COMMIT_WAIT,
-        });
+        return Next::Wait(if log.is_stalled() { RETRY } else { COMMIT_WAIT });
     }
     shard.with_coordinator(job.group, fx, |hosted, cx| hosted.loaded(cx));
     Next::Over

@@ -52,7 +52,8 @@ pub(crate) async fn run(here: &Rc<Core>, job: MarkJob) {
 async fn mark_all(here: &Rc<Core>, job: &MarkJob, is_current: impl Fn() -> bool) -> bool {
     let id = &job.mark.id;
     let mut done: BTreeSet<PartitionKey> = BTreeSet::new();
-    let (mut wait, mut told) = (RETRY_MIN, false);
+    let mut wait = RETRY_MIN;
+    let mut told = false;
     // Asked before each try: in the older protocol, where epochs stay, a marker that comes after
     // the next instance's would end the producer's next transaction.
     while is_current() && !here.stopping() {

@@ -26,7 +26,8 @@ const WRITTEN: Produced = Produced {
 };
 
 fn lead(bench: &Bench, group: GroupId, node: NodeId) {
-    let (leader, epoch) = (Some(node), LeaderEpoch(1));
+    let leader = Some(node);
+    let epoch = LeaderEpoch(1);
     let leadership = Leadership { leader, epoch };
     bench
         .here
@@ -88,8 +89,10 @@ fn check_marked(old: Result<Produced, Error>, tells: NodeId) {
         }
         bench.learn(&[OLD_LEADER.0]);
         lead(&bench, GroupId::METADATA, CONTROLLER);
-        let (ended, is_marked) = (Shared::new(None), Shared::new(false));
-        let (here, end) = (Rc::clone(&bench.here), ended.clone());
+        let ended = Shared::new(None);
+        let is_marked = Shared::new(false);
+        let here = Rc::clone(&bench.here);
+        let end = ended.clone();
         bench.here.rt.spawn(async move {
             let is_done = mark_all(&here, &job(), || true).await;
             end.with(|end| *end = Some(is_done));

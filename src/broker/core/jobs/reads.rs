@@ -132,9 +132,10 @@ async fn seek(here: &Core, to: ReplyTo, sought: Sought) -> Result<OffsetFound> {
 /// Waits for a turn at the disk. `TimedOut` if the client has gone meanwhile.
 async fn turn(here: &Core, to: ReplyTo, group: GroupId) -> Result<Turn<'_, GroupId>> {
     let turn = here.disk_turns.take(group).await;
-    match here.is_abandoned(to) {
-        true => Err(Error::TimedOut),
-        false => Ok(turn),
+    if here.is_abandoned(to) {
+        Err(Error::TimedOut)
+    } else {
+        Ok(turn)
     }
 }
 

@@ -90,9 +90,10 @@ async fn rescue(here: &Rc<Core>, job: &RescueJob) -> Result<(), String> {
 
 /// Unless the node stops: the next start finds the file.
 async fn renew_now(here: &Rc<Core>, id: GroupId, term: Term) -> Result<(), String> {
-    match here.stopping() {
-        true => Ok(()),
-        false => renew(here, id, term).await,
+    if here.stopping() {
+        Ok(())
+    } else {
+        renew(here, id, term).await
     }
 }
 

@@ -68,7 +68,8 @@ fn fetch(group: i64) -> Request {
 /// A coordinator with so many groups, of which the first segment is corrupt. What clients are told of each.
 async fn damaged(bench: &Bench) -> (PartitionKey, GroupId, Vec<Reply>) {
     let (key, spec) = bench.create_lone(Coordinates::Groups.topic());
-    let (here, group) = (&bench.here, spec.group);
+    let here = &bench.here;
+    let group = spec.group;
     let config = GroupConfig {
         segment_bytes_max: 64 << 10,
         ..GroupConfig::default()

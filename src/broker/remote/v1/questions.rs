@@ -366,9 +366,10 @@ impl From<MarkerV1> for MarkerItem {
                 committed: item.committed,
                 coordinator_epoch: item.coordinator_epoch,
             },
-            rule: match item.above {
-                true => MarkerEpoch::Above,
-                false => MarkerEpoch::AtLeast,
+            rule: if item.above {
+                MarkerEpoch::Above
+            } else {
+                MarkerEpoch::AtLeast
             },
         }
     }

@@ -131,9 +131,10 @@ impl Classic {
     pub(super) fn member_of(&self, membership: &Membership) -> Result<&str> {
         if let Some(instance) = &membership.instance {
             let holder = self.statics.get(instance).ok_or(Error::UnknownMember)?;
-            return match *holder == membership.member {
-                true => Ok(holder),
-                false => Err(Error::FencedInstance),
+            return if *holder == membership.member {
+                Ok(holder)
+            } else {
+                Err(Error::FencedInstance)
             };
         }
         let known = self.members.get_key_value(&membership.member);
@@ -141,9 +142,10 @@ impl Classic {
     }
 
     pub(super) fn check_generation(&self, membership: &Membership) -> Result<()> {
-        match (self.oldest..=self.generation).contains(&membership.generation) {
-            true => Ok(()),
-            false => Err(Error::IllegalGeneration),
+        if (self.oldest..=self.generation).contains(&membership.generation) {
+            Ok(())
+        } else {
+            Err(Error::IllegalGeneration)
         }
     }
 
@@ -151,9 +153,10 @@ impl Classic {
     /// say anything meanwhile, so it has longer.
     pub(super) fn touch(&mut self, member: &str, cx: &mut Cx<'_>) {
         if let Some(member) = self.members.get_mut(member) {
-            member.deadline = cx.wake_in(match member.is_new && member.joining.is_some() {
-                true => FIRST_JOIN_MAX,
-                false => member.session(),
+            member.deadline = cx.wake_in(if member.is_new && member.joining.is_some() {
+                FIRST_JOIN_MAX
+            } else {
+                member.session()
             });
         }
     }
@@ -199,10 +202,11 @@ impl Classic {
             self.touch(&member, cx);
             return Ok(());
         }
-        match transactional {
+        if transactional {
             // A transaction without a member comes from a producer of before KIP-447.
-            true => Ok(()),
-            false => Err(Error::UnknownMember),
+            Ok(())
+        } else {
+            Err(Error::UnknownMember)
         }
     }
 
@@ -235,13 +239,15 @@ impl Classic {
             id: id.clone(),
             instance: member.instance.clone(),
             client: member.client.clone(),
-            metadata: match settled {
-                true => member.metadata(&protocol),
-                false => Bytes::new(),
+            metadata: if settled {
+                member.metadata(&protocol)
+            } else {
+                Bytes::new()
             },
-            assignment: match settled {
-                true => member.assignment.clone(),
-                false => Bytes::new(),
+            assignment: if settled {
+                member.assignment.clone()
+            } else {
+                Bytes::new()
             },
         });
         Described {

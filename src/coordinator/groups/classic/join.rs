@@ -24,9 +24,10 @@ impl Join {
         let session = u64::try_from(self.session_ms).map_err(|_| Error::InvalidSessionTimeout)?;
         let session = Duration::from_millis(session);
         let settings = cx.settings();
-        match session < settings.session_min || session > settings.session_max {
-            true => Err(Error::InvalidSessionTimeout),
-            false => Ok(()),
+        if session < settings.session_min || session > settings.session_max {
+            Err(Error::InvalidSessionTimeout)
+        } else {
+            Ok(())
         }
     }
 }
@@ -43,9 +44,10 @@ impl Classic {
     pub(in super::super) fn judge(&self, join: &Join, cx: &Cx<'_>) -> Result<()> {
         join.check_session(cx)?;
         self.check_room(join, cx.settings().members_max)?;
-        match self.supports(join) {
-            true => Ok(()),
-            false => Err(Error::InconsistentProtocol),
+        if self.supports(join) {
+            Ok(())
+        } else {
+            Err(Error::InconsistentProtocol)
         }
     }
 
@@ -72,10 +74,7 @@ impl Classic {
             (_, Some(_)) => true,
             _ => holds || !full(self.members.len()),
         };
-        match room {
-            true => Ok(()),
-            false => Err(Error::GroupFull),
-        }
+        if room { Ok(()) } else { Err(Error::GroupFull) }
     }
 
     fn joining_count(&self) -> usize {
@@ -221,17 +220,17 @@ impl Classic {
     pub(super) fn joined(&self, id: &str, shown: bool) -> Joined {
         let protocol = self.protocol.clone().unwrap_or_default();
         let leader = self.leader.clone().unwrap_or_default();
-        let members = match shown && leader == id {
-            true => self
-                .members
+        let members = if shown && leader == id {
+            self.members
                 .iter()
                 .map(|(id, member)| JoinedMember {
                     id: id.clone(),
                     instance: member.instance.clone(),
                     metadata: member.metadata(&protocol),
                 })
-                .collect(),
-            false => Vec::new(),
+                .collect()
+        } else {
+            Vec::new()
         };
         Joined {
             generation: self.generation,

@@ -30,9 +30,10 @@ impl Classic {
         let longest = self.longest_rebalance();
         let initial = self.state == State::Empty;
         let delay = cx.settings().initial_delay;
-        let (wait, initial) = match initial {
-            true => (delay, Some(longest.saturating_sub(delay))),
-            false => (longest, None),
+        let (wait, initial) = if initial {
+            (delay, Some(longest.saturating_sub(delay)))
+        } else {
+            (longest, None)
         };
         self.go(State::Preparing, cx);
         self.preparing = Some(Preparing {
@@ -178,9 +179,10 @@ impl Classic {
 
     /// There were that many members, and perhaps more invitations.
     fn shrunk(&mut self, before: usize, cx: &mut Cx<'_>) {
-        match self.members.len() < before && self.state != State::Empty {
-            true => self.rebalance(cx),
-            false => self.try_complete(cx),
+        if self.members.len() < before && self.state != State::Empty {
+            self.rebalance(cx)
+        } else {
+            self.try_complete(cx)
         }
     }
 

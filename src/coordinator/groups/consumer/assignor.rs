@@ -92,9 +92,10 @@ fn uniform(input: &Input<'_>) -> BTreeMap<String, Assignment> {
     let mut subscriptions = input.members.values();
     let first = subscriptions.next();
     let same = subscriptions.all(|topics| Some(topics) == first);
-    match same {
-        true => level(input, &mut owners, &loads),
-        false => level_each(input, &mut owners, &mut loads),
+    if same {
+        level(input, &mut owners, &loads)
+    } else {
+        level_each(input, &mut owners, &mut loads)
     }
     let mut target = nothing(input);
     for ((topic, partition), owner) in owners {
@@ -134,7 +135,10 @@ fn level<'a>(
     while let (Some((least, to)), Some((most, from))) = (by_load.first(), by_load.last())
         && *most > *least + 1
     {
-        let (least, to, most, from) = (*least, *to, *most, *from);
+        let least = *least;
+        let to = *to;
+        let most = *most;
+        let from = *from;
         let Some(partition) = owned.get_mut(from).and_then(Vec::pop) else {
             break;
         };

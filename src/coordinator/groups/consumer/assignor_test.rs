@@ -50,7 +50,8 @@ fn sizes(target: &BTreeMap<String, Assignment>) -> Vec<usize> {
 
 #[test]
 fn range_gives_neighbours() {
-    let (members, partitions) = (members(&[&[0, 1], &[0, 1]]), topics(&[3, 3]));
+    let members = members(&[&[0, 1], &[0, 1]]);
+    let partitions = topics(&[3, 3]);
     let before = BTreeMap::new();
     let input = Input {
         members: &members,
@@ -109,7 +110,8 @@ fn uniform_evens_out_among_readers_of_different_topics() {
             })
             .collect();
         let subscriptions: Vec<&[u8]> = subscriptions.iter().map(Vec::as_slice).collect();
-        let (members, partitions) = (members(&subscriptions), topics(&counts));
+        let members = members(&subscriptions);
+        let partitions = topics(&counts);
         let before = BTreeMap::new();
         let input = Input {
             members: &members,

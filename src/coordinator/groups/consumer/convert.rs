@@ -86,9 +86,10 @@ impl Consumer {
         for part in classic.parts() {
             let wishes = wishes(&part)?;
             let said = ConsumerProtocolAssignment::decode(&part.assignment);
-            let assigned = match part.assignment.is_empty() {
-                true => Assignment::default(),
-                false => by_id(said.ok()?.assigned_partitions.iter(), topics),
+            let assigned = if part.assignment.is_empty() {
+                Assignment::default()
+            } else {
+                by_id(said.ok()?.assigned_partitions.iter(), topics)
             };
             group.note(&part.id, wishes);
             group.target.insert(part.id.clone(), assigned.clone());
@@ -159,7 +160,8 @@ impl Consumer {
             })
         });
         let epochs = self.members.values().map(|member| member.standing.epoch);
-        let (oldest, newest) = (epochs.clone().min(), epochs.max());
+        let oldest = epochs.clone().min();
+        let newest = epochs.max();
         let generations = oldest.unwrap_or(self.epoch)..=newest.unwrap_or(self.epoch);
         Classic::of_parts(&self.id, generations, parts.collect(), cx)
     }
@@ -191,9 +193,10 @@ impl Consumer {
         if full && !known {
             return Err(Error::GroupFull);
         }
-        let id = match join.member.is_empty() {
-            true => cx.member_id(&join.client.id),
-            false => join.member.clone(),
+        let id = if join.member.is_empty() {
+            cx.member_id(&join.client.id)
+        } else {
+            join.member.clone()
         };
         let part = Part::of_join(&id, join);
         let wished = wishes(&part).ok_or(Error::InconsistentProtocol)?;
@@ -231,9 +234,10 @@ impl Consumer {
         let member = self.members.get(&membership.member);
         let member = member.filter(|member| member.wishes.classic.is_some());
         let member = member.ok_or(Error::UnknownMember)?;
-        match membership.generation == member.standing.epoch {
-            true => Ok(member),
-            false => Err(Error::IllegalGeneration),
+        if membership.generation == member.standing.epoch {
+            Ok(member)
+        } else {
+            Err(Error::IllegalGeneration)
         }
     }
 
@@ -315,9 +319,12 @@ impl Consumer {
                 Some(Some(_)) => Err(Error::FencedInstance),
                 None => Ok(leaver.member.clone()),
             };
-            let known = id.and_then(|id| match self.members.contains_key(&id) {
-                true => Ok(id),
-                false => Err(Error::UnknownMember),
+            let known = id.and_then(|id| {
+                if self.members.contains_key(&id) {
+                    Ok(id)
+                } else {
+                    Err(Error::UnknownMember)
+                }
             });
             outcomes.push(known.map(|id| self.remove(&id, cx)));
         }

@@ -139,9 +139,10 @@ impl Consumer {
         });
         let since = &member.standing.since;
         let had = |partition| since.get(&partition).is_some_and(|since| *since <= epoch);
-        match epoch < member.standing.epoch && partitions.all(had) {
-            true => Ok(()),
-            false => checked,
+        if epoch < member.standing.epoch && partitions.all(had) {
+            Ok(())
+        } else {
+            checked
         }
     }
 

@@ -75,9 +75,10 @@ impl Consumer {
             }
             _ => self.leave(beat, cx)?,
         };
-        match !beat.hold_max.is_zero() && self.knows_all(beat) {
-            true => self.holds.add(told.member, token, beat.hold_max, cx),
-            false => cx.reply(token, Ok(Reply::Beat(told))),
+        if !beat.hold_max.is_zero() && self.knows_all(beat) {
+            self.holds.add(told.member, token, beat.hold_max, cx)
+        } else {
+            cx.reply(token, Ok(Reply::Beat(told)))
         }
         Ok(())
     }
@@ -111,9 +112,10 @@ impl Consumer {
 
     fn stay(&mut self, beat: &ConsumerHeartbeat, cx: &mut Cx<'_>) -> Result<Beat> {
         let owned = beat.owned();
-        let id = match beat.member.is_empty() {
-            true => cx.uuid(),
-            false => beat.member.clone(),
+        let id = if beat.member.is_empty() {
+            cx.uuid()
+        } else {
+            beat.member.clone()
         };
         let entry = self.enter(&id, beat.instance.as_deref(), cx);
         let wished = self.want(&id, self.wishes(beat, &id), entry, cx);

@@ -161,7 +161,8 @@ impl Consumer {
         let standing = match value {
             Some(value) => {
                 let value = ConsumerGroupCurrentMemberAssignmentValue::decode(value)?;
-                let (epoch, mut since) = (value.member_epoch, BTreeMap::new());
+                let epoch = value.member_epoch;
+                let mut since = BTreeMap::new();
                 Standing {
                     epoch,
                     previous: value.previous_member_epoch,

@@ -97,9 +97,10 @@ impl Consumer {
             wanted.filter(|wanted| *wanted == Some(name)).count()
         };
         let [default, other] = assignor::NAMES;
-        match votes(other) > votes(default) {
-            true => other,
-            false => default,
+        if votes(other) > votes(default) {
+            other
+        } else {
+            default
         }
     }
 }

@@ -12,7 +12,8 @@ fn parts(all: &[(&str, u32, bool)]) -> BTreeMap<String, Part> {
     let parts = all.iter();
     parts
         .map(|(id, tasks, stateful)| {
-            let (tasks, stateful) = (*tasks, *stateful);
+            let tasks = *tasks;
+            let stateful = *stateful;
             ((*id).to_owned(), Part { tasks, stateful })
         })
         .collect()
@@ -55,7 +56,8 @@ fn check(target: &Target, parts: &BTreeMap<String, Part>) {
         target.values().map(stateful).collect(),
     ];
     for loads in loads {
-        let (least, most) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
+        let least = loads.iter().min().unwrap();
+        let most = loads.iter().max().unwrap();
         assert!(most - least <= 1, "{loads:?}");
     }
 }

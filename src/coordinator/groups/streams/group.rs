@@ -152,9 +152,10 @@ impl Streams {
             let mut partitions = topic.partitions.iter();
             partitions.all(|partition| had(&topic.name, partition.partition))
         };
-        match older && topics.all(all) {
-            true => Ok(()),
-            false => checked,
+        if older && topics.all(all) {
+            Ok(())
+        } else {
+            checked
         }
     }
 
@@ -192,7 +193,8 @@ impl Streams {
 
     pub(in super::super) fn describe(&self, topics: &dyn Topics) -> DescribedStreams {
         let members = self.members.iter().map(|(id, member)| {
-            let (wishes, standing) = (member.wishes.clone(), &member.standing);
+            let wishes = member.wishes.clone();
+            let standing = &member.standing;
             DescribedStreamsMember {
                 id: id.clone(),
                 instance: wishes.instance,

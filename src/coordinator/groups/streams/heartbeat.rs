@@ -114,7 +114,8 @@ impl Streams {
         if let Some(offsets) = &beat.end_offsets {
             member.end_offsets.clone_from(offsets);
         }
-        let (epoch, assigned) = (member.standing.epoch, member.standing.assigned.clone());
+        let epoch = member.standing.epoch;
+        let assigned = member.standing.assigned.clone();
         // An answer may have been lost: what a member says that it has shows it.
         let behind = beat.epoch != epoch || beat.owned.as_ref().is_some_and(|o| *o != assigned);
         let plan = self.plan.as_ref();

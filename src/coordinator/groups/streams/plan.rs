@@ -102,12 +102,11 @@ fn decide(topology: &Topology, topics: &dyn Topics) -> Result<Decided, Flaw> {
         parts.insert(part.id.clone(), Part { tasks, stateful });
     }
     let tasks: u64 = parts.values().map(|part| u64::from(part.tasks)).sum();
-    match tasks > TASKS_MAX {
-        true => {
-            let why = format!("{tasks} tasks are more than the {TASKS_MAX} that a group may have");
-            Err((Status::WronglyPartitioned, why))
-        }
-        false => Ok((parts, missing)),
+    if tasks > TASKS_MAX {
+        let why = format!("{tasks} tasks are more than the {TASKS_MAX} that a group may have");
+        Err((Status::WronglyPartitioned, why))
+    } else {
+        Ok((parts, missing))
     }
 }
 
@@ -125,12 +124,11 @@ impl<'a> Counts<'a> {
         let mut lost: Vec<&str> = lost.map(String::as_str).collect();
         lost.sort_unstable();
         lost.dedup();
-        match lost.is_empty() {
-            true => Ok(()),
-            false => {
-                let why = format!("source topics are missing: {}", list(lost.into_iter()));
-                Err((Status::MissingSources, why))
-            }
+        if lost.is_empty() {
+            Ok(())
+        } else {
+            let why = format!("source topics are missing: {}", list(lost.into_iter()));
+            Err((Status::MissingSources, why))
         }
     }
 

@@ -177,7 +177,8 @@ fn held<'a>(
 }
 
 pub(super) fn standing(group: &str, member: &str, standing: &Standing) -> Stored {
-    let (assigned, revoking) = (&standing.assigned, &standing.revoking);
+    let assigned = &standing.assigned;
+    let revoking = &standing.revoking;
     let since = Some(&standing.since);
     let value = StreamsGroupCurrentMemberAssignmentValue {
         member_epoch: standing.epoch,

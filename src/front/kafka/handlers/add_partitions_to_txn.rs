@@ -25,10 +25,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = AddPartitionsToTxnRequest::decode(call.version, call.body())?;
     if call.version < BATCHED_VERSION_MIN {
         let id = request.v3_and_below_transactional_id;
-        let (pid, epoch) = (
-            request.v3_and_below_producer_id,
-            request.v3_and_below_producer_epoch,
-        );
+        let pid = request.v3_and_below_producer_id;
+        let epoch = request.v3_and_below_producer_epoch;
         let topics = &request.v3_and_below_topics;
         let codes = add(call, id, producer(pid, epoch), topics).await;
         return Ok(call.reply(&AddPartitionsToTxnResponse {
@@ -47,9 +45,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     for asked in request.transactions.iter() {
         let id = asked.transactional_id;
         let producer = producer(asked.producer_id, asked.producer_epoch);
-        let codes = match asked.verify_only {
-            true => verify(call, id, producer, &asked.topics).await,
-            false => add(call, id, producer, &asked.topics).await,
+        let codes = if asked.verify_only {
+            verify(call, id, producer, &asked.topics).await
+        } else {
+            add(call, id, producer, &asked.topics).await
         };
         results.push((asked, codes));
     }

@@ -28,10 +28,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             ..Default::default()
         }));
     }
-    let (name, version) = (
-        request.client_software_name,
-        request.client_software_version,
-    );
+    let name = request.client_software_name;
+    let version = request.client_software_version;
     tracing::debug!(peer = %call.peer, name, version, "a client said what it is");
     let features = features(level);
     let is_understood =

@@ -43,7 +43,8 @@ async fn handle(call: &Call, work: Credit) -> Result<Reply, Malformed> {
     let request = kafka::FetchRequest::decode(call.version, call.body())?;
     let context = &call.context;
     let rt = context.broker.runtime();
-    let (now, random) = (rt.now(), rt.random());
+    let now = rt.now();
+    let random = rt.random();
     let owner = context
         .access
         .is_enforced()
@@ -107,9 +108,10 @@ async fn poll(
     loop {
         let waits = !read.wait_max.is_zero();
         let hurried = async {
-            match waits {
-                true => call.session.hurry().needed().await,
-                false => pending().await,
+            if waits {
+                call.session.hurry().needed().await
+            } else {
+                pending().await
             }
             None
         };
@@ -129,9 +131,10 @@ fn source(request: &kafka::FetchRequest<'_>, version: i16) -> Source {
         return Source::WayBack;
     }
     let is_debugging = version >= FOLLOWERS_VERSION_MIN && ids.contains(&DEBUGGING_REPLICA);
-    match is_debugging || !request.rack_id.is_empty() {
-        true => Source::AnyCopy,
-        false => Source::Leader,
+    if is_debugging || !request.rack_id.is_empty() {
+        Source::AnyCopy
+    } else {
+        Source::Leader
     }
 }
 
@@ -242,9 +245,10 @@ fn parts(
         allowed.map_err(Denied::of_topic)?;
         part(&call.context, key, wanted)
     });
-    let parts = match is_replica && rights.cluster().is_err() {
-        true => vec![Err(Error::TopicForbidden); plan.parts.len()],
-        false => parts.collect(),
+    let parts = if is_replica && rights.cluster().is_err() {
+        vec![Err(Error::TopicForbidden); plan.parts.len()]
+    } else {
+        parts.collect()
     };
     let is_any_refused = || {
         let mut errors = parts.iter().filter_map(|part| part.as_ref().err());
@@ -279,7 +283,8 @@ fn part(context: &Context, key: &Key, wanted: &Wanted) -> Result<FetchPart, Erro
 fn answer(call: &Call, plan: &Plan, found: Vec<Found>, isolation: Isolation) -> Reply {
     let mut topics: Vec<(&TopicRef, Vec<PartitionData<'_>>)> = Vec::new();
     for ((key, _), found) in plan.parts.iter().zip(&found) {
-        let (outcome, preferred) = (&found.outcome, found.preferred);
+        let outcome = &found.outcome;
+        let preferred = found.preferred;
         let is_told = call.context.sessions.with(|sessions| {
             let told = outcome.as_ref().ok().map(|fetched| Told {
                 high_watermark: fetched.high_watermark,
@@ -362,9 +367,10 @@ fn partition<'a>(
             high_watermark: fetched.high_watermark.0,
             last_stable_offset: fetched.last_stable.0,
             log_start_offset: fetched.log_start.0,
-            records: match fetched.batches.is_empty() {
-                true => Records::EMPTY,
-                false => fetched.batches.clone().into(),
+            records: if fetched.batches.is_empty() {
+                Records::EMPTY
+            } else {
+                fetched.batches.clone().into()
             },
             ..empty
         },

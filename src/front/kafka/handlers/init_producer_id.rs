@@ -41,13 +41,14 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         return Ok(call.reply(&failed(denied.code())));
     }
     let broker = &call.context.broker;
-    let given = match broker.is_cut_off() {
-        false => broker.producer_id().await,
+    let given = if broker.is_cut_off() {
         // Only the controller has new ids. The client gets one from another node once it has lost this connection.
-        true => match timeout(broker.runtime(), CUT_OFF_WAIT_MAX, broker.producer_id()).await {
+        match timeout(broker.runtime(), CUT_OFF_WAIT_MAX, broker.producer_id()).await {
             Ok(given) => given,
             Err(_) => return Ok(Reply::Close),
-        },
+        }
+    } else {
+        broker.producer_id().await
     };
     let response = match given {
         Ok((id, epoch)) => InitProducerIdResponse {

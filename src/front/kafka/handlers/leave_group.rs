@@ -46,9 +46,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             0..=2 => codes.first().copied().unwrap_or_default(),
             _ => whole,
         },
-        members: match whole.is_none() {
-            true => rows.collect(),
-            false => Default::default(),
+        members: if whole.is_none() {
+            rows.collect()
+        } else {
+            Default::default()
         },
         ..Default::default()
     }))

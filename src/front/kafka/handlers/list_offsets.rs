@@ -27,9 +27,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
             let is_repeated = repeated.contains(&(topic.name, partition.partition_index));
-            parts.push(match is_repeated {
-                true => Err(ErrorCode::INVALID_REQUEST.into()),
-                false => part(call, isolation, topic.name, &partition),
+            parts.push(if is_repeated {
+                Err(ErrorCode::INVALID_REQUEST.into())
+            } else {
+                part(call, isolation, topic.name, &partition)
             });
         }
     }

@@ -139,7 +139,8 @@ fn every_topic<'a>(call: &Call) -> Vec<Found<'a>> {
 }
 
 fn find<'a>(call: &Call, asked: &MetadataRequestTopic<'a>) -> Found<'a> {
-    let (context, version) = (&call.context, call.version);
+    let context = &call.context;
+    let version = call.version;
     let id = asked.topic_id;
     match asked.name {
         Some(name) if id == TopicId::ZERO => {
@@ -212,11 +213,10 @@ fn answer(call: &Call, request: &MetadataRequest<'_>, found: &[Found<'_>]) -> Re
             _ => Vec::new(),
         })
         .collect();
-    let (of_cluster, of_topics) = (
-        operations::of_cluster(call, request.include_cluster_authorized_operations),
-        request.include_topic_authorized_operations,
-    );
-    let (endpoints, controller) = (brokers(context, request), context.broker.admin_node());
+    let of_cluster = operations::of_cluster(call, request.include_cluster_authorized_operations);
+    let of_topics = request.include_topic_authorized_operations;
+    let endpoints = brokers(context, request);
+    let controller = context.broker.admin_node();
     context.broker.image(|image| {
         let cluster_id = image.cluster_id().map(|id| id.to_string());
         let topics = found.iter().zip(&routes).map(|(found, routes)| {

@@ -41,7 +41,8 @@ pub(in super::super) fn start(call: Call) -> Task<Started> {
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
         let (caller, body, credit) = call.take_body();
-        let (parts, checks) = (split(body, plan.parts), plan.checks);
+        let parts = split(body, plan.parts);
+        let checks = plan.checks;
         let broker = &caller.context.broker;
         let submitted = broker.submit_mirror(plan.holder, parts, plan.timeout).await;
         Started::Later(Box::pin(async move {
@@ -125,11 +126,12 @@ fn may_trim(call: &Call, topic: TopicId) -> Checked {
         let topic = image.topic(topic);
         topic.is_some_and(|topic| configuring.sees(image, ResourceType::Topic, &topic.name))
     });
-    match configures {
-        true => configuring.topic_id(topic),
-        false => rights
+    if configures {
+        configuring.topic_id(topic)
+    } else {
+        rights
             .needing(Needs::on_topic(AclOperation::Delete))
-            .topic_id(topic),
+            .topic_id(topic)
     }
 }
 
@@ -155,9 +157,10 @@ fn headers(records: &[u8]) -> Result<Vec<BatchHeader>, Refusal> {
         bytes += batch.len();
         headers.push(header);
     }
-    match bytes == records.len() {
-        true => Ok(headers),
-        false => refuse("the last batch is not whole"),
+    if bytes == records.len() {
+        Ok(headers)
+    } else {
+        refuse("the last batch is not whole")
     }
 }
 

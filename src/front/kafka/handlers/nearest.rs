@@ -19,7 +19,8 @@ pub(super) fn redirect(broker: &Broker, rack: &str, key: PartitionKey) -> Option
     if rack.is_empty() {
         return None;
     }
-    let (route, is_cut_off) = (broker.route(key), broker.is_cut_off());
+    let route = broker.route(key);
+    let is_cut_off = broker.is_cut_off();
     broker.image(|image| {
         let partition = image.topic(key.topic)?.partition(key.partition)?;
         let is_near = |node: NodeId| {

@@ -25,7 +25,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         IDS_VERSION_MIN.. => Ok(()),
         _ => confirm_names(&call.context.broker).await,
     };
-    let (rights, mut refusals) = (call.rights(), Refusals::default());
+    let rights = call.rights();
+    let mut refusals = Refusals::default();
     let topics = request.topics.iter().filter_map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| CommitPartition {
             partition: partition.partition_index,

@@ -14,7 +14,8 @@ use crate::operation::offsets::{Told, Wanted, fetch, prepare_fetch};
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetFetchRequest::decode(call.version, call.body())?;
-    let (rights, confirmed) = (call.rights(), prepare_fetch(&call.context.broker).await);
+    let rights = call.rights();
+    let confirmed = prepare_fetch(&call.context.broker).await;
     if call.version < 8 {
         let wanted = request.topics.as_ref().map(|topics| {
             let topics = topics.iter();

@@ -57,9 +57,10 @@ pub fn of_described<T>(call: &Call, asked: bool, name: &str, found: &Result<T, E
 pub fn of_cluster(call: &Call, asked: bool) -> i32 {
     let kind = ResourceType::Cluster;
     let look = |image: &Image| allowed(call, image, kind, CLUSTER_RESOURCE, CLUSTER);
-    match asked {
-        true => call.context.broker.image(look).unwrap_or(0),
-        false => NOT_ASKED,
+    if asked {
+        call.context.broker.image(look).unwrap_or(0)
+    } else {
+        NOT_ASKED
     }
 }
 

@@ -164,7 +164,8 @@ mod tests {
             port: 9093,
             rack: None,
         };
-        let (outcomes, endpoints) = ([Err(error)], [endpoint]);
+        let outcomes = [Err(error)];
+        let endpoints = [endpoint];
         let mut encoder = Encoder::response(kafka::ApiKey::Produce, version, 1);
         response(&topics, &outcomes, &[], &endpoints).encode(version, &mut encoder);
         let frame = encoder.finish().unwrap().concat();

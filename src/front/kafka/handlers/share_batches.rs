@@ -43,7 +43,9 @@ pub(super) fn given(chunks: &[Bytes], acquired: &[Acquired]) -> Vec<Bytes> {
     let mut given = Vec::new();
     for chunk in chunks {
         // Batches that stand together are one slice.
-        let (mut begin, mut end, mut at) = (0, 0, 0);
+        let mut begin = 0;
+        let mut end = 0;
+        let mut at = 0;
         for (header, batch) in batches(chunk).flatten() {
             let place = acquired.partition_point(|a| a.last < header.base_offset);
             let first = acquired.get(place).map(|a| a.first);

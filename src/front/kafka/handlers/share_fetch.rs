@@ -70,9 +70,10 @@ impl Wanted<'_> {
 
     /// Of records in transactions, only those that are committed.
     fn isolation(&self) -> Isolation {
-        match self.settings.committed {
-            true => Isolation::Committed,
-            false => Isolation::Uncommitted,
+        if self.settings.committed {
+            Isolation::Committed
+        } else {
+            Isolation::Uncommitted
         }
     }
 
@@ -109,10 +110,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         adds: &adds,
         forgets: &forgets,
     };
-    let entered = match epoch == OPEN && says {
+    let entered = if epoch == OPEN && says {
         // Nothing can be held before there is a session.
-        true => Err(ErrorCode::INVALID_REQUEST),
-        false => enter(call, &member, &entry).await,
+        Err(ErrorCode::INVALID_REQUEST)
+    } else {
+        enter(call, &member, &entry).await
     };
     let connection = match entered {
         Ok(connection) => connection,
@@ -281,7 +283,8 @@ async fn pause(call: &Call, ends: &[(Place, Offset)], isolation: Isolation, dead
 
 async fn look(call: &Call, place: Place, wanted: &mut Wanted<'_>) -> Result<Found, ErrorCode> {
     check(call, place)?;
-    let (context, member) = (&call.context, wanted.member);
+    let context = &call.context;
+    let member = wanted.member;
     let key = key(&member.0, place);
     let mut log_start = Offset(0);
     for _ in 0..LOOKS_MAX {
@@ -425,9 +428,10 @@ fn data(index: i32, row: &Row) -> ShareFetchPartitionData<'_> {
         error_code: row.code,
         error_message: row.code.name().filter(|_| !row.code.is_none()),
         acknowledge_error_code: row.acknowledged,
-        records: match row.records.is_empty() {
-            true => Records::EMPTY,
-            false => row.records.clone().into(),
+        records: if row.records.is_empty() {
+            Records::EMPTY
+        } else {
+            row.records.clone().into()
         },
         acquired_records: acquired.collect(),
         ..Default::default()

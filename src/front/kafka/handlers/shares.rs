@@ -93,12 +93,13 @@ pub(super) async fn enter(
         return Err(denied.code());
     }
     let random = call.context.broker.runtime().random();
-    shares.with(
-        |shares| match entry.epoch == OPEN && call.context.access.is_enforced() {
-            true => shares.open_as(call.session.principal(), member, call.peer, random, entry),
-            false => shares.enter(member, call.peer, random, entry),
-        },
-    )
+    shares.with(|shares| {
+        if entry.epoch == OPEN && call.context.access.is_enforced() {
+            shares.open_as(call.session.principal(), member, call.peer, random, entry)
+        } else {
+            shares.enter(member, call.peer, random, entry)
+        }
+    })
 }
 
 /// Whether the ACLs allow the topic, and the partition is there.

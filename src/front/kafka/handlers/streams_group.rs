@@ -215,7 +215,8 @@ async fn create(call: &Call, missing: &[InternalTopic]) -> Option<String> {
     });
     // A later heartbeat creates the topics that the quota doesn't permit yet. A pause would end the membership.
     let mut parts: Vec<_> = topics.map(Ok).collect();
-    let (broker, account) = (&call.context.broker, call.session.account());
+    let broker = &call.context.broker;
+    let account = call.session.account();
     let mutations = Mutations::admit(broker, account, &mut parts, Excess::Refused);
     if parts.iter().any(Result::is_err) {
         forbidden.push("the quota controller_mutation_rate is used up".into());
@@ -385,9 +386,10 @@ fn row(described: &DescribedStreams) -> DescribedStreamsGroup<'_> {
         topology: topology.map(|topology| DescribedStreamsTopology {
             epoch: topology.epoch,
             // Null is valid, but Kafka's admin client fails at it.
-            subtopologies: Some(match described.ready {
-                true => topology.parts.iter().map(part).collect(),
-                false => Array::EMPTY,
+            subtopologies: Some(if described.ready {
+                topology.parts.iter().map(part).collect()
+            } else {
+                Array::EMPTY
             }),
         }),
         members: described.members.iter().map(member).collect(),

@@ -98,7 +98,8 @@ async fn commit(
     request: &TxnOffsetCommitRequest<'_>,
     joined: Joined,
 ) -> Vec<ErrorCode> {
-    let (rights, mut refusals) = (call.rights(), Refusals::default());
+    let rights = call.rights();
+    let mut refusals = Refusals::default();
     let topics = request.topics.iter().filter_map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| CommitPartition {
             partition: partition.partition_index,

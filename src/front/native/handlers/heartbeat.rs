@@ -65,9 +65,12 @@ async fn answer(call: Call, turn: Credit, pushes: &Pushes) -> Reply {
         Ok(Err(fault)) => return call.reply(&failed(fault)),
         Err(malformed) => return call.refuse(&malformed),
     };
-    let (context, session, header) = (Rc::clone(&call.context), call.session.clone(), call.header);
+    let context = Rc::clone(&call.context);
+    let session = call.session.clone();
+    let header = call.header;
     let (caller, _, frame) = call.take_payload();
-    let (rights, group) = (rights(&context, &session, &header), beat.group.clone());
+    let rights = rights(&context, &session, &header);
+    let group = beat.group.clone();
     let told = ask(&rights, &group, beat, vec![turn, work, frame]).await;
     pushes.room().await;
     let message = told.map_or_else(failed, |told| tell(&rights, &group, told));
@@ -141,10 +144,11 @@ fn said(call: &Call, request: &ArchivedGroupHeartbeatRequest) -> Result<Consumer
         assignor: request.assignor.as_ref().map(ToString::to_string),
         owned: Some(owned.collect()),
         viewer: viewer(&call.rights()),
-        hold_max: match request.hold {
+        hold_max: if request.hold {
             // A connection that is silent for longer may be closed as idle.
-            true => call.context.silence_max,
-            false => Duration::ZERO,
+            call.context.silence_max
+        } else {
+            Duration::ZERO
         },
     })
 }

@@ -26,7 +26,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         software = hello.software.as_str(),
         "hello"
     );
-    let (context, rights) = (&call.context, call.rights());
+    let context = &call.context;
+    let rights = call.rights();
     let ids: Vec<_> = context.broker.image(|image| {
         let topics = image.topics().filter(|topic| !is_internal(&topic.name));
         let topics = topics.filter(|topic| rights.sees(image, ResourceType::Topic, &topic.name));
@@ -98,7 +99,8 @@ pub(in super::super) fn ranges() -> Vec<Range> {
 /// The answer to a request of an API or version that is not spoken: a Hello of version 1, which
 /// every client can read, with error 35 and all ranges.
 pub(in super::super) fn unsupported(call: &Call) -> Reply {
-    let (api, version) = (call.header.api, call.header.version);
+    let api = call.header.api;
+    let version = call.header.version;
     let message = match Api::from_number(api).map(Api::range) {
         Some(ApiRange { min, max, .. }) => {
             format!("api {api} is spoken in versions {min} to {max}, and not in {version}")

@@ -29,7 +29,8 @@ pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed>
     let request = view.read::<v1::MetadataRequest>()?;
     let names = request.topics.as_ref().map(|names| names.iter());
     let names = names.map(|names| names.map(|name| name.as_str()).collect());
-    let (mut map, create) = (Map::of_version_1(), request.create);
+    let mut map = Map::of_version_1();
+    let create = request.create;
     fill(call, Asked { names, create }, &mut map).await;
     let (error, message) = outcome(&map);
     let response = v1::MetadataResponse {
@@ -48,7 +49,8 @@ pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed>
     let names = request.topics.as_ref().map(|names| names.iter());
     let names = names.map(|names| names.map(|name| name.as_str()).collect());
     let nodes = nodes(&call.context.broker, &call.context.address);
-    let (mut map, create) = (Map::beside(&nodes), request.create);
+    let mut map = Map::beside(&nodes);
+    let create = request.create;
     fill(call, Asked { names, create }, &mut map).await;
     let (error, message) = outcome(&map);
     let response = v2::MetadataResponse {
@@ -61,7 +63,8 @@ pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed>
 }
 
 async fn fill(call: &Call, asked: Asked<'_>, map: &mut Map) {
-    let (broker, rights) = (&call.context.broker, call.rights());
+    let broker = &call.context.broker;
+    let rights = call.rights();
     match asked.names {
         None => {
             let ids: Vec<TopicId> = broker.image(|image| {
@@ -88,9 +91,10 @@ async fn fill(call: &Call, asked: Asked<'_>, map: &mut Map) {
             if missing.clone().next().is_some() {
                 broker.catch_up_metadata().await;
             }
-            let refused = match asked.create {
-                true => operation::create_missing(&rights, missing).await,
-                false => Default::default(),
+            let refused = if asked.create {
+                operation::create_missing(&rights, missing).await
+            } else {
+                Default::default()
             };
             for (name, is_allowed) in names {
                 let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
@@ -106,8 +110,9 @@ async fn fill(call: &Call, asked: Asked<'_>, map: &mut Map) {
 
 fn outcome(map: &Map) -> (i16, String) {
     let why = "the metadata of all topics doesn't fit one response: ask for fewer topics, by name";
-    match map.is_cut {
-        false => (ErrorCode::NONE.0, String::new()),
-        true => (ErrorCode::MESSAGE_TOO_LARGE.0, why.to_owned()),
+    if map.is_cut {
+        (ErrorCode::MESSAGE_TOO_LARGE.0, why.to_owned())
+    } else {
+        (ErrorCode::NONE.0, String::new())
     }
 }

@@ -126,7 +126,8 @@ async fn find(
         let partitions = topic.partitions.iter().map(|index| index.to_native());
         Wanted::by_id(rights.broker, TopicId(topic.topic), partitions.collect())
     });
-    let (wanted, require_stable) = (Some(wanted.collect()), true);
+    let wanted = Some(wanted.collect());
+    let require_stable = true;
     let told = offsets::fetch(rights, group, None, &wanted, require_stable, confirmed).await?;
     let partitions = told.into_iter().flat_map(|topic| topic.partitions);
     let parts = partitions.map(|(_, found)| match found {

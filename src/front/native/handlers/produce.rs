@@ -220,7 +220,8 @@ impl Plan {
         rules: &Result<Rules, Refusal>,
         part: &ArchivedProducePart,
     ) {
-        let (payload, records) = (call.payload(), &call.session.pools().records);
+        let payload = call.payload();
+        let records = &call.session.pools().records;
         let start = part.position.to_native() as usize;
         let range = start..start + part.bytes.to_native() as usize;
         let place = Place {

@@ -91,7 +91,8 @@ pub(in super::super) fn credit(
 ) -> Result<Aside, Malformed> {
     let view = call.view()?;
     let request = view.read::<CreditRequest>()?;
-    let (id, bytes) = (request.subscription.to_native(), request.bytes.to_native());
+    let id = request.subscription.to_native();
+    let bytes = request.bytes.to_native();
     subscriptions.add_credit(id, bytes);
     Ok(Aside::Nothing)
 }
@@ -194,7 +195,8 @@ impl Subscription {
             return false;
         }
         rights.session.grants(|grants| grants.begin_request());
-        let (mut ended, mut payload) = (Vec::new(), Payload::default());
+        let mut ended = Vec::new();
+        let mut payload = Payload::default();
         self.asked.parts.retain(|followed| {
             let Err(denied) = rights.topic_id(followed.part.key.topic) else {
                 return true;
@@ -248,9 +250,10 @@ impl Subscription {
             bytes_max: bytes_max.min(self.place.control.credit()).max(1),
         };
         let memory = self.context.memory(&self.session);
-        let (mut found, credit) = match self.is_behind {
-            true => read.run(&memory, self.context.silence_max).await,
-            false => read.follow(&memory, self.context.silence_max).await,
+        let (mut found, credit) = if self.is_behind {
+            read.run(&memory, self.context.silence_max).await
+        } else {
+            read.follow(&memory, self.context.silence_max).await
         };
         // The client comes as soon as a leader is elected, which is a moment before that one can be read.
         let limit = || self.context.silence_max;
@@ -260,9 +263,10 @@ impl Subscription {
             Ok(fetched) => !fetched.batches.is_empty(),
             Err(_) => true,
         };
-        match found.iter().any(is_news) {
-            true => Next::Found(found, credit),
-            false => Next::Silence,
+        if found.iter().any(is_news) {
+            Next::Found(found, credit)
+        } else {
+            Next::Silence
         }
     }
 

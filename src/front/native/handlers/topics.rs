@@ -46,9 +46,10 @@ pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
         topics,
         validate_only: request.dry,
     };
-    let excess = match request.dry {
-        true => Excess::Free,
-        false => Excess::Refused,
+    let excess = if request.dry {
+        Excess::Free
+    } else {
+        Excess::Refused
     };
     let created = |reply| match reply {
         AdminReply::Created(outcomes) => outcomes,
@@ -117,7 +118,8 @@ async fn change<M: Mutation, T>(
     request: impl FnOnce(Vec<M>) -> AdminRequest,
     outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
 ) -> Option<Fault> {
-    let (broker, mut parts) = (&call.context.broker, [Ok(mutation)]);
+    let broker = &call.context.broker;
+    let mut parts = [Ok(mutation)];
     let mutations = Mutations::admit(broker, call.session.account(), &mut parts, excess);
     let outcomes: Vec<Result<T, Fault>> = match parts {
         [Ok(mutation)] => {

@@ -148,13 +148,16 @@ impl Watch {
     /// What the client doesn't know, as far as it fits a frame.
     fn news(&mut self) -> MetadataResponse {
         self.judge_again();
-        let (broker, now) = (&self.context.broker, self.changes.count());
+        let broker = &self.context.broker;
+        let now = self.changes.count();
         let mut nodes = routes::nodes(broker, &self.context.address);
-        match nodes == self.nodes {
-            true => nodes.clear(),
-            false => self.nodes.clone_from(&nodes),
+        if nodes == self.nodes {
+            nodes.clear()
+        } else {
+            self.nodes.clone_from(&nodes)
         }
-        let (mut map, mut done) = (Map::beside(&nodes), 0);
+        let mut map = Map::beside(&nodes);
+        let mut done = 0;
         for topic in &mut self.topics {
             let forbidden = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
             match topic.is_allowed {

@@ -20,7 +20,10 @@ pub(crate) async fn run(
 ) -> Result<(), Box<dyn std::error::Error>> {
     let usage = "usage: exactly_once FROM TO GROUP ID [HOST:PORT,…]";
     let mut next = || arguments.next().ok_or(usage);
-    let (from, to, group, id) = (next()?, next()?, next()?, next()?);
+    let from = next()?;
+    let to = next()?;
+    let group = next()?;
+    let id = next()?;
     let addresses = arguments.next().unwrap_or("127.0.0.1:9192".into());
     let builder = addresses
         .split(',')

@@ -87,7 +87,8 @@ impl Ending {
         session: &Session,
         producer: &Producer,
     ) -> Result<Ended, Error> {
-        let (task, trouble) = (&mut self.task, &mut self.trouble);
+        let task = &mut self.task;
+        let trouble = &mut self.trouble;
         let overdue = async {
             producer.flush().await;
             sleep(session.client.options().retry_for).await;
@@ -153,9 +154,10 @@ impl Task {
                 Ended::AsAsked(next)
             }
             Err(Refusal { error, in_doubt }) => {
-                let if_refused = match in_doubt {
-                    true => Consequence::FatalAndUnknown,
-                    false => Consequence::Fatal,
+                let if_refused = if in_doubt {
+                    Consequence::FatalAndUnknown
+                } else {
+                    Consequence::Fatal
                 };
                 self.abort(Some(error), if_refused).await
             }

@@ -205,7 +205,8 @@ impl Transaction<'_> {
         offsets: &GroupOffsets,
     ) -> impl Future<Output = Result<(), Error>> {
         let owner = &mut *self.owner;
-        let (session, shared) = (&owner.session, owner.producer.shared());
+        let session = &owner.session;
+        let shared = owner.producer.shared();
         let (offsets, is_empty) = (offsets.clone(), offsets.is_empty());
         if !is_empty {
             owner.state = State::Used;
@@ -216,9 +217,10 @@ impl Transaction<'_> {
             &*group.or_insert_with(|| Coordinator::of_group(&session.client, offsets.group()));
         Step(shared).run(async move {
             shared.open().check()?;
-            match is_empty {
-                true => Ok(()),
-                false => session.send_offsets(group, &offsets).await,
+            if is_empty {
+                Ok(())
+            } else {
+                session.send_offsets(group, &offsets).await
             }
         })
     }

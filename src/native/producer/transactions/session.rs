@@ -208,7 +208,8 @@ mod tests {
 
     #[test]
     fn offsets_are_in_the_transaction_only_if_each_was_accepted() {
-        let (none, old) = (ErrorCode::NONE, ErrorCode::ILLEGAL_GENERATION);
+        let none = ErrorCode::NONE;
+        let old = ErrorCode::ILLEGAL_GENERATION;
         assert_eq!(outcome(none, &[none, none]), Ok(()));
         assert_eq!(outcome(none, &[none]), Err(false));
         assert_eq!(outcome(none, &[none, old]), Err(true));

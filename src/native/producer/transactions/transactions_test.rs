@@ -89,7 +89,8 @@ async fn a_failure_that_was_ignored_fails_the_commit() {
         Kind::Invalid,
     ];
     for (case, kind) in kinds.into_iter().enumerate() {
-        let (mut transaction, record) = (begin(&mut producer).await, Record::new("v"));
+        let mut transaction = begin(&mut producer).await;
+        let record = Record::new("v");
         match case {
             0 => drop(transaction.send_to(FORBIDDEN, record).await.unwrap()),
             1 => drop(transaction.send_to("missing", record).await),

@@ -58,8 +58,10 @@ impl Three {
     }
 
     fn start(&mut self, node: usize) {
-        let (core, rt) = (self.open(node), self.rt(node));
-        let (state, keeper) = (Shared::new(State::Compares), Shared::new(None));
+        let core = self.open(node);
+        let rt = self.rt(node);
+        let state = Shared::new(State::Compares);
+        let keeper = Shared::new(None);
         self.nodes[node] = Some(Node {
             state: state.clone(),
             keeper: keeper.clone(),
@@ -74,9 +76,10 @@ impl Three {
             let proven = AgeKeeper::prove(&core.peers, Path::new(DIR), quorum).await;
             let proven = proven.unwrap();
             keeper.with(|keeper| *keeper = Some(proven.clone()));
-            let verdict = match proven.was_outdated() {
-                true => State::Outdated,
-                false => State::Current,
+            let verdict = if proven.was_outdated() {
+                State::Outdated
+            } else {
+                State::Current
             };
             state.with(|state| *state = verdict);
             core.attach();
@@ -212,7 +215,8 @@ fn backups_that_never_served_leave_the_real_directories_current() {
 #[test]
 fn a_stop_outdates_the_copies_from_before_it() {
     let mut three = Three::new(3);
-    let (backup, keeper) = (three.backup(0), three.keeper(0));
+    let backup = three.backup(0);
+    let keeper = three.keeper(0);
     three.block_on(0, async move { keeper.stop().await });
     three.restore(0, &backup);
     three.check([OUTDATED, CURRENT, CURRENT]);

@@ -20,7 +20,8 @@ fn small() -> Options {
 #[test]
 fn urgent_frames_overtake_bulk_ones_on_a_slow_link() {
     let world = World::new(3, 2);
-    let (one, other) = (world.start(me(0, 0)), world.start(me(1, 0)));
+    let one = world.start(me(0, 0));
+    let other = world.start(me(1, 0));
     world.sim.links(|links| links.slow(0, 1, 1 << 20));
     for round in 0..100 {
         // Far more than the link takes.
@@ -45,8 +46,10 @@ fn a_receiver_holds_no_more_than_its_bound() {
         connections_max: 8,
         ..small()
     };
-    let (one, other) = (world.start(me(0, 0)), world.start(me(0, 1)));
-    let (third, receiver) = (world.start(me(1, 0)), world.start(me(2, 0)));
+    let one = world.start(me(0, 0));
+    let other = world.start(me(0, 1));
+    let third = world.start(me(1, 0));
+    let receiver = world.start(me(2, 0));
     let mut held: Vec<Frame> = Vec::new();
     for _ in 0..200 {
         // Two cores of one node share its part.
@@ -85,7 +88,8 @@ fn a_receiver_holds_no_more_than_its_bound() {
 fn lengths_have_a_bound() {
     let mut world = World::new(5, 2);
     world.options = small();
-    let (one, other) = (world.start(me(0, 0)), world.start(me(1, 0)));
+    let one = world.start(me(0, 0));
+    let other = world.start(me(1, 0));
     let too_long = Sent::Dropped(Dropped::TooLong);
     assert_eq!(send(&one, (1, 0), Lane::Bulk, 1, 512 * KIB), too_long);
     assert_eq!(
@@ -148,7 +152,8 @@ fn a_long_frame_goes_only_to_a_node_that_can_take_it() {
         versions: 1..=2,
         ..me(node, 0)
     };
-    let (one, other) = (world.start(newer(0)), world.start(newer(1)));
+    let one = world.start(newer(0));
+    let other = world.start(newer(1));
     let _older = world.start(me(2, 0));
     for node in [1, 2] {
         assert_eq!(send(&one, (node, 0), Lane::Urgent, 0, 1), Sent::Queued);

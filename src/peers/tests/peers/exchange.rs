@@ -12,7 +12,8 @@ use crate::world::{SECOND, World, me, place, send};
 #[test]
 fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
     let world = World::new(1, 2);
-    let (address, secret) = (place(NodeId(1)).address, me(1, 0).secret);
+    let address = place(NodeId(1)).address;
+    let secret = me(1, 0).secret;
     let about =
         r#"{"incarnation":1,"name":"b:1","join":[],"cores":1,"versions":{"start":1,"end":1}}"#;
     let about: Introduction = serde_json::from_str(about).unwrap();
@@ -26,7 +27,8 @@ fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
         secret: secret.clone(),
         tls: None,
     };
-    let (told, noted) = (about.clone(), knocks.clone());
+    let told = about.clone();
+    let noted = knocks.clone();
     rt.spawn(async move {
         loop {
             let stream = MaybeTls::Plain(listener.accept().await.unwrap());

@@ -78,13 +78,15 @@ impl Run {
     }
 
     fn send(&mut self) {
-        let (from, to) = (self.core(), self.core());
+        let from = self.core();
+        let to = self.core();
         if from.0 == to.0 {
             return;
         }
-        let lane = match self.random.chance(500) {
-            true => Lane::Urgent,
-            false => Lane::Bulk,
+        let lane = if self.random.chance(500) {
+            Lane::Urgent
+        } else {
+            Lane::Bulk
         };
         let bytes = match self.random.below(1000) {
             0..5 => self.random.below(2 << 20),
@@ -97,8 +99,10 @@ impl Run {
     }
 
     fn harm(&mut self) {
-        let (one, other) = (self.core().0, self.core().0);
-        let (a, b) = (one as usize, other as usize);
+        let one = self.core().0;
+        let other = self.core().0;
+        let a = one as usize;
+        let b = other as usize;
         match self.random.below(8) {
             0 => self.world.sim.links(|links| links.cut(a, b)),
             1 => self
@@ -113,9 +117,10 @@ impl Run {
                 self.world.hosts[a].pause(pause);
             }
             _ => {
-                match self.random.chance(500) {
-                    true => self.world.hosts[a].kill(),
-                    false => self.world.hosts[a].power_loss(),
+                if self.random.chance(500) {
+                    self.world.hosts[a].kill()
+                } else {
+                    self.world.hosts[a].power_loss()
                 }
                 self.start(one);
             }
@@ -267,7 +272,8 @@ fn a_killed_process_is_known_within_ten_milliseconds() {
 #[test]
 fn a_core_that_is_gone_is_no_end_of_its_node() {
     let world = World::new(2, 2);
-    let (one, first) = (world.start(me(0, 0)), world.start(me(1, 0)));
+    let one = world.start(me(0, 0));
+    let first = world.start(me(1, 0));
     let second = world.start(me(1, 1));
     assert_eq!(send(&one, (1, 1), Lane::Urgent, 1, 10), Sent::Queued);
     world.until(SECOND, || !second.frames().is_empty());
@@ -296,7 +302,8 @@ fn a_core_that_is_gone_is_no_end_of_its_node() {
 #[test]
 fn silence_is_noticed_on_both_sides() {
     let world = World::new(1, 2);
-    let (one, other) = (world.start(me(0, 0)), world.start(me(1, 1)));
+    let one = world.start(me(0, 0));
+    let other = world.start(me(1, 1));
     assert_eq!(send(&one, (1, 1), Lane::Bulk, 1, 10), Sent::Queued);
     world.until(SECOND, || !other.frames().is_empty());
     // An idle connection lives on.
@@ -315,7 +322,8 @@ fn silence_is_noticed_on_both_sides() {
 #[test]
 fn an_end_that_is_closed_says_nothing_more() {
     let world = World::new(1, 2);
-    let (one, other) = (world.start(me(0, 0)), world.start(me(1, 0)));
+    let one = world.start(me(0, 0));
+    let other = world.start(me(1, 0));
     assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 10), Sent::Queued);
     assert_eq!(send(&one, (1, 1), Lane::Urgent, 1, 10), Sent::Queued);
     world.until(SECOND, || !other.frames().is_empty());
@@ -340,7 +348,8 @@ fn an_end_that_is_closed_says_nothing_more() {
 #[test]
 fn a_sender_learns_what_is_lost_although_the_node_is_there() {
     let world = World::new(3, 2);
-    let (one, first) = (world.start(me(0, 0)), world.start(me(1, 0)));
+    let one = world.start(me(0, 0));
+    let first = world.start(me(1, 0));
     let second = world.start(me(1, 1));
     for core in [0, 1] {
         assert_eq!(send(&one, (1, core), Lane::Urgent, 1, 10), Sent::Queued);
@@ -377,7 +386,8 @@ fn a_restart_is_noticed_although_the_node_was_always_there() {
         process: [process; 3],
         ..me(1, 0)
     };
-    let (one, other) = (world.start(me(0, 0)), world.start(life(1)));
+    let one = world.start(me(0, 0));
+    let other = world.start(life(1));
     assert_eq!(send(&other, (0, 0), Lane::Urgent, 1, 10), Sent::Queued);
     world.until(SECOND, || !one.frames().is_empty());
     // Nothing tells that the machine has lost its power, and it is back before anybody asks.
@@ -394,7 +404,8 @@ fn a_restart_is_noticed_although_the_node_was_always_there() {
 #[test]
 fn each_address_of_a_node_is_tried_and_the_right_one_is_kept() {
     let world = World::new(11, 4);
-    let (one, other) = (world.start(me(0, 0)), world.start(me(3, 0)));
+    let one = world.start(me(0, 0));
+    let other = world.start(me(3, 0));
     // Another node is at the first address, and nobody listens at the second one.
     let _wrong = world.start(me(1, 0));
     let address = |node| crate::world::place(NodeId(node)).address;

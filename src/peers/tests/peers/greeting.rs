@@ -50,7 +50,8 @@ fn check(change: impl Fn(&mut Me), refusal: Refusal) {
     let mut theirs = me(1, 0);
     change(&mut theirs);
     let said = warnings(|| {
-        let (one, other) = (world.start(me(0, 0)), world.start(theirs));
+        let one = world.start(me(0, 0));
+        let other = world.start(theirs);
         for round in 0..100 {
             let _ = send(&one, (1, 0), Lane::Urgent, round, 10);
             let _ = send(&other, (0, 0), Lane::Bulk, round, 10);
@@ -89,7 +90,8 @@ fn versions_that_overlap_will_do() {
         versions,
         ..me(node, 0)
     };
-    let (one, other) = (world.start(with(0, 1..=3)), world.start(with(1, 3..=4)));
+    let one = world.start(with(0, 1..=3));
+    let other = world.start(with(1, 3..=4));
     assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 10), Sent::Queued);
     world.until(SECOND, || other.frames().len() == 1);
 }
@@ -97,7 +99,8 @@ fn versions_that_overlap_will_do() {
 #[test]
 fn another_node_at_the_address_gets_nothing() {
     let world = World::new(3, 3);
-    let (one, third) = (world.start(me(0, 0)), world.start(me(2, 0)));
+    let one = world.start(me(0, 0));
+    let third = world.start(me(2, 0));
     let wrong = Place {
         address: place(NodeId(2)).address,
         ..place(NodeId(1))
@@ -120,7 +123,8 @@ fn another_node_at_the_address_gets_nothing() {
 #[test]
 fn a_new_data_directory_is_let_in_once_the_cluster_knows_it() {
     let world = World::new(4, 2);
-    let (one, other) = (world.start(me(0, 0)), world.start(me(1, 0)));
+    let one = world.start(me(0, 0));
+    let other = world.start(me(1, 0));
     assert_eq!(send(&one, (1, 0), Lane::Bulk, 1, 10), Sent::Queued);
     assert_eq!(send(&other, (0, 0), Lane::Bulk, 1, 10), Sent::Queued);
     let mut came = 0;
@@ -265,7 +269,8 @@ fn a_stranger_gets_64_bytes_and_two_seconds() {
 #[test]
 fn nobody_is_let_in_before_somebody_hears_what_they_send() {
     let world = World::new(8, 2);
-    let (one, other) = (world.start(me(0, 0)), world.open(me(1, 0)));
+    let one = world.start(me(0, 0));
+    let other = world.open(me(1, 0));
     let said = warnings(|| {
         assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 10), Sent::Queued);
         // The sender learns that this frame is lost, and can send it again.

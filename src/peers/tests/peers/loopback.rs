@@ -68,7 +68,8 @@ struct Meeting {
 }
 
 async fn node(rt: Runtime, meeting: Arc<Meeting>) {
-    let (mine, other) = (rt.core().0, 1 - rt.core().0);
+    let mine = rt.core().0;
+    let other = 1 - rt.core().0;
     let watcher = Watcher {
         seen: Shared::new(Seen::default()),
         news: Notify::new(),
@@ -84,7 +85,8 @@ async fn node(rt: Runtime, meeting: Arc<Meeting>) {
     meeting.addresses.lock().unwrap()[usize::from(mine)] = Some(peers.address());
     meeting.both.wait();
     let address = meeting.addresses.lock().unwrap()[usize::from(other)].unwrap();
-    let (to, core) = (NodeId(i32::from(other)), CoreId(0));
+    let to = NodeId(i32::from(other));
+    let core = CoreId(0);
     let place = Place {
         address,
         cores: 1,

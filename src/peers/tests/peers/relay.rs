@@ -11,7 +11,8 @@ const CORES: [u16; 2] = [7, 6];
 
 /// Node 0 has relays. Node 1 has none, as one of an earlier version.
 fn start(world: &World, node: i32) -> Vec<Core> {
-    let (cores, other) = (CORES[node as usize], 1 - node);
+    let cores = CORES[node as usize];
+    let other = 1 - node;
     let relays = Relays::new(cores);
     let core = |core| {
         let started = world.start(Me {
@@ -34,7 +35,8 @@ fn start(world: &World, node: i32) -> Vec<Core> {
 #[test]
 fn all_cores_reach_all_cores_in_order_over_few_connections() {
     let world = World::new(1, 2);
-    let (senders, receivers) = (start(&world, 0), start(&world, 1));
+    let senders = start(&world, 0);
+    let receivers = start(&world, 1);
     for round in 0..20 {
         for (from, sender) in (0..).zip(&senders) {
             for to in 0..CORES[1] {
@@ -67,7 +69,8 @@ fn all_cores_reach_all_cores_in_order_over_few_connections() {
 #[test]
 fn a_core_that_only_sends_by_a_carrier_hears_of_losses_and_of_a_dead_node() {
     let world = World::new(2, 2);
-    let (senders, receivers) = (start(&world, 0), start(&world, 1));
+    let senders = start(&world, 0);
+    let receivers = start(&world, 1);
     let sender = &senders[5];
     assert_eq!(send(sender, (1, 2), Lane::Bulk, 1, 10), Sent::Queued);
     world.until(SECOND, || sender.last_reach(1) == Some(Reach::Connected));
@@ -92,7 +95,8 @@ fn a_core_that_only_sends_by_a_carrier_hears_of_losses_and_of_a_dead_node() {
 #[test]
 fn a_core_connects_by_itself_once_its_carrier_has_stopped() {
     let world = World::new(3, 2);
-    let (senders, receivers) = (start(&world, 0), start(&world, 1));
+    let senders = start(&world, 0);
+    let receivers = start(&world, 1);
     let carrier = senders[2].peers.clone();
     let closing = async move { carrier.close().await };
     world.sim.block_on(&world.hosts[0], closing);
@@ -107,7 +111,8 @@ fn a_core_connects_by_itself_once_its_carrier_has_stopped() {
 fn each_sender_has_its_share_of_a_carriers_queue() {
     let mut world = World::new(4, 2);
     world.options.queue_bytes_max = 100_000;
-    let (senders, receivers) = (start(&world, 0), start(&world, 1));
+    let senders = start(&world, 0);
+    let receivers = start(&world, 1);
     for sender in &senders {
         for number in 0..3 {
             assert_eq!(

@@ -82,7 +82,8 @@ fn talk(world: &World, cores: [&Core; 2]) -> [bool; 2] {
 
 /// Node 1's machine asks node 0 who it is.
 fn question(world: &World, tls: Option<MutualTls>) -> Option<Result<Introduction, Refusal>> {
-    let (rt, secret) = (world.hosts[1].runtime(CoreId(0)), me(1, 0).secret);
+    let rt = world.hosts[1].runtime(CoreId(0));
+    let secret = me(1, 0).secret;
     let asking = async move {
         let question = Question::new([3; 16], secret.clone());
         let stream = rt.connect(place(NodeId(0)).address).await.ok()?;
@@ -111,7 +112,8 @@ fn only_the_certificate_of_this_very_member_gets_frames_through() {
         (None, true, (false, false)),
     ] {
         let world = World::new(1, 2);
-        let (ours, theirs) = (Certificates::new(&world), Certificates::new(&world));
+        let ours = Certificates::new(&world);
+        let theirs = Certificates::new(&world);
         let first = start(
             &world,
             0,

@@ -187,6 +187,7 @@ pub(crate) fn number(frame: &Frame) -> u64 {
 }
 
 pub(crate) fn send(from: &Core, to: (i32, u16), lane: Lane, number: u64, bytes: usize) -> Sent {
-    let (node, core) = (NodeId(to.0), CoreId(to.1));
+    let node = NodeId(to.0);
+    let core = CoreId(to.1);
     from.peers.send(node, core, lane, payload(number, bytes))
 }

@@ -61,7 +61,8 @@ fn original(random: &mut Random, codec: Codec) -> Vec<u8> {
 
 /// Mutants, eight of each batch.
 fn mutants(codec: Codec) -> impl FnMut(&mut Random) -> Vec<u8> {
-    let (mut made, mut batch) = (0u32, Vec::new());
+    let mut made = 0u32;
+    let mut batch = Vec::new();
     move |random| {
         if made.is_multiple_of(8) {
             batch = original(random, codec);
@@ -97,7 +98,8 @@ fn exercise(batch: &[u8]) {
 fn mutations_neither_panic_nor_take_memory() {
     let fuzz = Fuzz::from_env(5);
     for codec in Codec::ALL {
-        let (mut runs, mut accepted) = (0, 0);
+        let mut runs = 0;
+        let mut accepted = 0;
         let name = format!("record batch {codec}");
         fuzz.run_made(&name, 0, mutants(codec), |batch| {
             exercise(batch);
@@ -115,7 +117,8 @@ fn mutations_neither_panic_nor_take_memory() {
 #[test]
 fn mutations_are_recompressed_without_a_panic() {
     for codec in Codec::ALL {
-        let (mut random, mut make) = (Random::new(5), mutants(codec));
+        let mut random = Random::new(5);
+        let mut make = mutants(codec);
         let batches = (0..1000).map(|_| make(&mut random));
         let built = batches.filter(|batch| recompress(batch, Codec::Lz4, CAP).is_ok());
         let built = built.count();

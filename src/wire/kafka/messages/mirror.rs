@@ -272,7 +272,8 @@ impl<'a> MirrorTargetData<'a> {
 
 impl<'a> MirrorPartitionResult<'a> {
     pub fn of(standing: &'a MirrorStanding) -> Self {
-        let (report, detail) = (standing.report.as_ref(), standing.detail.as_ref());
+        let report = standing.report.as_ref();
+        let detail = standing.detail.as_ref();
         Self {
             error_code: ErrorCode::NONE,
             error_message: None,

@@ -18,7 +18,8 @@ const ROUNDS: usize = 100;
 /// Compares two runs, so that the node's start doesn't count.
 fn check_per_request(run: fn(usize), allocations_max: f64) {
     let count = |rounds| measure(|| run(rounds)).1.allocations as f64;
-    let (short, long) = (count(ROUNDS), count(2 * ROUNDS));
+    let short = count(ROUNDS);
+    let long = count(2 * ROUNDS);
     let each = (long - short) / (ROUNDS * IN_FLIGHT) as f64;
     assert!(
         (1.0..=allocations_max).contains(&each),
@@ -76,8 +77,9 @@ fn two_followers_add_few_allocations() {
 fn a_consumer_at_the_end_allocates_little() {
     async fn follow(node: Node, rounds: usize) {
         node.topic("t", &[]).await;
-        let (mut producer, mut consumer, records) =
-            (node.client(0).await, node.client(0).await, batch(&["a"]));
+        let mut producer = node.client(0).await;
+        let mut consumer = node.client(0).await;
+        let records = batch(&["a"]);
         for fetch_offset in 0..(rounds * IN_FLIGHT) as i64 {
             let partitions = [FetchPartition {
                 fetch_offset,
@@ -108,7 +110,8 @@ fn a_consumer_at_the_end_allocates_little() {
 #[test]
 fn a_native_request_allocates_little() {
     async fn produce(node: Node, rounds: usize) {
-        let (topic, records) = (node.topic("t", &[]).await, batch(&["a"]).freeze());
+        let topic = node.topic("t", &[]).await;
+        let records = batch(&["a"]).freeze();
         let request = native::produce(topic.0, 0, records.len());
         let requests = pipelined(&request.frame(1, 0, vec![records]).unwrap());
         let mut client = native::Client::connect(&node, 0).await;

@@ -164,7 +164,8 @@ fn offsets_behind_a_marker_of_their_own_epoch_open_no_transaction() {
     check(|node| async move {
         let broker = node.broker(0);
         let key = broker.coordinator_partition(Kind::Groups, "group").await;
-        let (key, producer) = (key.unwrap(), PRODUCER);
+        let key = key.unwrap();
+        let producer = PRODUCER;
         // The transaction was verified before this marker came.
         end(&node, "group", producer).await.unwrap();
         let commit = commit("group", 7);

@@ -23,7 +23,8 @@ fn requests_errors_times_and_clients_of_both_protocols_are_counted() {
     check(|node| async move {
         let topic = node.topic("t", &[]).await.0;
         node.await_sample().await;
-        let (mut kafka, records) = (node.client(0).await, batch(&["a", "b"]));
+        let mut kafka = node.client(0).await;
+        let records = batch(&["a", "b"]);
         assert_eq!(kafka.produce("t", 0, &records).await.0, ErrorCode::NONE);
         assert_ne!(kafka.produce("t", 9, &records).await.0, ErrorCode::NONE);
         let mut native = native::Client::connect(&node, 0).await;
@@ -95,7 +96,8 @@ fn a_client_that_keeps_changing_its_id_takes_bounded_memory_and_short_slices() {
             }
         }
         let door = node.door(0);
-        let (mut sampling, mut slices) = (pin!(door.meter().sample(node.runtime())), 1);
+        let mut sampling = pin!(door.meter().sample(node.runtime()));
+        let mut slices = 1;
         let found = loop {
             match sampling
                 .as_mut()

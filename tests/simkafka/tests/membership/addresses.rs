@@ -41,7 +41,9 @@ fn one_member_and_then_all_at_once_change_their_addresses() {
 #[test]
 fn a_member_returns_after_all_that_it_knew_were_replaced() {
     let world = World::new();
-    let (old, new, absent) = (world.cluster::<3>().0, world.nodes::<3>().0, world.node());
+    let old = world.cluster::<3>().0;
+    let new = world.nodes::<3>().0;
+    let absent = world.node();
     absent.join(&old[0].name());
     absent.is_ready();
     absent.stop();
@@ -62,7 +64,8 @@ fn a_member_returns_after_all_that_it_knew_were_replaced() {
 #[test]
 fn a_second_process_on_a_copy_is_refused_and_both_logs_say_so() {
     let world = World::new();
-    let (([a, b], _), second) = (world.cluster(), world.node());
+    let ([a, b], _) = world.cluster();
+    let second = world.node();
     b.stop();
     second.put_data(&b.backup());
     b.start_alone();

@@ -9,7 +9,8 @@ use crate::world::{Node, World};
 #[test]
 fn a_fourth_machine_joins_and_goes_back() {
     let world = World::new();
-    let (([a, b, _], join), fourth) = (world.cluster(), world.node());
+    let ([a, b, _], join) = world.cluster();
+    let fourth = world.node();
     fourth.join(&a.name());
     fourth.says("joined the cluster");
     fourth.is_ready();
@@ -37,7 +38,8 @@ fn a_fourth_machine_joins_and_goes_back() {
 #[test]
 fn an_entrance_that_is_killed_goes_on_and_gives_one_id() {
     let world = World::new();
-    let ([a], b) = (world.grown(), world.node());
+    let [a] = world.grown();
+    let b = world.node();
     for node in [&a, &b] {
         b.join(&a.name());
         while node.stored("member.json").unwrap()["learners"].is_null() {
@@ -67,7 +69,8 @@ fn a_blank_node_says_for_whom_it_waits() {
 #[test]
 fn a_node_that_cannot_be_reached_is_told() {
     let world = World::new();
-    let ([a], b) = (world.grown(), world.node());
+    let [a] = world.grown();
+    let b = world.node();
     b.start(&format!("--join {} {}", a.name(), b.flags_as("nowhere:1")));
     b.says("it cannot reach nowhere:1");
     b.kill();
@@ -79,7 +82,8 @@ fn a_node_that_cannot_be_reached_is_told() {
 #[test]
 fn joining_at_the_port_for_clients_ends_with_the_right_one() {
     let world = World::new();
-    let ([a], b) = (world.grown(), world.node());
+    let [a] = world.grown();
+    let b = world.node();
     b.join(&a.address().to_string());
     b.exits(1, "that is a port for Kafka's clients");
 }
@@ -107,7 +111,8 @@ fn a_node_with_the_id_of_a_removed_one_is_heard_after_a_restart() {
 #[test]
 fn a_removed_node_is_told_so_although_another_has_its_id() {
     let world = World::new();
-    let ([a, b], c) = (world.grown(), world.node());
+    let [a, b] = world.grown();
+    let c = world.node();
     b.kill();
     a.remove(2);
     c.join(&format!("{} --node-id 2", a.name()));
@@ -119,7 +124,8 @@ fn a_removed_node_is_told_so_although_another_has_its_id() {
 #[test]
 fn a_node_that_is_removed_just_before_it_registers_stays_stopped() {
     let world = World::new();
-    let ([a], b) = (world.grown(), world.node());
+    let [a] = world.grown();
+    let b = world.node();
     b.join(&a.name());
     let has_metadata = || block_on(poll_once(b.brokers().first()?.ready()));
     while has_metadata().is_none() {

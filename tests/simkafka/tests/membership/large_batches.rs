@@ -49,7 +49,8 @@ fn refused(node: &Node, count: usize) -> Vec<usize> {
     };
     let connection = node.connect().unwrap();
     let is_refused = |batch: &usize| {
-        let (offset, bytes_max) = (Offset((batch * RECORDS) as i64), 1);
+        let offset = Offset((batch * RECORDS) as i64);
+        let bytes_max = 1;
         let call = connection.fetch(&Fetch {
             is_read_committed: false,
             wait_max: Duration::ZERO,

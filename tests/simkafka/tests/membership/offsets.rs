@@ -63,7 +63,8 @@ fn cluster(world: &World) -> (Node, Node, String) {
 fn a_coordinator_that_lags_commits_for_the_topic_that_has_the_name_now() {
     let world = World::new();
     let (controller, node, group) = cluster(&world);
-    let (from, to) = (controller.host.index(), node.host.index());
+    let from = controller.host.index();
+    let to = node.host.index();
     world
         .sim
         .links(|links| links.lag(from, to, Duration::from_millis(600)));

@@ -11,7 +11,8 @@ fn a_member_without_its_data_takes_its_place_and_the_old_data_is_out() {
     let world = World::new();
     let ([a, b, c], all) = world.cluster();
     for join in [&all, &a.name()] {
-        let (identity, old) = (c.identity(), c.lose_data());
+        let identity = c.identity();
+        let old = c.lose_data();
         c.join(join);
         c.says("back in the cluster");
         assert_eq!(c.identity(), identity);
@@ -33,7 +34,8 @@ fn a_member_without_its_data_takes_its_place_and_the_old_data_is_out() {
 #[test]
 fn a_member_that_is_heard_keeps_its_place() {
     let world = World::new();
-    let (([_, _, c], join), other) = (world.cluster(), world.node());
+    let ([_, _, c], join) = world.cluster();
+    let other = world.node();
     other.start(&format!("--join {join} {}", other.flags_as(&c.name())));
     let heard = format!("has a connection with the node that is {} so far", c.name());
     other.says(&heard);
@@ -215,7 +217,8 @@ fn a_member_without_its_data_is_not_ready_while_another_replica_has_failed() {
 fn a_directory_that_was_replaced_by_mistake_reclaims_its_place() {
     let world = World::new();
     let ([a, _, c], join) = world.cluster();
-    let (identity, real) = (c.identity(), c.lose_data());
+    let identity = c.identity();
+    let real = c.lose_data();
     c.join(&join);
     c.is_ready();
     c.put_data(&real);

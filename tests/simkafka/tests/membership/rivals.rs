@@ -11,7 +11,8 @@ use crate::world::{Node, World};
 
 /// Two founders, their `--join`, and three nodes that have joined them.
 fn five(world: &World) -> ([Node; 2], String, [Node; 3]) {
-    let ((founders, join), (later, _)) = (world.cluster(), world.nodes());
+    let (founders, join) = world.cluster();
+    let (later, _) = world.nodes();
     for node in &later {
         node.join(&join);
         node.is_ready();
@@ -38,10 +39,8 @@ fn gives_usual_id(node: &Node) -> bool {
 }
 
 fn dismiss(node: &Node, cluster: &str) -> Result<(), String> {
-    let (rt, cluster) = (
-        node.host.runtime(CoreId(0)),
-        cluster.trim_matches('"').to_owned(),
-    );
+    let rt = node.host.runtime(CoreId(0));
+    let cluster = cluster.trim_matches('"').to_owned();
     let running = on(&rt.clone(), async move {
         corelog_node::dismiss(&rt, DIR.as_ref(), &cluster).await
     });
@@ -125,7 +124,8 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
 #[test]
 fn a_second_cluster_takes_no_writes_although_it_has_admitted_a_new_name() {
     let world = World::new();
-    let ([first, b, c], absent) = (world.grown(), world.node());
+    let [first, b, c] = world.grown();
+    let absent = world.node();
     world.sim.run_for(Duration::from_secs(2));
     b.kill();
     c.kill();
@@ -149,10 +149,12 @@ fn a_second_cluster_takes_no_writes_although_it_has_admitted_a_new_name() {
 #[test]
 fn a_cluster_that_shares_only_some_names_warns() {
     let world = World::new();
-    let (([a, b, c], old), d) = (world.cluster(), world.node());
+    let ([a, b, c], old) = world.cluster();
+    let d = world.node();
     a.kill();
     b.kill();
-    let (join, new) = (format!("{},{}", c.name(), d.name()), [c, d]);
+    let join = format!("{},{}", c.name(), d.name());
+    let new = [c, d];
     start_blank(&new, &join);
     a.join(&old);
     let command = finding(&new[1], "name_in_other_cluster").command.unwrap();

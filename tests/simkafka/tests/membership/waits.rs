@@ -108,9 +108,11 @@ fn a_blank_node_that_waits_for_a_dead_one_is_removed_during_a_move_to_all_nodes(
 #[test]
 fn a_node_joins_although_the_first_member_is_cut_off() {
     let world = World::new();
-    let (([a, b, c], _), new) = (world.cluster(), world.node());
+    let ([a, b, c], _) = world.cluster();
+    let new = world.node();
     for other in [&b, &c] {
-        let (one, other) = (a.host.index(), other.host.index());
+        let one = a.host.index();
+        let other = other.host.index();
         world.sim.links(|links| {
             links.cut(one, other);
             links.cut(other, one);
@@ -128,7 +130,8 @@ fn an_upgraded_node_admits_nobody_until_it_is_finalized() {
 
     let world = World::new();
     planted::register_level(LEVEL_OF_SAFETY_RULES - 1);
-    let ([a], b) = (world.grown(), world.node());
+    let [a] = world.grown();
+    let b = world.node();
     a.stop();
     planted::register_level(LEVEL);
     a.start_alone();
@@ -147,8 +150,10 @@ fn an_upgraded_node_admits_nobody_until_it_is_finalized() {
 /// Node 3 goes to another machine, as a pod does. Its name leads to its old address, then nowhere, then to the new one.
 fn check_late_name(bring_data: impl Fn(&Node, &Node)) {
     let world = World::new();
-    let (([a, _, old], join), new) = (world.cluster(), world.node());
-    let (identity, host) = (old.identity(), old.name().replace(":9292", ""));
+    let ([a, _, old], join) = world.cluster();
+    let new = world.node();
+    let identity = old.identity();
+    let host = old.name().replace(":9292", "");
     old.stop();
     bring_data(&old, &new);
     // No address is given on which it could listen meanwhile.

@@ -152,7 +152,8 @@ impl Node {
 
     #[track_caller]
     pub(crate) fn until<T>(&self, mut found: impl FnMut() -> Option<T>) -> T {
-        let (end, mut pause) = (self.rt.now() + WAIT_MAX, Duration::ZERO);
+        let end = self.rt.now() + WAIT_MAX;
+        let mut pause = Duration::ZERO;
         loop {
             if let Some(found) = found() {
                 return found;
@@ -399,7 +400,8 @@ impl Node {
     /// Reads a partition to its end, and counts the records.
     #[track_caller]
     pub(crate) fn consume(&self, topic: &'static str, index: i32) -> i64 {
-        let (mut offset, bytes_max) = (Offset(0), 1 << 20);
+        let mut offset = Offset(0);
+        let bytes_max = 1 << 20;
         self.until(|| {
             let told = self.ask_leader(topic, index, |connection, partition| {
                 connection.fetch(&Fetch {

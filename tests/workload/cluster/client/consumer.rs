@@ -101,7 +101,8 @@ pub(in crate::cluster) async fn log_start(
     key: Key,
     random: &mut Random,
 ) -> Option<i64> {
-    let (node, mut sessions) = (cx.pick(key, random), Sessions::default());
+    let node = cx.pick(key, random);
+    let mut sessions = Sessions::default();
     let asked = sessions.ask(cx, &node, |to| to.log_start(cx.partition(key)));
     Some(asked.await?.told.ok()?.0)
 }

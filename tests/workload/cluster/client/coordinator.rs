@@ -64,7 +64,8 @@ impl Coordinator {
     }
 
     async fn find(&mut self) -> Option<Node> {
-        let (cx, known) = (&self.cx, self.known.take());
+        let cx = &self.cx;
+        let known = self.known.take();
         let any = cx.serving_node(&mut self.random);
         // A coordinator that was replaced must be asked after its successor, too.
         if cx.nodes.len() > 1 && self.random.chance(100) {

@@ -14,7 +14,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Tries each node in turn until the run ends. Gives how often it was refused.
 pub(in crate::cluster) async fn intrude(rt: Runtime, cx: Context) -> u64 {
-    let (mut random, mut refusals) = (Random::new(rt.random()), 0);
+    let mut random = Random::new(rt.random());
+    let mut refusals = 0;
     for node in cx.nodes.iter().cycle().take_while(|_| !cx.is_ending()) {
         rt.sleep(PAUSE).await;
         let opening = timeout(&rt, PATIENCE, Connection::open(&rt, node.address()));

@@ -97,8 +97,10 @@ impl std::fmt::Display for Lane {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "epoch {}", self.epoch)?;
         for batch in &self.batches {
-            let (first, last) = (batch.content.values.first(), batch.content.values.last());
-            let (state, doubt) = (batch.state, batch.in_doubt);
+            let first = batch.content.values.first();
+            let last = batch.content.values.last();
+            let state = batch.state;
+            let doubt = batch.in_doubt;
             write!(f, ", {} of {first:?} to {last:?} {state:?}", batch.sequence)?;
             f.write_str(if doubt { " in doubt" } else { "" })?;
         }
@@ -185,9 +187,10 @@ impl Lane {
             Said::Gap if at > 0 => Fate::Again,
             Said::Gap => {
                 self.has_gap = true;
-                match self.may_miss {
-                    true => Fate::Again,
-                    false => Fate::Missed,
+                if self.may_miss {
+                    Fate::Again
+                } else {
+                    Fate::Missed
                 }
             }
             Said::TooLarge if batch.content.values.len() > 1 && self.habit == Habit::OneByOne => {
@@ -248,9 +251,10 @@ impl Lane {
         while let Some(first) = self.batches.front()
             && first.state == State::GivenUp
         {
-            match first.in_doubt {
-                true => self.may_miss = true,
-                false => is_broken = true,
+            if first.in_doubt {
+                self.may_miss = true;
+            } else {
+                is_broken = true;
             }
             self.batches.pop_front();
         }

@@ -18,7 +18,8 @@ struct Partition {
 
 impl Partition {
     fn take(&mut self, batch: &Outgoing, records_max: usize) -> Said {
-        let (epoch, sequence) = (batch.epoch, batch.sequence);
+        let epoch = batch.epoch;
+        let sequence = batch.sequence;
         let values = &batch.content.values;
         if values.len() > records_max {
             return Said::TooLarge;
@@ -80,9 +81,10 @@ impl World {
         if self.wire.len() < 5
             && let Some(batch) = self.lane.next()
         {
-            let said = match self.random.chance(100) {
-                true => Said::Refused,
-                false => self.partition.take(&batch, self.records_max),
+            let said = if self.random.chance(100) {
+                Said::Refused
+            } else {
+                self.partition.take(&batch, self.records_max)
             };
             self.wire.push_back((batch.operation, said));
         }

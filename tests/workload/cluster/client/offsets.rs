@@ -67,7 +67,9 @@ impl Offsets {
         key: Key,
         producer: &Producer,
     ) -> Result<(), ErrorCode> {
-        let (offset, group, partition) = (self.next_offset(), &self.group, cx.partition(key));
+        let offset = self.next_offset();
+        let group = &self.group;
+        let partition = cx.partition(key);
         let commit = |to: &Connection| to.commit_offset_within(producer, group, partition, offset);
         self.coordinator.insist(commit).await?;
         self.pending.insert(key, offset.0);

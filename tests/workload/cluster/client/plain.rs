@@ -18,9 +18,10 @@ pub(in crate::cluster) async fn produce(cx: Context, process: Process, mut rando
     while !cx.is_ending() {
         let mut operations = Vec::new();
         let mut request = Produce {
-            acks: match random.chance(500) {
-                true => Acks::Leader,
-                false => Acks::All,
+            acks: if random.chance(500) {
+                Acks::Leader
+            } else {
+                Acks::All
             },
             timeout: Duration::from_secs(1 + random.below(4)),
             within: None,

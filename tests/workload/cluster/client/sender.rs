@@ -58,9 +58,10 @@ pub(super) fn random_shape(random: &mut Random) -> (u64, usize) {
 impl Sender {
     pub(super) fn new(cx: Context, process: Process, mut random: Random, id: ProducerId) -> Self {
         cx.history.with(|history| history.order(process));
-        let habit = match random.chance(600) {
-            true => Habit::OneByOne,
-            false => Habit::AllAtOnce,
+        let habit = if random.chance(600) {
+            Habit::OneByOne
+        } else {
+            Habit::AllAtOnce
         };
         let keys = cx.all_keys().into_iter();
         Self {
@@ -144,9 +145,10 @@ impl Sender {
             self.turn().await;
         }
         for (operation, was_sent) in self.lanes.values_mut().flat_map(Lane::clear) {
-            let outcome = match was_sent {
-                true => Outcome::Unknown,
-                false => Outcome::Failed,
+            let outcome = if was_sent {
+                Outcome::Unknown
+            } else {
+                Outcome::Failed
             };
             self.cx.complete(operation, outcome);
         }
@@ -157,9 +159,10 @@ impl Sender {
     async fn send(&mut self) -> bool {
         let mut to = None;
         let mut request = Produce {
-            acks: match self.random.chance(500) {
-                true => Acks::Leader,
-                false => Acks::All,
+            acks: if self.random.chance(500) {
+                Acks::Leader
+            } else {
+                Acks::All
             },
             timeout: Duration::from_secs(1 + self.random.below(4)),
             within: self.within.as_ref().map(|within| within.1.clone()),
@@ -307,9 +310,10 @@ impl Sender {
             }
             Fate::GivenUp { in_doubt } => {
                 self.is_doomed |= self.within.is_some();
-                let outcome = match in_doubt {
-                    true => Outcome::Unknown,
-                    false => Outcome::Failed,
+                let outcome = if in_doubt {
+                    Outcome::Unknown
+                } else {
+                    Outcome::Failed
                 };
                 self.cx.complete(operation, outcome);
             }

@@ -83,7 +83,9 @@ impl Session {
     /// A response may arrive after its process was killed. It is then dated to before the kill, because the checker
     /// must know that the crash came after the acknowledgement.
     pub(super) fn send<T: 'static>(&self, request: impl FnOnce(&Connection) -> Call<T>) -> Call<T> {
-        let (call, node, life) = (request(&self.connection), self.node.clone(), self.life);
+        let call = request(&self.connection);
+        let node = self.node.clone();
+        let life = self.life;
         Box::pin(async move {
             let Answer { at, told } = call.await?;
             let at = node.last_moment_of(life).map_or(at, |last| last.min(at));

@@ -106,14 +106,16 @@ pub(in crate::cluster) async fn share(
 impl Sharer {
     /// Fetches once. False if the member gets no records.
     async fn poll(&mut self, key: Key) -> bool {
-        let (cx, random) = (&self.cx, &mut self.random);
+        let cx = &self.cx;
+        let random = &mut self.random;
         let fetch = ShareFetch {
             partition: cx.partition(key),
             bytes_max: 1 + random.below(20_000),
             records_max: 1 + random.below(50),
             splits_batches: random.chance(500),
         };
-        let (node, sent) = (cx.pick(key, random), cx.rt.now());
+        let node = cx.pick(key, random);
+        let sent = cx.rt.now();
         let fetch = |to: &Connection| to.share_fetch(&self.member, &fetch);
         let answer = self.sessions.ask(cx, &node, fetch).await;
         let acquired = answer.and_then(|answer| unless_refused(cx, answer.told));
@@ -149,7 +151,8 @@ impl Sharer {
 
     /// Whether every record was delivered, and is done with or given up.
     async fn is_through(&mut self, key: Key) -> bool {
-        let (cx, partition) = (&self.cx, self.cx.partition(key));
+        let cx = &self.cx;
+        let partition = self.cx.partition(key);
         let describe = |to: &Connection| to.share_start(GROUP, partition);
         let start = self.coordinator.insist(describe).await;
         // Fetches need no assignment, but only a group that somebody has joined can be described.

@@ -146,7 +146,8 @@ impl Transactor {
 
     /// Commits an offset of the group in the transaction. False if that is over.
     async fn commit_offset(&mut self) -> bool {
-        let (cx, producer) = (self.cx(), self.producer());
+        let cx = self.cx();
+        let producer = self.producer();
         let key = cx.any_key(&mut self.sender.random);
         let add = |to: &Connection| to.add_offsets(&producer, &self.offsets.group);
         let is_added = self.within.has_epochs || goes_on(self.coordinator.insist(add).await);

@@ -21,7 +21,8 @@ pub(in crate::cluster) async fn trim(cx: Context, process: Process, mut random: 
         let sent = cx.history.with(|h| h.highest_acknowledged(key));
         let before = random.below(sent.max(0) as u64 + 1) as i64;
         let id = cx.invoke(process, Action::Trim { key, before });
-        let (node, partition) = (cx.pick(key, &mut random), cx.partition(key));
+        let node = cx.pick(key, &mut random);
+        let partition = cx.partition(key);
         let asked = sessions.ask(&cx, &node, |to| {
             to.delete_records(partition, Offset(before), PATIENCE)
         });

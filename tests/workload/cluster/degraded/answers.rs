@@ -46,9 +46,10 @@ impl Questions<'_> {
         while !is_done() {
             let ms = self.bed.below(QUESTION_MS_MAX);
             self.load.cx.rt.sleep(Duration::from_millis(ms)).await;
-            match self.bed.chance(500) {
-                true => self.ask_health().await,
-                false => self.ask_may_stop().await,
+            if self.bed.chance(500) {
+                self.ask_health().await
+            } else {
+                self.ask_may_stop().await
             };
         }
     }
@@ -98,7 +99,8 @@ impl Questions<'_> {
 
     async fn ask_may_stop(&mut self) -> bool {
         let cx = &self.load.cx;
-        let (asked, node) = (self.bed.any_node(), self.bed.any_node());
+        let asked = self.bed.any_node();
+        let node = self.bed.any_node();
         let told = terminal(self.bed, asked).may_stop(node.id).await;
         match self
             .hear(told)

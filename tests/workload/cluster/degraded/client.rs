@@ -158,7 +158,8 @@ impl Client {
         let mut reasons = BTreeMap::<String, u32>::new();
         loop {
             let tried = once(self).await;
-            let (now, Partition { name, index, .. }) = (self.rt.now(), self.partition);
+            let now = self.rt.now();
+            let Partition { name, index, .. } = self.partition;
             let took = now.since(since);
             assert!(
                 took < PAUSE_MAX,
@@ -192,7 +193,8 @@ impl Client {
         if !self.needs_metadata {
             return Ok(());
         }
-        let (broker, partition) = (self.any_broker(), self.partition);
+        let broker = self.any_broker();
+        let partition = self.partition;
         let told = self.ask(broker, |to| to.metadata(partition)).await?;
         if !told.code.is_none() || told.brokers.is_empty() {
             self.brokers.clear();

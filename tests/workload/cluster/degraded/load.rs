@@ -125,7 +125,8 @@ impl Load {
     }
 
     async fn consume(self, key: Key, gate: Gate) {
-        let (mut client, process) = (self.client(key), self.process());
+        let mut client = self.client(key);
+        let process = self.process();
         let mut position = Offset(0);
         while !gate.is_closed() {
             let end = self.progress.with(|all| all[key.0 as usize].end);
@@ -156,7 +157,8 @@ impl Load {
     }
 
     async fn write(&self, producer: &mut Producer, client: &mut Client, bytes: u64) -> Offset {
-        let (cx, key) = (&self.cx, producer.key);
+        let cx = &self.cx;
+        let key = producer.key;
         // Compaction bounds a partition only if its keys come again.
         let mut values = cx.values(2);
         values.retain(|value| value.shares_its_key());

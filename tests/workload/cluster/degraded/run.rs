@@ -64,7 +64,8 @@ pub fn degraded(seed: u64, held_bytes: fn() -> isize) -> Endured {
 
 async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> isize) -> Endured {
     let bed = cluster.bed.clone();
-    let (rt, nodes) = (&bed.rt, &bed.nodes);
+    let rt = &bed.rt;
+    let nodes = &bed.nodes;
     let mut random = Random::new(cluster.random.next_u64());
     let keys = form(&mut cluster, &mut random).await;
     let load = Load::new(cluster.cx(keys, false));

@@ -216,7 +216,8 @@ pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
             gone = &gone - &in_journals(&machine, scene.seed);
         }
     }
-    let (site, path) = (removal.site, path.display());
+    let site = removal.site;
+    let path = path.display();
     let what = || {
         scene
             .ledger
@@ -249,7 +250,8 @@ pub(super) fn check_ready(scene: &Scene, machine: &Node, owed: RecordId) {
             let mut lacks = ledger.owed(topic, Claim::Served);
             lacks.retain(|id| *id < owed && !holdings.has(*id));
             let partition = ledger.of(topic);
-            let (assignment, node) = (&partition.assignment, machine.id);
+            let assignment = &partition.assignment;
+            let node = machine.id;
             let is_here = assignment.replicas.contains(&node) && assignment.target.contains(&node);
             let is_early = is_here && !partition.quorum.may_wait && !lacks.is_empty();
             assert!(

@@ -78,7 +78,8 @@ impl Age {
 impl Backup {
     /// Of a running node, this is the snapshot of a virtual machine's disk.
     pub(super) fn take(scene: &Scene, node: &Node) -> Option<Self> {
-        let (cluster, stored) = (node.cluster()?, node.stored("member.json")?);
+        let cluster = node.cluster()?;
+        let stored = node.stored("member.json")?;
         let lists =
             ["voters", "learners"].map(|list| stored[list].as_array().cloned().unwrap_or_default());
         let known = lists

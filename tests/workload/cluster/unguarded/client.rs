@@ -102,7 +102,8 @@ pub(super) async fn send_as(
         return false;
     };
     let time = TimestampMs(scene.rt.wall().0 - topic.age_ms());
-    let (mut builder, mut ids) = (BatchBuilder::new(Codec::None), Vec::new());
+    let mut builder = BatchBuilder::new(Codec::None);
+    let mut ids = Vec::new();
     builder.producer(producer);
     for _ in 0..1 + scene.below(3) {
         let is_superseded = scene.chance(400);
@@ -153,7 +154,8 @@ pub(super) async fn fill_metadata(scene: &Scene) {
 
 /// Aborts so many transactions that each replica has a `.aside` file. No coordinator takes part.
 pub(super) async fn abort_many(scene: &Scene, topic: Topic) {
-    let (key, time) = (scene.key(topic), scene.rt.wall());
+    let key = scene.key(topic);
+    let time = scene.rt.wall();
     let epoch = |round: i64| ProducerEpoch(round as i16);
     let batch = |id: ProducerId, round: i64| {
         let mut builder = BatchBuilder::new(Codec::None);
@@ -216,7 +218,8 @@ pub(super) async fn read(
     topic: Topic,
     isolation: Isolation,
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
-    let (mut found, mut next) = (BTreeMap::new(), Offset(0));
+    let mut found = BTreeMap::new();
+    let mut next = Offset(0);
     loop {
         let fetched = match fetch(scene, machine, topic, isolation, next).await {
             None => return Err(format!("is {:?}: {:?}", machine.stage(), machine.unready())),
@@ -231,7 +234,8 @@ pub(super) async fn read(
             return Ok(found);
         };
         for (offset, id) in visible(&fetched) {
-            let (node, topic) = (machine.id, topic.name());
+            let node = machine.id;
+            let topic = topic.name();
             let may_see = id.is_some() || isolation == Isolation::Uncommitted;
             assert!(
                 may_see,
@@ -272,7 +276,8 @@ pub(super) async fn fetch(
 fn visible(fetched: &Fetched) -> Vec<(Offset, Option<RecordId>)> {
     let named = fetched.aborted.iter().map(|one| (one.first, one.producer));
     let mut aborted = Aborted::new(named.collect());
-    let (bytes, mut visible) = (fetched.batches.concat(), Vec::new());
+    let bytes = fetched.batches.concat();
+    let mut visible = Vec::new();
     for batch in batches(&bytes) {
         let (header, batch) = batch.expect("whole batches");
         let records = records(batch, 64 << 20).expect("a sound batch");

@@ -89,23 +89,23 @@ fn note_flip(scene: &Scene, node: &Node, path: &Path, position: usize) {
             .disk(|disk| disk.peek(&path.with_extension(ending)))
             .unwrap_or_default()
     };
-    let (log, mut end) = (peek("log"), 0);
+    let log = peek("log");
+    let mut end = 0;
     let hit = batches(&log).map_while(Result::ok).find_map(|(_, batch)| {
         let records = end + BatchHeader::BYTES..end + batch.len();
         end = records.end;
         (records.contains(&position) && path.extension()? == "log").then_some(batch)
     });
     let mut lost = Marks::from_iter(marks::in_bytes(hit.unwrap_or_default()));
-    match lost.is_empty() {
-        true => {
-            note_corrupt(scene, node, path);
-            lost.extend(marks::in_bytes(&[log, peek("map")].concat()));
-        }
-        false => scene.tell(format!(
+    if lost.is_empty() {
+        note_corrupt(scene, node, path);
+        lost.extend(marks::in_bytes(&[log, peek("map")].concat()));
+    } else {
+        scene.tell(format!(
             "node {} gets a corrupt batch of {:?}",
             node.id,
             topics_in(scene, path)
-        )),
+        ))
     }
     scene
         .ledger

@@ -70,8 +70,8 @@ pub(super) async fn read(
     commits: &[RecordId],
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
     let reading = async {
-        let ((_, connection), mut found) =
-            (coordinator(scene, Topic::Offsets).await?, BTreeMap::new());
+        let (_, connection) = coordinator(scene, Topic::Offsets).await?;
+        let mut found = BTreeMap::new();
         for id in commits {
             let of = scene
                 .ledger

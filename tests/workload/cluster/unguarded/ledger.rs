@@ -425,13 +425,15 @@ impl Ledger {
     pub(super) fn describe(&self, ids: &[RecordId]) -> String {
         let records = || ids.iter().map(|id| &self.records[*id as usize]);
         let offsets = || records().filter_map(|record| Some(record.offset?.0));
-        let topic = records()
-            .next()
-            .map(|record| match record.about == record.topic {
-                true => record.topic.name().into(),
-                false => format!("{} for {}", record.topic.name(), record.about.name()),
-            });
-        let (first, last) = (offsets().min(), offsets().max());
+        let topic = records().next().map(|record| {
+            if record.about == record.topic {
+                record.topic.name().into()
+            } else {
+                format!("{} for {}", record.topic.name(), record.about.name())
+            }
+        });
+        let first = offsets().min();
+        let last = offsets().max();
         format!(
             "{} records of {} at offsets {} to {}",
             ids.len(),

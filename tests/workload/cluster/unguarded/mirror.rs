@@ -95,7 +95,9 @@ impl Mirror {
             (Actor::Reader, 4000),
         ];
         for (actor, pause_ms_max) in actors {
-            let (mirror, scene, is_ending) = (self.clone(), scene.clone(), is_ending.clone());
+            let mirror = self.clone();
+            let scene = scene.clone();
+            let is_ending = is_ending.clone();
             scene.rt.clone().spawn(async move {
                 loop {
                     scene.sleep_ms(scene.below(pause_ms_max)).await;
@@ -167,7 +169,8 @@ impl Mirror {
 
     /// With the leader that says so.
     pub(super) async fn standing(&self, scene: &Scene) -> Option<(Node, MirrorStanding)> {
-        let (leader, key) = (scene.leader(self.topic)?, scene.key(self.topic));
+        let leader = scene.leader(self.topic)?;
+        let key = scene.key(self.topic);
         let ask =
             |broker: Handle| async move { broker.mirror_standings(vec![key]).await.pop()?.ok() };
         let standing = leader.call(&scene.rt, PATIENCE, ask).await??;

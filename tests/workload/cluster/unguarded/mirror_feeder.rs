@@ -67,7 +67,8 @@ impl Round<'_> {
 
     /// The header of the last batch that was copied in this role, if the leader still has it. The outer None is no answer.
     async fn last_batch(&self) -> Option<Option<BatchHeader>> {
-        let (standing, topic) = (&self.standing, self.mirror.topic);
+        let standing = &self.standing;
+        let topic = self.mirror.topic;
         let Some(last) = rules::compared_offset(standing) else {
             return Some(None);
         };
@@ -87,7 +88,8 @@ impl Round<'_> {
         state: &mut State,
         ours: Option<BatchHeader>,
     ) -> Option<(Bytes, Option<Offset>)> {
-        let (scene, end) = (self.scene, self.standing.end);
+        let scene = self.scene;
+        let end = self.standing.end;
         let period = (self.standing.generation, self.standing.role_offset);
         let source = state.sources.entry(period).or_insert_with(|| {
             state.counts.failbacks += u64::from(period.1 > Offset(0));
@@ -134,7 +136,8 @@ impl Round<'_> {
     }
 
     async fn append(&self, bytes: &[u8], log_start: Option<Offset>) -> Option<()> {
-        let (scene, holder) = (self.scene, self.holder);
+        let scene = self.scene;
+        let holder = self.holder;
         let part = MirrorPart {
             key: scene.key(self.mirror.topic),
             generation: self.standing.generation,

@@ -45,7 +45,8 @@ impl Histories {
         read: &BTreeMap<Offset, RecordId>,
         start: Offset,
     ) -> Result<(), String> {
-        let (mut seen, mut before) = (BTreeSet::new(), None);
+        let mut seen = BTreeSet::new();
+        let mut before = None;
         let mut lasts = BTreeMap::<Period, Origin>::new();
         for (offset, id) in read {
             if !seen.insert(*id) {

@@ -127,10 +127,8 @@ impl Source {
         if dirty == 0 {
             return;
         }
-        let (kept, former_end) = (
-            self.clean_count + scene.below(dirty as u64) as usize,
-            self.end,
-        );
+        let kept = self.clean_count + scene.below(dirty as u64) as usize;
+        let former_end = self.end;
         self.end = self.log[kept].header.base_offset;
         self.log.truncate(kept);
         scene.tell(format!(

@@ -209,9 +209,10 @@ pub(super) async fn recover(scene: &Scene, first: &Node) {
     }
     let lost = scene.nodes_that(|m| m.id == first.id || m.is_running() && scene.chance(200));
     for machine in &lost {
-        match scene.chance(400) {
-            true => inflict(scene, machine, Fault::LoseDisk),
-            false => inflict(scene, machine, Fault::Kill),
+        if scene.chance(400) {
+            inflict(scene, machine, Fault::LoseDisk)
+        } else {
+            inflict(scene, machine, Fault::Kill)
         }
         machine.keep_down();
     }

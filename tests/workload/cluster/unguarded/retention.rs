@@ -29,13 +29,17 @@ async fn alter(scene: &Scene, retention_ms: &str, policy: &str) -> Result<(), St
 /// Lets records of [`Topic::Altered`] go, by age or by compaction.
 pub(super) async fn lower(scene: &Scene) {
     let compacts = scene.chance(400);
-    scene.ledger.with(|ledger| match compacts {
-        true => ledger.of(Topic::Altered).compaction = Permit::Open,
-        false => ledger.of(Topic::Altered).retention = Permit::Open,
+    scene.ledger.with(|ledger| {
+        if compacts {
+            ledger.of(Topic::Altered).compaction = Permit::Open;
+        } else {
+            ledger.of(Topic::Altered).retention = Permit::Open;
+        }
     });
-    let altered = match compacts {
-        true => alter(scene, "-1", "compact").await,
-        false => alter(scene, "300", "delete").await,
+    let altered = if compacts {
+        alter(scene, "-1", "compact").await
+    } else {
+        alter(scene, "300", "delete").await
     };
     scene
         .notes

@@ -125,13 +125,15 @@ fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
         mirror: None,
     };
     for machine in scene.nodes.iter() {
-        let (scene, node) = (scene.clone(), machine.id);
+        let scene = scene.clone();
+        let node = machine.id;
         machine
             .host
             .watch_removals(move |removal| audit::removed(&scene, node, removal));
     }
     for machine in scene.nodes.iter() {
-        let (scene, node) = (scene.clone(), machine.clone());
+        let scene = scene.clone();
+        let node = machine.clone();
         machine
             .host
             .watch_panics(move |words| scene.abort(&node, words));
@@ -167,7 +169,8 @@ async fn live(scene: Scene, founders: usize) -> Ending {
         }
         // Coordinators are asked through sockets, which takes the simulator longer.
         let pause_ms_max = if topic.is_internal() { 2000 } else { 400 };
-        let (scene, is_ending) = (scene.clone(), is_ending.clone());
+        let scene = scene.clone();
+        let is_ending = is_ending.clone();
         scene.rt.clone().spawn(async move {
             while !is_ending.with(|is_ending| *is_ending) {
                 client::send(&scene, topic).await;
@@ -215,12 +218,13 @@ async fn form(scene: &Scene, founders: usize, is_old: bool) {
     })
     .await;
     for topic in Topic::ALL {
-        match topic.is_internal() {
-            true => create_internal(scene, topic).await,
-            false => scene
+        if topic.is_internal() {
+            create_internal(scene, topic).await
+        } else {
+            scene
                 .create(topic, founders.len())
                 .await
-                .expect("a sound cluster makes topics"),
+                .expect("a sound cluster makes topics")
         }
     }
     if is_old {

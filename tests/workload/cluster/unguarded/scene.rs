@@ -92,9 +92,10 @@ impl Deref for Scene {
 impl Scene {
     /// Half of the faults last for seconds, longer than an election.
     fn lasting(&self) -> Duration {
-        match self.chance(500) {
-            true => self.any_time(FAULT_MS_MAX),
-            false => Duration::from_millis(self.below(FAULT_MS_MAX)),
+        if self.chance(500) {
+            self.any_time(FAULT_MS_MAX)
+        } else {
+            Duration::from_millis(self.below(FAULT_MS_MAX))
         }
     }
 
@@ -157,7 +158,8 @@ impl Scene {
     }
 
     pub(super) async fn create(&self, topic: Topic, nodes: usize) -> Result<(), String> {
-        let (terminal, spec) = (operator::any_terminal(self), topic.spec(self, nodes));
+        let terminal = operator::any_terminal(self);
+        let spec = topic.spec(self, nodes);
         let id = match self.mirror_of(topic) {
             Some(_) => terminal.create_mirror(spec, Mirror::SOURCE).await?,
             None => terminal.create(spec).await?,
@@ -277,16 +279,19 @@ impl Scene {
                 for why in machine.take_failures() {
                     let exit = format!("exits: node {}: {}", machine.id, why.replace('\n', " "));
                     let is_meant = why == "stopped while starting" || is_failed_flush(&why);
-                    match is_meant
+                    if is_meant
                         || self.ledger.with(|ledger| {
                             ledger.is_damaged(machine.id) || ledger.metadata.may_wait
-                        }) {
-                        true => self.tell(exit),
-                        false => self.fail(exit),
+                        })
+                    {
+                        self.tell(exit)
+                    } else {
+                        self.fail(exit)
                     }
                 }
             }
-            let (now, is_well) = (self.rt.now(), self.is_well());
+            let now = self.rt.now();
+            let is_well = self.is_well();
             let since = self.notes.with(|notes| {
                 notes.well_since = notes.well_since.or(Some(now)).filter(|_| is_well);
                 notes.well_since
@@ -348,9 +353,10 @@ impl Scene {
             }
             for topic in [Topic::Aged, Topic::Offsets] {
                 let aged = &mut ledger.of(topic).retention;
-                match is_misled {
-                    true => *aged = Permit::Open,
-                    false => aged.close(self.rt.now() + CLOCK_LAG),
+                if is_misled {
+                    *aged = Permit::Open;
+                } else {
+                    aged.close(self.rt.now() + CLOCK_LAG)
                 }
             }
             if is_default_changed {

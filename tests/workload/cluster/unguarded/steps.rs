@@ -123,7 +123,9 @@ impl Steps {
     }
 
     pub(super) fn plan(&self) -> String {
-        let (founders, count, kinds) = (self.founders, self.scene.nodes.len(), &self.kinds);
+        let founders = self.founders;
+        let count = self.scene.nodes.len();
+        let kinds = &self.kinds;
         format!("{founders} of {count} machines form the cluster; {kinds:?}")
     }
 
@@ -189,7 +191,8 @@ impl Steps {
 
     /// The first node is hit more often than the others: in a cluster that has grown, it was once the only voter.
     fn victim(&self) -> Node {
-        let (scene, members) = (&self.scene, self.scene.members());
+        let scene = &self.scene;
+        let members = self.scene.members();
         let first = members.first().filter(|_| scene.chance(300)).cloned();
         let victim = first.or_else(|| scene.pick(&members));
         victim.expect("a cluster has a member")
@@ -211,7 +214,8 @@ impl Steps {
 
     pub(super) async fn take(&mut self, kind: Kind) {
         let scene = &self.scene.clone();
-        let (topic, machine) = (scene.any_topic(), &self.victim());
+        let topic = scene.any_topic();
+        let machine = &self.victim();
         let members = scene.members();
         match kind {
             Kind::Restart => restart(scene, machine).await,
@@ -323,9 +327,10 @@ impl Steps {
             } else {
                 self.victim()
             };
-            match scene.chance(750) {
-                true => restart(scene, &other).await,
-                false => scene.for_a_while(&other, Fault::CutOff),
+            if scene.chance(750) {
+                restart(scene, &other).await
+            } else {
+                scene.for_a_while(&other, Fault::CutOff)
             }
         }
     }

@@ -46,7 +46,8 @@ pub(super) async fn judge(scene: &Scene) -> Ending {
 }
 
 async fn heal(scene: &Scene) -> Ending {
-    let (mut ending, mut topics) = (Ending::Healed, Topic::ALL.to_vec());
+    let mut ending = Ending::Healed;
+    let mut topics = Topic::ALL.to_vec();
     for round in 1..=ROUNDS_MAX {
         let is_last = round == ROUNDS_MAX;
         let unserved = wait_for(scene, &topics, is_last).await;
@@ -138,7 +139,8 @@ async fn make_room(scene: &Scene) {
         return;
     }
     scene.sleep_ms(FAULT_MS_MAX).await;
-    let (advice, old) = (Advice::ask(scene).await, scene.key(Topic::Renewed).topic);
+    let advice = Advice::ask(scene).await;
+    let old = scene.key(Topic::Renewed).topic;
     if advice
         .problems
         .iter()
@@ -215,7 +217,8 @@ async fn go_on_without_the_dead(scene: &Scene) {
 
 /// Gives the partitions that are not served when the time is over.
 async fn wait_for(scene: &Scene, topics: &[Topic], is_last: bool) -> Vec<Unserved> {
-    let (begin, mut left) = (scene.rt.now(), topics.to_vec());
+    let begin = scene.rt.now();
+    let mut left = topics.to_vec();
     loop {
         start_members(scene);
         let waited = scene.rt.now().since(begin);

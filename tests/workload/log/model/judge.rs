@@ -17,9 +17,10 @@ pub(crate) struct Found {
 impl GroupModel {
     /// How many of the entries that were appended in this life a start must find.
     fn least(&self) -> usize {
-        match self.lost_power {
-            true => self.sure.flushed,
-            false => self.sure.written,
+        if self.lost_power {
+            self.sure.flushed
+        } else {
+            self.sure.written
         }
     }
 

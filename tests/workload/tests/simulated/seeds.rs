@@ -17,7 +17,8 @@ fn check<T: Send>(name: &str, run: impl Fn(u64) -> T + Sync) -> Vec<(u64, T)> {
     let lines: Vec<String> = failures
         .iter()
         .map(|failure| {
-            let (seed, message) = (failure.seed, &failure.message);
+            let seed = failure.seed;
+            let message = &failure.message;
             format!("just sim --workload {name} --seeds 1 --seed {seed}\n{message}")
         })
         .collect();
@@ -172,8 +173,11 @@ fn a_cluster_whose_members_and_topics_change_keeps_its_promise() {
 
 #[test]
 fn a_seed_replays_identically() {
-    let (setting, cluster) = (log::Setting::default(), cluster::Setting::of);
-    let (one, three, five) = (cluster(1), cluster(3), cluster(5));
+    let setting = log::Setting::default();
+    let cluster = cluster::Setting::of;
+    let one = cluster(1);
+    let three = cluster(3);
+    let five = cluster(5);
     let members = cluster::Setting::members();
     let twice = |run: &dyn Fn(u64) -> u64| {
         let first: Vec<u64> = (0..3).map(run).collect();

@@ -125,7 +125,8 @@ fn a_created_topic_tells_its_configuration() {
             assert_eq!(created.topic_id == TopicId::ZERO, validate_only);
             let configs = created.configs.unwrap();
             let find = |name| configs.iter().find(|config| config.name == name).unwrap();
-            let (set, default) = (find("retention.ms"), find("max.message.bytes"));
+            let set = find("retention.ms");
+            let default = find("max.message.bytes");
             assert_eq!((set.value, set.config_source), (Some("5000"), 1));
             assert_eq!((default.value, default.config_source), (Some("1048588"), 5));
         }
@@ -177,7 +178,8 @@ fn topics_are_deleted_by_name_and_by_id() {
             name: None,
             topic_id,
         };
-        let (a, b) = (node.topic("a", &[]).await, node.topic("b", &[]).await);
+        let a = node.topic("a", &[]).await;
+        let b = node.topic("b", &[]).await;
         let both = DeleteTopicState {
             name: Some("b"),
             topic_id: b,
@@ -185,7 +187,8 @@ fn topics_are_deleted_by_name_and_by_id() {
         let asked = vec![by_id(a), by_id(a), by_id(TopicId([1; 16])), both];
         let deleted = delete(&mut client, 6, asked).await;
         let codes: Vec<ErrorCode> = deleted.iter().map(|(_, code)| *code).collect();
-        let (invalid, unknown) = (ErrorCode::INVALID_REQUEST, ErrorCode::UNKNOWN_TOPIC_ID);
+        let invalid = ErrorCode::INVALID_REQUEST;
+        let unknown = ErrorCode::UNKNOWN_TOPIC_ID;
         // Whoever names a topic twice is not sure of what is to go: it stays.
         assert_eq!(codes, [invalid, invalid, unknown, invalid]);
         let deleted = delete(&mut client, 6, vec![by_id(a)]).await;

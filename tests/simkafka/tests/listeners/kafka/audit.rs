@@ -53,7 +53,8 @@ fn an_action_whose_line_was_dropped_is_told_the_next_time() {
 #[test]
 fn padding_hides_no_config() {
     check_tenants("", |node| async move {
-        let (policy, time) = (format!("{:>2000}", "delete"), format!("{:02000}", 1234));
+        let policy = format!("{:>2000}", "delete");
+        let time = format!("{:02000}", 1234);
         let mut client = node.login("noisy").await;
         node.audit.lines();
         set_configs(

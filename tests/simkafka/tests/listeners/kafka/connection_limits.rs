@@ -68,7 +68,8 @@ fn a_principal_has_a_limit_unless_it_is_a_super_user() {
 #[test]
 fn new_connections_beyond_the_quota_wait_for_a_second_or_are_closed() {
     check(|node| async move {
-        let (rt, mut admin) = (node.runtime(), node.client(0).await);
+        let rt = node.runtime();
+        let mut admin = node.client(0).await;
         for (name, rate, code) in [
             ("a.test", 2.0, 42),
             ("10.0.0.2", 1.5, 42),

@@ -35,7 +35,8 @@ async fn group(node: &Node, dead_letters: &str) -> (Client, TopicId, i32) {
         ("b", "2".repeat(600)),
         ("c", "3".to_owned()),
     ] {
-        let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
+        let key = Some(key.as_bytes());
+        let value = Some(value.as_bytes());
         builder
             .push(TimestampMs(1_700_000_000_000), key, value, &own)
             .unwrap();

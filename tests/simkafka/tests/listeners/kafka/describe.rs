@@ -41,7 +41,8 @@ fn every_configuration_is_told_with_default_and_source() {
             let topic = &results[0].configs;
             assert_eq!(topic.len(), corelog_cluster::topic_definitions().len());
             let find = |name| topic.iter().find(|config| config.name == name).unwrap();
-            let (set, default) = (find("retention.ms"), find("segment.bytes"));
+            let set = find("retention.ms");
+            let default = find("segment.bytes");
             assert_eq!((set.value, set.config_source), (Some("5000"), 1));
             assert_eq!(
                 (default.value, default.config_source),
@@ -198,7 +199,8 @@ fn topics_come_page_by_page() {
             node.topic(name, &[]).await;
         }
         let mut client = node.client(0).await;
-        let (mut cursor, mut pages) = (None, Vec::new());
+        let mut cursor = None;
+        let mut pages = Vec::new();
         loop {
             let (topics, next) = page(&mut client, &[], 6, cursor).await;
             pages.push(topics);

@@ -183,7 +183,8 @@ async fn just_elected(trio: &Trio) -> ([TopicId; 2], Client) {
     trio.rt.sleep(100 * MS).await;
     trio.slow_disks(SLOWNESS);
     trio.kill(0, Duration::ZERO);
-    let (broker, partition) = (trio.broker(1), PartitionIndex(0));
+    let broker = trio.broker(1);
+    let partition = PartitionIndex(0);
     let key = PartitionKey { topic, partition };
     trio.until(|| broker.leadership(key).leader == Some(NodeId(1)))
         .await;
@@ -268,7 +269,8 @@ fn a_fetch_during_a_transfer_is_told_the_new_leader() {
 fn a_stopping_node_tells_late_producers_the_new_leader_and_then_closes() {
     check(async |trio| {
         let topic = trio.topic("t", ALL).await;
-        let (mut client, began) = (trio.client(0).await, trio.rt.now());
+        let mut client = trio.client(0).await;
+        let began = trio.rt.now();
         trio.stop(0);
         let partition = PartitionIndex(0);
         let leader = || trio.broker(0).leadership(PartitionKey { topic, partition });
@@ -288,7 +290,8 @@ fn a_stopping_node_tells_late_producers_the_new_leader_and_then_closes() {
 fn a_client_that_never_goes_does_not_keep_a_stopping_node() {
     check(async |trio| {
         trio.topic("t", ALL).await;
-        let (mut client, began) = (trio.client(0).await, trio.rt.now());
+        let mut client = trio.client(0).await;
+        let began = trio.rt.now();
         trio.stop(0);
         while trio.rt.now().since(began) < 480 * MS {
             assert!(leader(&trio, &mut client).await.0 >= 0);
@@ -377,7 +380,8 @@ fn a_verdict_after_a_transfer_counts_unless_another_member_has_the_record() {
 fn a_waiting_fetch_makes_way_for_a_question_about_leaders() {
     crate::fixtures::node::check(|node| async move {
         let id = filled(&node, "t").await;
-        let (mut client, rt) = (node.client(0).await, node.runtime());
+        let mut client = node.client(0).await;
+        let rt = node.runtime();
         let poll = request("t", id, vec![partition(3, 0)]);
         // The question comes with the fetch, and while the fetch waits.
         for delay in [Duration::ZERO, 100 * MS] {

@@ -299,7 +299,8 @@ fn nothing_is_read_below_the_start() {
 fn what_is_not_committed_is_not_given() {
     check(|node| async move {
         let id = node.topic("t", &[]).await;
-        let (mut writer, mut reader) = (node.client(0).await, node.client(1).await);
+        let mut writer = node.client(0).await;
+        let mut reader = node.client(1).await;
         node.slow_disk(1000);
         let writing = produce_request("t", TopicId::ZERO, 0, &batch(&["one", "two"]));
         writer.send(9, &writing).await;
@@ -353,7 +354,8 @@ fn an_error_that_comes_up_ends_the_wait() {
     check(|node| async move {
         for (version, name) in [(12, "a"), (13, "b")] {
             let id = node.topic(name, &[]).await;
-            let (mut reader, mut admin) = (node.client(0).await, node.client(1).await);
+            let mut reader = node.client(0).await;
+            let mut admin = node.client(1).await;
             let mut poll = request(name, id, vec![partition(0, 0), partition(1, 0)]);
             poll.max_wait_ms = 60_000;
             reader.send(version, &poll).await;

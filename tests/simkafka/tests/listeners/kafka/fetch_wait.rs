@@ -14,7 +14,8 @@ const SECOND: Duration = Duration::from_secs(1);
 fn waits_for_enough_bytes_or_for_the_time() {
     check(|node| async move {
         let id = filled(&node, "t").await;
-        let (mut reader, mut writer) = (node.client(0).await, node.client(1).await);
+        let mut reader = node.client(0).await;
+        let mut writer = node.client(1).await;
         let mut poll = request(
             "t",
             id,
@@ -98,7 +99,8 @@ fn who_waits_long_holds_no_memory_that_others_need() {
 fn who_wakes_reads_as_much_as_is_there() {
     check(|node| async move {
         let id = filled(&node, "t").await;
-        let (mut reader, mut writer) = (node.client(0).await, node.client(0).await);
+        let mut reader = node.client(0).await;
+        let mut writer = node.client(0).await;
         let mut poll = request("t", id, vec![partition(3, 0)]);
         poll.max_wait_ms = 60_000;
         reader.send(13, &poll).await;
@@ -138,7 +140,8 @@ fn minute(id: TopicId, partitions: i32, bytes_min: usize) -> FetchRequest<'stati
 fn bytes_are_summed_over_all_cores() {
     check(|node| async move {
         let id = node.topic("t", &[]).await;
-        let (mut reader, mut writer) = (node.client(0).await, node.client(1).await);
+        let mut reader = node.client(0).await;
+        let mut writer = node.client(1).await;
         let one = batch(&["one"]);
         reader.send(13, &minute(id, 4, 8 * one.len())).await;
         for _ in 0..2 {
@@ -159,7 +162,8 @@ fn bytes_are_summed_over_all_cores() {
 fn what_came_during_the_wait_is_returned_at_its_end() {
     check(|node| async move {
         let id = node.topic("t", &[]).await;
-        let (mut reader, mut writer) = (node.client(0).await, node.client(1).await);
+        let mut reader = node.client(0).await;
+        let mut writer = node.client(1).await;
         for (bytes_min, offset) in [(50_000, 0), (1 << 20, 1)] {
             let started = node.runtime().now();
             reader.send(13, &minute(id, 4, bytes_min)).await;
@@ -199,7 +203,8 @@ fn what_is_left_out_for_its_size_counts_as_found() {
 fn who_reads_from_disk_is_woken_too() {
     check_on_disk(|node| async move {
         let id = node.topic("t", &[]).await;
-        let (mut reader, mut writer) = (node.client(0).await, node.client(1).await);
+        let mut reader = node.client(0).await;
+        let mut writer = node.client(1).await;
         let one = batch(&["one"]);
         writer.produce("t", 0, &one).await;
         node.runtime().sleep(SECOND).await;
@@ -218,7 +223,8 @@ fn who_reads_from_disk_is_woken_too() {
 fn a_read_that_a_deletion_overtakes_is_told_where_the_log_starts() {
     check_on_disk(|node| async move {
         let id = node.topic("t", &[]).await;
-        let (mut reader, mut writer) = (node.client(0).await, node.client(1).await);
+        let mut reader = node.client(0).await;
+        let mut writer = node.client(1).await;
         // What fills no block of the disk is still in memory.
         let value = "x".repeat(100_000);
         for _ in 0..3 {

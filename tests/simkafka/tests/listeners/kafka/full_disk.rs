@@ -52,7 +52,8 @@ fn what_a_disk_has_no_room_for_is_unknown_at_once_and_written_later() {
             "the time-out was a minute: {took:?}"
         );
         // A storage error would say that nothing was appended.
-        let (none, unknown) = (ErrorCode::NONE, ErrorCode::REQUEST_TIMED_OUT);
+        let none = ErrorCode::NONE;
+        let unknown = ErrorCode::REQUEST_TIMED_OUT;
         assert!(
             codes.iter().all(|code| [none, unknown].contains(code)),
             "{codes:?}"

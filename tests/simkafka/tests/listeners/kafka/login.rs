@@ -131,7 +131,8 @@ fn a_refusal_comes_after_the_delay_and_closes() {
                 "",
             ),
         ] {
-            let (mut client, began) = (node.client(0).await, node.runtime().now());
+            let mut client = node.client(0).await;
+            let began = node.runtime().now();
             assert_eq!(
                 login(&mut client, &credentials).await,
                 Err((code, message.into()))
@@ -297,7 +298,8 @@ fn a_login_has_a_deadline_and_an_address_a_limit() {
 #[test]
 fn a_session_is_renewed_only_by_the_same_user_and_mechanism() {
     check_with("-s sasl.session_max_ms=10000", |node| async move {
-        let (alice, rt) = (plain("alice", "secret"), node.runtime());
+        let alice = plain("alice", "secret");
+        let rt = node.runtime();
         let mut client = logged_in(&node, &alice).await;
         assert_eq!(login(&mut client, &alice).await, Ok(10_000));
         assert_eq!(

@@ -58,16 +58,14 @@ fn null_and_empty_mean_what_the_version_says() {
         node.topic("b", &[]).await;
         let all = [found("a", NONE, 4), found("b", NONE, 4)];
         let mut client = node.client(1).await;
-        let (empty, null) = (
-            MetadataRequest {
-                topics: Some(Array::EMPTY),
-                ..Default::default()
-            },
-            MetadataRequest {
-                topics: None,
-                ..Default::default()
-            },
-        );
+        let empty = MetadataRequest {
+            topics: Some(Array::EMPTY),
+            ..Default::default()
+        };
+        let null = MetadataRequest {
+            topics: None,
+            ..Default::default()
+        };
         assert_eq!(ask(&mut client, 0, &empty).await, all);
         for version in 1..=13 {
             assert_eq!(ask(&mut client, version, &empty).await, []);

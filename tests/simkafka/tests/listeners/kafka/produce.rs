@@ -68,7 +68,8 @@ fn several_partitions_of_several_topics_in_one_request() {
                 codes.push((topic.name, partition.index, partition.error_code));
             }
         }
-        let (none, unknown) = (ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        let none = ErrorCode::NONE;
+        let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let expected = [
             ("a", 3, none),
             ("a", 0, none),
@@ -407,7 +408,8 @@ fn batches_that_grow_are_bounded_by_the_doors_memory() {
             let response = ProduceResponse::decode(9, &body).unwrap();
             let partitions = response.responses.first().unwrap().partition_responses;
             let codes: Vec<ErrorCode> = partitions.iter().map(|p| p.error_code).collect();
-            let (none, later) = (ErrorCode::NONE, ErrorCode::REQUEST_TIMED_OUT);
+            let none = ErrorCode::NONE;
+            let later = ErrorCode::REQUEST_TIMED_OUT;
             assert_eq!(codes, [none, none, later, later]);
         }
     });
@@ -466,7 +468,8 @@ fn a_full_disk_is_told_at_once_and_writes_go_on_when_there_is_room() {
         // The time-outs are a minute.
         let took = node.runtime().now().since(started);
         assert!(took < Duration::from_secs(20), "{took:?}");
-        let (none, full) = (ErrorCode::NONE, ErrorCode::KAFKA_STORAGE_ERROR);
+        let none = ErrorCode::NONE;
+        let full = ErrorCode::KAFKA_STORAGE_ERROR;
         let unknown = ErrorCode::REQUEST_TIMED_OUT;
         assert!(
             codes

@@ -44,10 +44,8 @@ fn idempotence() {
     check(|node| async move {
         node.topic("t", &[]).await;
         let mut client = node.client(0).await;
-        let (id, other) = (
-            producer_id(&mut client).await,
-            producer_id(&mut client).await,
-        );
+        let id = producer_id(&mut client).await;
+        let other = producer_id(&mut client).await;
         assert_ne!(id, other);
         let none = ErrorCode::NONE;
         // A producer begins at 0; then each batch follows the last.
@@ -201,7 +199,8 @@ fn pipelined_batches_behind_a_corrupt_one_get_its_error() {
 fn a_duplicate_is_answered_once_the_original_has_committed() {
     check(|node| async move {
         node.topic("t", &[]).await;
-        let (mut first, mut second) = (node.client(0).await, node.client(1).await);
+        let mut first = node.client(0).await;
+        let mut second = node.client(1).await;
         let id = producer_id(&mut first).await;
         let bytes = sequenced(id, 0, 0, 2);
         let request = produce_request("t", TopicId::ZERO, 0, &bytes);

@@ -56,7 +56,8 @@ fn a_client_that_means_another_node_is_told_to_bootstrap_again() {
             .image(|image| image.cluster_id())
             .unwrap()
             .to_string();
-        let (cluster, me) = (Some(cluster.as_str()), broker.node().0);
+        let cluster = Some(cluster.as_str());
+        let me = broker.node().0;
         for (cluster_id, node_id, expected) in [
             (cluster, me, ErrorCode::NONE),
             (cluster, me + 1, ErrorCode::REBOOTSTRAP_REQUIRED),
@@ -224,7 +225,8 @@ fn whatever_is_not_served_closes() {
 fn random_bodies_are_answered_or_closed() {
     check(|node| async move {
         let mut random = Random::new(3);
-        let (mut answered, mut closed) = (0, 0);
+        let mut answered = 0;
+        let mut closed = 0;
         for api in KAFKA_APIS.advertised() {
             for version in api.min_version..=api.max_version {
                 for _ in 0..20 {
@@ -301,7 +303,8 @@ async fn correlation_or_close(client: &mut Client) -> Option<i32> {
 fn responses_come_in_request_order_and_long_polls_hold_up_nobody_else() {
     check(|node| async move {
         node.topic("t", &[]).await;
-        let (mut waiting, mut other) = (node.client(0).await, node.client(0).await);
+        let mut waiting = node.client(0).await;
+        let mut other = node.client(0).await;
         waiting.send(4, &long_poll("t")).await;
         // Metadata would end the poll.
         waiting.send(0, &ApiVersionsRequest::default()).await;
@@ -358,7 +361,8 @@ fn a_disconnect_disarms_what_waits() {
 fn a_drain_answers_what_was_sent_and_closes() {
     check(|node| async move {
         node.topic("t", &[]).await;
-        let (mut waiting, mut writing) = (node.client(0).await, node.client(0).await);
+        let mut waiting = node.client(0).await;
+        let mut writing = node.client(0).await;
         waiting.send(4, &long_poll("t")).await;
         node.runtime().sleep(Duration::from_millis(10)).await;
         let request = produce_request("t", TopicId::ZERO, 1, &batch(&["one"]));

@@ -48,7 +48,9 @@ fn producers_on_two_cores_share_one_quota() {
         node.topic("t", &[]).await;
         set_quota(&node, None, QuotaKind::Produce, Some(RATE)).await;
         let run = async |core| {
-            let (mut client, batch, mut told) = (node.client(core).await, large_batch(), 0);
+            let mut client = node.client(core).await;
+            let batch = large_batch();
+            let mut told = 0;
             let step = async || {
                 told = produce(&mut client, &batch).await;
                 batch.len()
@@ -69,7 +71,8 @@ fn a_producer_without_acknowledgements_is_slowed_and_loses_nothing() {
     check(|node| async move {
         node.topic("t", &[]).await;
         set_quota(&node, Some("test"), QuotaKind::Produce, Some(RATE)).await;
-        let (mut client, batch) = (node.client(0).await, large_batch());
+        let mut client = node.client(0).await;
+        let batch = large_batch();
         let request = ProduceRequest {
             acks: 0,
             ..produce_request("t", TopicId::ZERO, 0, &batch)
@@ -91,7 +94,8 @@ fn a_consumer_reaches_its_rate_in_small_responses() {
         node.topic("t", &[]).await;
         fill(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
-        let (mut client, mut offset) = (node.client(1).await, 0);
+        let mut client = node.client(1).await;
+        let mut offset = 0;
         let step = async || {
             let bytes = client.fetch_bytes("t", 0, offset).await;
             assert!(bytes.len() as f64 <= RATE);
@@ -138,7 +142,8 @@ fn request_time_limits_every_api() {
     check(|node| async move {
         // No time passes in a simulated handler, so each request costs its overhead: 0.001 % of a second.
         set_quota(&node, None, QuotaKind::Request, Some(0.02)).await;
-        let (mut client, mut told) = (node.client(0).await, 0);
+        let mut client = node.client(0).await;
+        let mut told = 0;
         let step = async || {
             let body = client.ask(3, &ApiVersionsRequest::default()).await;
             told = ApiVersionsResponse::decode(3, &body)
@@ -222,7 +227,8 @@ fn partitions_beyond_the_quota_are_refused_or_waited_for() {
 fn neither_reconnecting_nor_waiting_outlasts_a_quota_that_is_changed() {
     check(|node| async move {
         node.topic("t", &[]).await;
-        let (rt, batch) = (node.runtime(), large_batch());
+        let rt = node.runtime();
+        let batch = large_batch();
         set_quota(&node, Some("another"), QuotaKind::Produce, Some(1.0)).await;
         let mut client = node.client(0).await;
         assert_eq!(produce(&mut client, &batch).await, 0);
@@ -281,7 +287,8 @@ fn a_producer_that_connects_for_each_batch_is_slowed_and_loses_nothing() {
 fn a_new_consumer_is_answered_beside_a_long_debt_and_pipelining_gains_nothing() {
     check(|node| async move {
         node.topic("t", &[]).await;
-        let (rt, mut old) = (node.runtime(), node.client(0).await);
+        let rt = node.runtime();
+        let mut old = node.client(0).await;
         produce(&mut old, &large_batch()).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(100.0)).await;
         old.fetch_bytes("t", 0, 1).await;

@@ -139,7 +139,8 @@ fn check_nothing_changes(revocation: PolicyRequest) {
         let revocation = revocation.clone();
         planted::register_level(level);
         trio::check_with([LOGINS; 3], async move |trio| {
-            let (name, doomed) = ("orders", trio.topic("doomed", &[0, 1, 2]).await);
+            let name = "orders";
+            let doomed = trio.topic("doomed", &[0, 1, 2]).await;
             let id = trio.topic(name, &[0, 1, 2]).await;
             let cases = changes(Topics { name, id, doomed }, level);
             let stays_connected = matches!(revocation, PolicyRequest::DeleteAcls(_));

@@ -111,7 +111,8 @@ fn code(case: &Case, (_, resource_type, _): Right) -> ErrorCode {
 /// doesn't exist.
 async fn check_refused(node: &Guarded, topics: Topics, cases: (&Case, &Case), missing: usize) {
     let (case, absent) = cases;
-    let (right, before) = (case.needs[missing], node.state().await);
+    let right = case.needs[missing];
+    let before = node.state().await;
     for version in versions(case) {
         node.audit();
         let told = ask(node, case, version).await;

@@ -39,7 +39,8 @@ async fn fetched(client: &mut Client) -> (i32, Vec<(ErrorCode, usize)>) {
 fn a_waiting_fetch_and_its_session_end_with_their_acl() {
     check_guarded(|node| async move {
         node.topic("t", &[]).await;
-        let (mut reader, mut writer) = (node.client(1).await, node.client(0).await);
+        let mut reader = node.client(1).await;
+        let mut writer = node.client(0).await;
         let opens = of! { FetchRequest session_epoch: 0,
             topics: one! { FetchTopic topic: "t", partitions: one! { FetchPartition partition_max_bytes: 1000 } }
         };
@@ -74,7 +75,8 @@ fn a_waiting_fetch_and_its_session_end_with_their_acl() {
 fn a_share_session_ends_with_its_acl_and_others_get_its_records() {
     check_guarded(|node| async move {
         let id = node.topic("t", &[]).await;
-        let (mut first, mut second) = (node.client(0).await, node.client(0).await);
+        let mut first = node.client(0).await;
+        let mut second = node.client(0).await;
         let start = of! { AlterShareGroupOffsetsRequest group_id: "g", topics: one! { AlterShareGroupOffsetsRequestTopic
             topic_name: "t", partitions: one! { AlterShareGroupOffsetsRequestPartition } }
         };
@@ -95,7 +97,8 @@ fn a_share_session_ends_with_its_acl_and_others_get_its_records() {
         );
         for (epoch, denied) in [(1, topic(Read, "t")), (2, group(Read, "g"))] {
             node.allow_all_but(&[]).await;
-            let (began, waits) = (node.runtime().now(), fetch("a", epoch));
+            let began = node.runtime().now();
+            let waits = fetch("a", epoch);
             let revoke = async {
                 node.runtime().sleep(SECOND).await;
                 node.allow_all_but(&[denied]).await;
@@ -280,10 +283,8 @@ fn a_client_is_told_what_it_may_do() {
             (&some, [1 << 4 | 1 << 8, 1 << 3 | 1 << 8, 1 << 7 | 1 << 8]),
         ] {
             node.allow_only(allowed).await;
-            let (one, other) = (
-                client.ask(10, &metadata).await,
-                client.ask(5, &groups).await,
-            );
+            let one = client.ask(10, &metadata).await;
+            let other = client.ask(5, &groups).await;
             let one = wire::MetadataResponse::decode(10, &one).unwrap();
             let other = wire::DescribeGroupsResponse::decode(5, &other).unwrap();
             let found = [

@@ -134,7 +134,8 @@ pub(super) async fn place(client: &mut Client) -> (i64, i64) {
 fn samples_show_what_a_share_group_got_and_is_done_with() {
     check(|node| async move {
         let topic = node.topic("t", &[]).await;
-        let (mut client, records) = (node.client(0).await, batch(&["a", "b", "c", "d"]));
+        let mut client = node.client(0).await;
+        let records = batch(&["a", "b", "c", "d"]);
         let epoch = begin(&mut client, topic).await;
         client.produce("t", 0, &records).await;
         node.await_sample().await;

@@ -189,7 +189,8 @@ fn readers_of_committed_transactions_stop_at_the_first_that_is_open() {
 fn a_long_poll_wakes_when_a_transaction_ends() {
     check(|node| async move {
         let topic = node.topic("t", &[]).await;
-        let (mut reader, mut other) = (node.client(1).await, node.client(0).await);
+        let mut reader = node.client(1).await;
+        let mut other = node.client(0).await;
         write(&node, topic, transactional(7, 0, 0, "v"))
             .await
             .unwrap();

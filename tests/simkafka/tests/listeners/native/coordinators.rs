@@ -24,7 +24,8 @@ fn assignments_are_pushed_and_commits_pass_a_held_heartbeat() {
     check(|node| async move {
         let (mut a, id) = alone(&node).await;
         let mut b = App::connect(&node, 1, "b", id).await;
-        let (began, held) = (node.runtime().now(), a.send_beat().await);
+        let began = node.runtime().now();
+        let held = a.send_beat().await;
         assert_eq!(a.commit(7).await, 0);
         assert_eq!(b.heartbeat().await, (0, 0));
         assert_eq!(a.hear(held).await, (0, 2));
@@ -180,8 +181,10 @@ fn a_small_commit_that_would_store_very_much_is_refused() {
 
 /// Each call with the operations that it needs, in an order in which all succeed.
 fn calls() -> Vec<(Api, Vec<Right>)> {
-    let (member, producer) = (group(Read, "g"), transaction(Write, "x"));
-    let (sees_group, sees_topic) = (group(Describe, "g"), topic(Describe, "t"));
+    let member = group(Read, "g");
+    let producer = transaction(Write, "x");
+    let sees_group = group(Describe, "g");
+    let sees_topic = topic(Describe, "t");
     vec![
         (
             Api::FindCoordinator,
@@ -203,7 +206,8 @@ fn calls() -> Vec<(Api, Vec<Right>)> {
 async fn call(app: &mut App, api: Api) -> i16 {
     match api {
         Api::FindCoordinator => {
-            let (group, id) = (app.beat.member.group.clone(), app.transactional_id.clone());
+            let group = app.beat.member.group.clone();
+            let id = app.transactional_id.clone();
             let first = app.find(GROUP, &group).await;
             first.max(app.find(TRANSACTION, &id).await)
         }
@@ -222,7 +226,8 @@ async fn call(app: &mut App, api: Api) -> i16 {
 fn names_that_no_record_can_hold_are_refused() {
     check(|node| async move {
         let (mut app, _) = alone(&node).await;
-        let (good, long) = (app.beat.clone(), "n".repeat(1 << 15));
+        let good = app.beat.clone();
+        let long = "n".repeat(1 << 15);
         let mut beats = [good.clone(), good.clone(), good.clone(), good.clone()];
         beats[0].member.id.clone_from(&long);
         beats[1].member.id.clear();
@@ -277,7 +282,8 @@ fn a_change_of_the_acls_ends_a_held_heartbeat() {
         node.allow_all_but(&[topic(Describe, "t")]).await;
         assert_eq!(app.heartbeat().await, (0, 0));
         for (denied, expected) in [(vec![], (0, 4)), (vec![group(Read, "g")], (30, 0))] {
-            let (began, held) = (node.runtime().now(), app.send_beat().await);
+            let began = node.runtime().now();
+            let held = app.send_beat().await;
             node.runtime().sleep(SECOND / 2).await;
             node.allow_all_but(&denied).await;
             assert_eq!(app.hear(held).await, expected);

@@ -74,7 +74,8 @@ impl App {
     /// The next frame answers this heartbeat. Also gives the number of partitions.
     pub(super) async fn hear(&mut self, correlation: u64) -> (i16, usize) {
         let answer = self.client.frame().await.unwrap();
-        let (header, view) = (answer.header, answer.view());
+        let header = answer.header;
+        let view = answer.view();
         assert_eq!(
             (header.correlation, header.flags),
             (correlation, FLAG_RESPONSE)

@@ -23,7 +23,8 @@ async fn connect(node: &Node, core: u16) -> Client {
 fn both_protocols_share_the_quota_of_a_client_id() {
     check(|node| async move {
         let id = node.topic("t", &[]).await;
-        let (mut native, mut kafka) = (connect(&node, 0).await, node.client(1).await);
+        let mut native = connect(&node, 0).await;
+        let mut kafka = node.client(1).await;
         set_quota(&node, Some("test"), QuotaKind::Produce, Some(RATE)).await;
         let batch = large_batch();
         let first = measure(&node, async || {
@@ -45,7 +46,8 @@ fn fetches_reach_their_rate() {
         let id = node.topic("t", &[]).await;
         fill(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
-        let (mut client, mut offset) = (connect(&node, 1).await, 0);
+        let mut client = connect(&node, 1).await;
+        let mut offset = 0;
         let step = async || {
             let (_, bytes) = client.fetch(id.0, 0, offset).await;
             offset += values(&bytes).len() as i64;
@@ -58,7 +60,8 @@ fn fetches_reach_their_rate() {
 #[test]
 fn a_subscription_reaches_its_rate_and_its_connection_goes_on() {
     check(|node| async move {
-        let (id, rt) = (node.topic("t", &[]).await, node.runtime());
+        let id = node.topic("t", &[]).await;
+        let rt = node.runtime();
         fill(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
         let mut client = connect(&node, 0).await;

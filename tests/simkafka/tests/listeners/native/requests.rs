@@ -252,10 +252,8 @@ fn produces_overlap_and_are_answered_in_order() {
 fn a_fetch_waits_for_records_and_tells_errors() {
     check(|node| async move {
         let id = node.topic("t", &[]).await;
-        let (mut reader, mut writer) = (
-            Client::connect(&node, 0).await,
-            Client::connect(&node, 1).await,
-        );
+        let mut reader = Client::connect(&node, 0).await;
+        let mut writer = Client::connect(&node, 1).await;
         let started = node.runtime().now();
         let request = FetchRequest {
             wait_max_ms: 60_000,

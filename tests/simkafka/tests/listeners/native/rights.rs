@@ -51,7 +51,9 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
     let name = || "secret".to_owned();
     match (api, version) {
         (Api::Hello, 1) => {
-            let (client_id, software, ranges) = ("tool".into(), "test".into(), Vec::new());
+            let client_id = "tool".into();
+            let software = "test".into();
+            let ranges = Vec::new();
             let hello = v1::HelloRequest {
                 client: client_id,
                 software,
@@ -67,7 +69,8 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
                 topics,
                 create: true,
             };
-            let (all, named) = (request(None), request(Some(vec![name()])));
+            let all = request(None);
+            let named = request(Some(vec![name()]));
             let (count, _) = read!(client.ask(&all).await, v1::MetadataResponse, |r| r
                 .topics
                 .len());
@@ -147,14 +150,17 @@ async fn ask_routes(client: &mut Client, id: [u8; 16]) -> (i16, usize) {
 }
 
 async fn ask_partition(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16, usize) {
-    let (parts, records) = (vec![part(id, 0, 0)], batch(&["v"]).freeze());
+    let parts = vec![part(id, 0, 0)];
+    let records = batch(&["v"]).freeze();
     let listed = vec![v1::ListPart {
         topic: id,
         partition: 0,
         epoch: -1,
         time: -1,
     }];
-    let (credit_bytes, bytes_max, isolation) = (1 << 20, 1 << 20, 0);
+    let credit_bytes = 1 << 20;
+    let bytes_max = 1 << 20;
+    let isolation = 0;
     match (api, version) {
         (Api::Produce, 1) => {
             let request = v1::ProduceRequest {
@@ -313,7 +319,8 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
             assert_eq!(ask_once(&node, api, 1, id).await, (FORBIDDEN, 0), "{api:?}");
         }
         node.allow_only(&[topic(Describe, "secret")]).await;
-        let (mut client, topics) = (Client::connect(&node, 0).await, Some(vec!["secret".into()]));
+        let mut client = Client::connect(&node, 0).await;
+        let topics = Some(vec!["secret".into()]);
         let creates = v1::MetadataRequest {
             topics,
             create: true,
@@ -364,12 +371,12 @@ async fn news(client: &mut Client) -> (Vec<(u32, i16)>, usize) {
 #[test]
 fn a_subscription_loses_the_topics_that_are_taken_away() {
     check_guarded(|node| async move {
-        let (a, b) = (node.topic("a", &[]).await.0, node.topic("b", &[]).await.0);
-        let (mut reader, mut writer) = (
-            Client::connect(&node, 1).await,
-            Client::connect(&node, 0).await,
-        );
-        let (rt, records) = (node.runtime(), batch(&["v"]));
+        let a = node.topic("a", &[]).await.0;
+        let b = node.topic("b", &[]).await.0;
+        let mut reader = Client::connect(&node, 1).await;
+        let mut writer = Client::connect(&node, 0).await;
+        let rt = node.runtime();
+        let records = batch(&["v"]);
         // The credit is spent by one batch.
         let parts = vec![part(a, 0, 0), part(b, 0, 0)];
         reader

@@ -52,10 +52,8 @@ fn what_is_committed_is_pushed_without_being_asked_for() {
     check(|node| async move {
         let id = node.topic("t", &[]).await;
         for core in 0..2 {
-            let (mut reader, mut writer) = (
-                Client::connect(&node, core).await,
-                Client::connect(&node, 0).await,
-            );
+            let mut reader = Client::connect(&node, core).await;
+            let mut writer = Client::connect(&node, 0).await;
             let base = i64::from(core) * 5;
             let parts = vec![part(id.0, 0, base), part(id.0, 1, base)];
             let sent = reader.send(&subscribe(1 << 20, parts), Vec::new()).await;
@@ -323,10 +321,8 @@ fn a_slow_reader_holds_little_and_is_closed() {
     check(|node| async move {
         let id = node.topic("t", &[]).await;
         let before = free(&node);
-        let (mut reader, mut writer) = (
-            Client::connect(&node, 0).await,
-            Client::connect(&node, 0).await,
-        );
+        let mut reader = Client::connect(&node, 0).await;
+        let mut writer = Client::connect(&node, 0).await;
         reader
             .send(&subscribe(u64::MAX, vec![part(id.0, 0, 0)]), Vec::new())
             .await;

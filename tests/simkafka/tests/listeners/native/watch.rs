@@ -59,7 +59,8 @@ fn read(answer: &Answer) -> MetadataResponse {
 
 /// All frames until the broker is silent for a second.
 async fn pushed(client: &mut Client) -> Vec<MetadataResponse> {
-    let (rt, mut frames) = (client.runtime().clone(), Vec::new());
+    let rt = client.runtime().clone();
+    let mut frames = Vec::new();
     while let Ok(answer) = timeout(&rt, SECOND, client.frame()).await {
         let answer = answer.unwrap();
         assert!(answer.header.has_more());
@@ -143,7 +144,8 @@ fn a_new_node_is_pushed_also_if_it_has_no_native_listener() {
 fn watches_that_cannot_be_are_refused_and_the_connection_goes_on() {
     check(|node| async move {
         let mut client = Client::connect(&node, 0).await;
-        let (mut all, mut creates) = (watch(&[]), watch(&["t"]));
+        let mut all = watch(&[]);
+        let mut creates = watch(&["t"]);
         (all.topics, creates.create) = (None, true);
         for request in [all, creates, watch(&[&"t".repeat(250)])] {
             assert_eq!(read(&client.ask(&request).await).error, 42);

@@ -21,7 +21,8 @@ async fn live<F: Future<Output = Vec<Entry>> + 'static>(host: &Host, life: F) ->
 
 /// All that was written is there.
 async fn read_all(log: &Log, all: &[Entry]) {
-    let (mut from, end) = (Offset(0), all.last().map_or(Offset(0), |e| e.next_offset));
+    let mut from = Offset(0);
+    let end = all.last().map_or(Offset(0), |e| e.next_offset);
     while from < end {
         let found = read(log, (from, end), 100_000, true).await;
         from = check(all, (from, end), (100_000, true), &found);
@@ -46,14 +47,18 @@ fn a_log_goes_on_whatever_its_files_are_aligned_to() {
         for _ in 0..5 {
             let alignment = 4096 << (2 * random.below(3));
             host.disk(|disk| disk.alignment = alignment);
-            let (rt, options, config) = (host.runtime(CoreId(0)), options.clone(), config.clone());
-            let (is_closed, is_killed) = (random.chance(300), random.chance(500));
+            let rt = host.runtime(CoreId(0));
+            let options = options.clone();
+            let config = config.clone();
+            let is_closed = random.chance(300);
+            let is_killed = random.chance(500);
             let mut random = Random::new(random.next_u64());
             all = live(&host, async move {
                 let log = open(&rt, &options, &config).await;
                 read_all(&log, &all).await;
                 for _ in 0..3 {
-                    let (one, many) = (random.below(20), 1 + random.below(30));
+                    let one = random.below(20);
+                    let many = 1 + random.below(30);
                     write(&log, &mut random, &mut all, one as usize).await;
                     write_ahead(&log, &mut random, &mut all, many as usize).await;
                     rt.sleep(Duration::from_millis(random.below(50))).await;
@@ -65,9 +70,10 @@ fn a_log_goes_on_whatever_its_files_are_aligned_to() {
                 all
             })
             .await;
-            match is_killed {
-                true => host.kill(),
-                false => host.power_loss(),
+            if is_killed {
+                host.kill()
+            } else {
+                host.power_loss()
             }
         }
     });

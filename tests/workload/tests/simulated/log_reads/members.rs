@@ -46,7 +46,8 @@ async fn finds(rt: &Runtime, said: &(LogIndex, Bytes)) -> bool {
 #[test]
 fn members_are_found_after_a_kill_when_their_segment_was_closed() {
     seeds(20, |[_, host], mut random| async move {
-        let (rt, mut options) = (host.runtime(CoreId(0)), options(&mut random));
+        let rt = host.runtime(CoreId(0));
+        let mut options = options(&mut random);
         // Nothing is settled before the segment is closed.
         options.settle_bytes = 1 << 20;
         let (sender, receiver) = corelog_rt::oneshot();
@@ -78,7 +79,8 @@ fn members_are_found_after_a_kill_when_their_segment_was_closed() {
 #[test]
 fn members_are_flushed_whatever_the_durability() {
     seeds(20, |[_, host], mut random| async move {
-        let (rt, options) = (host.runtime(CoreId(0)), options(&mut random));
+        let rt = host.runtime(CoreId(0));
+        let options = options(&mut random);
         let (sender, receiver) = corelog_rt::oneshot();
         host.runtime(CoreId(0)).spawn(async move {
             let config = GroupConfig {

@@ -63,7 +63,8 @@ async fn open(rt: &Runtime, options: &Options, config: &GroupConfig) -> Log {
     match log.last(GROUP) {
         Some(_) => log.configure(GROUP, config.clone()),
         None => {
-            let (topic, partition) = (TopicId([3; 16]), PartitionIndex(0));
+            let topic = TopicId([3; 16]);
+            let partition = PartitionIndex(0);
             log.create_group(GROUP, topic, partition, config.clone())
                 .unwrap();
         }

@@ -16,7 +16,9 @@ pub(super) fn check(
 ) -> Offset {
     let wanted = all.iter().filter(|e| e.kind == EntryKind::Batch);
     let mut wanted = wanted.filter(|e| e.next_offset > from && e.base_offset < upto);
-    let (mut left, mut end, mut count) = (found, from, 0);
+    let mut left = found;
+    let mut end = from;
+    let mut count = 0;
     while !left.is_empty() {
         let entry = wanted.next().expect("no more than was written");
         let is_next = left.starts_with(&entry.data);
@@ -57,9 +59,10 @@ fn what_is_read_is_what_was_written_without_a_gap() {
             let end = all.last().unwrap().next_offset;
             let mut from = Offset(0);
             while from < end {
-                let upto = match random.chance(300) {
-                    true => from.plus(1 + random.below(30) as i64).min(end),
-                    false => end,
+                let upto = if random.chance(300) {
+                    from.plus(1 + random.below(30) as i64).min(end)
+                } else {
+                    end
                 };
                 let limits = [
                     random.below(200),
@@ -144,7 +147,8 @@ fn reads_before_damage_take_memory_once() {
             assert!(bytes > 200_000, "{bytes}");
             disk.flip(&path, 100_000, 1);
         });
-        let (mut from, end) = (Offset(0), all.last().unwrap().next_offset);
+        let mut from = Offset(0);
+        let end = all.last().unwrap().next_offset;
         let mut refused = 0;
         while refused < 20 {
             let plan = match log.read(GROUP, from, end, 1 << 20, true).unwrap() {
@@ -185,7 +189,8 @@ fn a_read_ends_where_a_segment_is_gone() {
         rt.remove_file(&gone.with_extension("log")).await.unwrap();
 
         let log = open(&rt, &options, &config).await;
-        let (mut from, end) = (Offset(0), all.last().unwrap().next_offset);
+        let mut from = Offset(0);
+        let end = all.last().unwrap().next_offset;
         let lost = loop {
             let plan = match log.read(GROUP, from, end, 1 << 20, true).unwrap() {
                 Read::Disk(plan) => plan,

@@ -20,7 +20,8 @@ fn file_with(host: &Host, extension: &str) -> PathBuf {
 
 async fn check_all(rt: &Runtime, options: &Options, all: &[Entry]) {
     let log = open(rt, options, &GroupConfig::default()).await;
-    let (mut from, end) = (Offset(0), all.last().unwrap().next_offset);
+    let mut from = Offset(0);
+    let end = all.last().unwrap().next_offset;
     while from < end {
         let found = read(&log, (from, end), 1 << 20, true).await;
         from = check(all, (from, end), (1 << 20, true), &found);

@@ -50,7 +50,8 @@ fn a_start_that_loses_power_leaves_one_log_whole() {
             let mut below = |us| Duration::from_micros(random.below(us));
             stage.driver.sleep(below(1_000)).await;
             stage.host.kill();
-            let (limit, to) = (below(5_000), JournalId(1 + seed % 2));
+            let limit = below(5_000);
+            let to = JournalId(1 + seed % 2);
             stage.open_for(limit, options(4), FIRST, to).await;
             stage.host.power_loss();
             let found = stage.scan(FIRST).await;
@@ -69,11 +70,13 @@ fn what_a_log_gives_up_is_there_after_a_crash() {
         run(seed, |stage, mut random| async move {
             begins_anew(&stage, true).await;
             for _ in 0..2 {
-                let (us, limit) = (random.below(3_000), random.below(10_000));
+                let us = random.below(3_000);
+                let limit = random.below(10_000);
                 stage.driver.sleep(Duration::from_micros(us)).await;
-                match random.chance(500) {
-                    true => stage.host.kill(),
-                    false => stage.host.power_loss(),
+                if random.chance(500) {
+                    stage.host.kill()
+                } else {
+                    stage.host.power_loss()
                 }
                 let limit = Duration::from_micros(limit);
                 stage.open_for(limit, options(4), FIRST, FIRST).await;

@@ -34,7 +34,8 @@ impl Producer {
             rt,
         };
         for at in 0..groups {
-            let (group, partition) = (GroupId(GROUP.0 + at), PartitionIndex(at as i32));
+            let group = GroupId(GROUP.0 + at);
+            let partition = PartitionIndex(at as i32);
             let created = producer
                 .log
                 .create_group(group, TOPIC, partition, config.clone());

@@ -48,7 +48,8 @@ fn a_new_journal_under_load_from_its_start_writes_few_zeros() {
         for _ in 0..400 {
             write_one(&stage, &life, 400 * KIB).await;
         }
-        let (stats, all) = (life.log.core_stats(), stage.host.disk(|d| d.written_bytes));
+        let stats = life.log.core_stats();
+        let all = stage.host.disk(|d| d.written_bytes);
         let zeros = all - at_start - stats.journal_bytes_written - stats.settled_bytes_written;
         assert!(stats.journal_files >= 3, "{stats:?}");
         assert!(

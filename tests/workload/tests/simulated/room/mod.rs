@@ -145,7 +145,8 @@ fn a_log_start_survives_with_what_it_follows() {
             stage.host.kill();
             let found = stage.scan(FIRST).await;
             if let Some(group) = found.groups().first() {
-                let (start, last) = (group.start, group.last());
+                let start = group.start;
+                let last = group.last();
                 assert!(start.index <= last.index.next(), "{start:?}, {last:?}");
                 assert!(start.offset <= last.next_offset, "{start:?}, {last:?}");
                 assert_eq!(group.corruption, []);

@@ -77,7 +77,8 @@ fn a_bad_sector_of_the_journal_refuses_no_start() {
             let rt = stage.host.runtime(CoreId(0));
             let open = Log::open(rt, options(4), share, Box::new(NoCheckpoints));
             let log = stage.run(open).await.expect("a start ends").unwrap();
-            let (other, config) = (GroupId(8), GroupConfig::default());
+            let other = GroupId(8);
+            let config = GroupConfig::default();
             log.create_group(other, TOPIC, PartitionIndex(1), config)
                 .unwrap();
             let vote = HardState {

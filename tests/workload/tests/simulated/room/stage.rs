@@ -15,7 +15,8 @@ pub(crate) fn run<F: Future<Output = ()> + 'static>(
     play: impl FnOnce(Stage, Random) -> F,
 ) {
     let sim = Sim::new(seed, corelog_sim::Options::default());
-    let (driver, host) = (sim.add_host(), sim.add_host());
+    let driver = sim.add_host();
+    let host = sim.add_host();
     let stage = Stage {
         driver: driver.runtime(CoreId(0)),
         host,
