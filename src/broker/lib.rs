@@ -15,43 +15,34 @@
 //! | `sample` | what a core measures for metrics |
 //! | `repair` | block repair, snapshots, forced reconfiguration |
 //! | `replication` | catch-up, throttle, ISR, leader transfer, reassignment |
+//! | `view` | read-only access to a shard; routes for clients |
 //! | `metadata`, `coordinators` | the controller and the start of a core; group, transaction and share coordinators |
 //! | `replica` | one partition's replica: append, commit, read, retention |
-//! | `remote` | the frames between nodes |
+//! | `step` | a step's inputs and outputs: messages between cores, effects, jobs |
+//! | `remote` | the calls between nodes, and their frames |
+//! | `status` | leaders, ISR, reachable nodes and findings, as one core tracks them |
+//! | `api` | the requests of the listeners, and their results |
+//! | `util` | generic data structures |
 
-mod admin;
 mod api;
-
 mod coordinators;
 mod core;
-mod effects;
 mod error;
-mod findings;
 mod handle;
 mod health;
-mod items;
-mod job;
-mod leaders;
-mod message;
 mod metadata;
-mod numbered;
 mod remote;
 mod repair;
 mod replica;
 mod replication;
-mod report;
-mod route_changes;
-mod routing;
 pub mod sample;
 mod shard;
-mod site;
 mod status;
-mod testimony;
-mod turns;
+mod step;
+mod util;
 mod view;
-mod visits;
 
-pub use admin::{AdminReply, AdminRequest, CreatedTopic};
+pub use api::admin::{AdminReply, AdminRequest, CreatedTopic};
 pub use api::{
     Aborted, Acks, Counters, EndMarker, EpochFound, EpochPart, FetchPart, FetchRequest, Fetched,
     Isolation, Leadership, MarkerEpoch, MarkerPart, MirrorEnds, MirrorHolder, MirrorPart,
@@ -61,11 +52,11 @@ pub use api::{
 };
 pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
 pub use error::{Error, MirrorRefusal, Result};
-pub use findings::{Finding, FindingKind, Reported, Scope, Severity, Subject, Summary};
 pub use handle::{Broker, LEADER_WAIT_MAX, Stats, SubmittedMirror, SubmittedProduce};
 pub use health::{HealthVerdict, StopObstacle, StopVerdict};
 pub use repair::leaderless::Leaderless;
 pub use repair::recovery::{Left, Remains};
-pub use route_changes::RouteChanges;
 pub use shard::aside_files;
-pub use status::{Behind, ClusterHealth, Lacking, NodeHealth};
+pub use status::cluster::{Behind, ClusterHealth, Lacking, NodeHealth};
+pub use status::findings::{Finding, FindingKind, Reported, Scope, Severity, Subject, Summary};
+pub use status::route_changes::RouteChanges;

@@ -9,9 +9,9 @@ use corelog_coordinator::{
     At, GroupSettings, Settings, ShareSettings, StreamsSettings, Topics, TransactionSettings,
 };
 
-use crate::effects::Effects;
-use crate::leaders::Leaders;
 use crate::replica::Append;
+use crate::status::leaders::Leaders;
+use crate::step::effects::Effects;
 
 pub(crate) struct Cx<'a> {
     pub(crate) at: At<'a>,

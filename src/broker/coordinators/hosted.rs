@@ -26,9 +26,9 @@ use corelog_record::{BatchHeader, records};
 use super::cx::Cx;
 use super::records::{RECORDS_BYTES_MAX, batches, marker, producer_of};
 use crate::Error;
-use crate::job::{DeadLettersJob, Job, MarkJob};
-use crate::message::{Reply, ReplyTo};
 use crate::replica::{Append, Appender};
+use crate::step::job::{DeadLettersJob, Job, MarkJob};
+use crate::step::message::{Reply, ReplyTo};
 
 /// Requests that one coordinator holds at a time; beyond it, clients are told to come again.
 const REQUESTS_MAX: usize = 100_000;

@@ -5,8 +5,8 @@ use corelog_coordinator::{At, Kind};
 
 use super::*;
 use crate::coordinators::{Coordinators, ImageTopics, settings};
-use crate::effects::Effects;
-use crate::leaders::Leaders;
+use crate::status::leaders::Leaders;
+use crate::step::effects::Effects;
 
 fn commit() -> Request {
     let partition = CommitPartition {

@@ -8,8 +8,8 @@ use corelog_coordinator::{Coordinator, Error as Refusal};
 
 use super::hosted::Hosted;
 use crate::api::PartitionKey;
-use crate::effects::Effects;
-use crate::message::Reply;
+use crate::step::effects::Effects;
+use crate::step::message::Reply;
 
 #[derive(Default)]
 pub(crate) struct Coordinators {

@@ -6,7 +6,7 @@ use corelog_coordinator::transactions::Protocol;
 use corelog_record::EndMarker;
 
 use crate::api::{MarkerEpoch, MarkerPart, PartitionKey};
-use crate::job::MarkJob;
+use crate::step::job::MarkJob;
 
 /// The transaction's partitions, without those that are not known here.
 pub(crate) fn marker_parts(image: &Image, job: &MarkJob) -> Vec<MarkerPart> {

@@ -7,10 +7,11 @@ use corelog_base::{GroupId, NodeId};
 use super::core::Core;
 use super::transport::Traffic;
 use crate::api::Leadership;
-use crate::message::{METADATA_CORE, Message};
-use crate::remote::{Frame, LeaderNews};
+use crate::remote::Frame;
 use crate::replication::isr;
-use crate::status::IsrNews;
+use crate::status::cluster::IsrNews;
+use crate::status::leaders::LeaderNews;
+use crate::step::message::{METADATA_CORE, Message};
 use crate::view::View;
 
 /// Announces the changes of the ISR of the groups that this core leads. Called once per second.

@@ -5,7 +5,8 @@ use corelog_base::{LeaderEpoch, NodeId};
 use super::inbox;
 use super::testing::check;
 use crate::api::Leadership;
-use crate::remote::{Frame, LeaderNews};
+use crate::remote::Frame;
+use crate::status::leaders::LeaderNews;
 
 #[test]
 fn a_leader_that_the_replica_never_followed_is_forgotten_with_its_node() {

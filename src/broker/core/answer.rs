@@ -6,9 +6,9 @@ use corelog_coordinator::Reply as Coordinated;
 use super::transport::Traffic;
 use crate::api::Fetched;
 use crate::coordinators::ORIGINAL_BYTES_MAX;
-use crate::message::Reply;
 use crate::remote::Answer;
 use crate::shard::Shard;
+use crate::step::message::Reply;
 use crate::{Error, Result};
 
 /// None if the answer is still to come.

@@ -14,8 +14,8 @@ use corelog_cluster::{LEVEL_OF_LOOKUPS, LEVEL_OF_SAFETY_RULES};
 use super::core::Core;
 use super::health::ask_all;
 use super::transport::Traffic;
-use crate::message::{METADATA_CORE, Reply, ReplyTo};
 use crate::remote::{Bulletin, Frame};
+use crate::step::message::{METADATA_CORE, Reply, ReplyTo};
 
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// A lookup may wait for a coordinator.

@@ -17,8 +17,8 @@ use corelog_base::{TimestampMs, crc32c};
 use corelog_rt::Runtime;
 
 use super::core::Core;
-use crate::message::METADATA_CORE;
 use crate::replica::{SteadyClock, StoredTime};
+use crate::step::message::METADATA_CORE;
 
 const NAME: &str = "clock";
 const MAGIC: &[u8; 8] = b"CLGCLK\x01\x00";

@@ -9,12 +9,12 @@ use corelog_cluster::{Kind, LEVEL_OF_ENFORCEMENT};
 
 use super::peers::Unanswered;
 use super::{Core, peers};
-use crate::admin::{AdminReply, AdminRequest};
 use crate::api::Quorum;
-use crate::message::{METADATA_CORE, Reply, Request};
+use crate::api::admin::{AdminReply, AdminRequest};
 use crate::metadata::retry;
 use crate::remote::{Answer, Question};
 use crate::shard::lifecycle::caught_up;
+use crate::step::message::{METADATA_CORE, Reply, Request};
 use crate::{Error, Result};
 
 /// Between two looks for a controller while none is known.

@@ -17,13 +17,13 @@ use super::answer::answer;
 use super::bulletin::Published;
 use super::pending::Pending;
 use super::transport::Peers;
-use crate::effects::Effects;
-use crate::message::{Message, Reply, ReplyTo, Request};
 use crate::metadata::ProducerIds;
 use crate::remote::Frame;
 use crate::shard::Shard;
 use crate::shard::requests::handle;
-use crate::turns::Turns;
+use crate::step::effects::Effects;
+use crate::step::message::{Message, Reply, ReplyTo, Request};
+use crate::util::turns::Turns;
 use crate::view::View;
 use crate::{Error, Result};
 

@@ -24,14 +24,15 @@ use crate::api::{
     Acks, EndMarker, FetchPart, FetchRequest, Isolation, Leadership, MarkerEpoch, MarkerPart,
     PartitionKey, ProducePart, ProduceRequest, Source,
 };
-use crate::effects::Effects;
-use crate::job::{FlushJob, Flushed, InstallSnapshotJob, Job, MarkJob};
-use crate::message::{Reply, Request};
 use crate::metadata::Fresh;
-use crate::remote::{Frame, LeaderNews};
+use crate::remote::Frame;
 use crate::repair::{Driver, snapshot};
 use crate::replica::condition::{Condition, Event};
 use crate::shard::Shard;
+use crate::status::leaders::LeaderNews;
+use crate::step::effects::Effects;
+use crate::step::job::{FlushJob, Flushed, InstallSnapshotJob, Job, MarkJob};
+use crate::step::message::{Reply, Request};
 use crate::{Broker, Error};
 
 const SHORT: Duration = Duration::from_millis(1);

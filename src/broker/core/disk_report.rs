@@ -10,9 +10,9 @@ use corelog_cluster::{LEVEL_OF_SAFETY_RULES, ReplicaSize};
 use super::core::Core;
 use super::transport::Traffic;
 use crate::api::PartitionSize;
-use crate::message::{METADATA_CORE, Reply, Request};
 use crate::remote::Frame;
-use crate::report::DiskReport;
+use crate::status::report::DiskReport;
+use crate::step::message::{METADATA_CORE, Reply, Request};
 use crate::view::View;
 
 /// Between two reports to one controller. A report that gets lost is replaced by the next one.

@@ -11,10 +11,10 @@ use corelog_rt::{Gate, Runtime};
 use super::core::Core;
 use super::{inspect, peers};
 use crate::api::{Inspected, Inspection};
-use crate::job::InstallSnapshotJob;
 use crate::remote::{Answer, Question, SegmentPart};
 use crate::replica::{self, Replica};
-use crate::turns::Turns;
+use crate::step::job::InstallSnapshotJob;
+use crate::util::turns::Turns;
 use crate::{repair, replication, shard};
 
 impl replication::Driver for Rc<Core> {

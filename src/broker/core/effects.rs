@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use super::core::Core;
 use super::{announce, jobs, peers};
-use crate::effects::Effects;
-use crate::message::Message;
 use crate::shard::lifecycle::applied;
+use crate::step::effects::Effects;
+use crate::step::message::Message;
 
 /// A list keeps room for so many effects.
 const KEPT_MAX: usize = 1024;

@@ -7,14 +7,14 @@ use corelog_cluster::{MoveReason, Moving, Record};
 use corelog_log::{CorruptRange, Event};
 
 use super::testing::{Bench, TOPIC, check, grows, lone_topic, member};
-use crate::admin::AdminRequest;
 use crate::api::PartitionKey;
-use crate::findings::{Reported, Severity};
+use crate::api::admin::AdminRequest;
 use crate::metadata::{Fresh, empty_log};
 use crate::replica::Permit;
 use crate::replication::Driver;
 use crate::shard::log_events;
 use crate::shard::timers::{end_quorum_read, start_quorum_read};
+use crate::status::findings::{Reported, Severity};
 
 const SECOND: Duration = Duration::from_secs(1);
 

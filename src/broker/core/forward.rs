@@ -8,8 +8,8 @@ use super::core::Core;
 use super::scatter::{led_elsewhere, route};
 use super::{answer, peers};
 use crate::api::PartitionKey;
-use crate::message::{FORWARDED_WAIT_MAX, Request};
 use crate::remote::{Answer, Forwarded, Question};
+use crate::step::message::{FORWARDED_WAIT_MAX, Request};
 use crate::{Error, Result};
 
 /// Asks the leader of a partition, on whichever node it is.

@@ -14,11 +14,11 @@ use corelog_rt::timeout;
 use super::core::Core;
 use super::transport::Traffic;
 use super::{controller, peers};
-use crate::findings::{Finding, FindingKind, Findings, Subject, Summary, merge};
 use crate::health::{Answers, HealthVerdict, StopVerdict, cluster, judge_stop, own};
-use crate::message::{METADATA_CORE, Reply, ReplyTo, Request};
 use crate::remote::{Frame, Question};
-use crate::report::{Link, Report};
+use crate::status::findings::{Finding, FindingKind, Findings, Subject, Summary, merge};
+use crate::status::report::{Link, Report};
+use crate::step::message::{METADATA_CORE, Reply, ReplyTo, Request};
 
 /// A problem, because the silent core or node may have one.
 const UNANSWERED: FindingKind = FindingKind::problem("unanswered");

@@ -8,13 +8,14 @@ use corelog_consensus::{In, PeerMessage};
 
 use super::core::Core;
 use super::{bulletin, health, witness};
-use crate::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
-use crate::remote::{Frame, LeaderNews};
+use crate::remote::Frame;
 use crate::replication::follower;
 use crate::shard::full_disk;
 use crate::shard::lifecycle::{applied, apply_metadata};
 use crate::shard::requests::handle;
-use crate::status::Reached;
+use crate::status::cluster::Reached;
+use crate::status::leaders::LeaderNews;
+use crate::step::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
 
 /// A parcel from another core.
 pub(super) fn receive(here: &Rc<Core>, from: CoreId, parcel: Vec<Message>) {

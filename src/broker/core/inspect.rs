@@ -8,8 +8,8 @@ use corelog_cluster::core_of;
 
 use super::{Core, peers};
 use crate::api::{Inspected, Inspection};
-use crate::message::{Reply, Request};
 use crate::remote::{Answer, Question};
+use crate::step::message::{Reply, Request};
 
 /// Each node answers from memory.
 const ANSWER_MAX: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use corelog_rt::timeout;
 
 use super::core::LANE_CREDITS;
 use super::testing::check;
-use crate::message::{Reply, Request};
+use crate::step::message::{Reply, Request};
 
 /// These wait for metadata that never comes, as others wait for a partition that can't commit.
 #[test]

@@ -10,10 +10,10 @@ use super::core::Core;
 use super::{announce, clock_file, controller, disk_report, permit, witness};
 use crate::health::cluster::level_warning;
 use crate::health::outages::Outages;
-use crate::message::METADATA_CORE;
 use crate::repair::kept;
 use crate::replication::{Driver, REPORT_EVERY, transfer};
 use crate::shard::{self, timers};
+use crate::step::message::METADATA_CORE;
 
 /// How often replicas of more than one voter hear the clock.
 const TICK: Duration = Duration::from_millis(50);

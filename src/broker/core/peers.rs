@@ -12,8 +12,8 @@ use corelog_rt::timeout;
 
 use super::core::{Closing, Core};
 use super::transport::Traffic;
-use crate::message::Reply;
 use crate::remote::{Answer, Forwarded, Frame, Question};
+use crate::step::message::Reply;
 
 /// A question that has no answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,8 +4,8 @@ use corelog_base::{CoreId, NodeId};
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{Credit, oneshot};
 
-use crate::message::Reply;
-use crate::numbered::Numbered;
+use crate::step::message::Reply;
+use crate::util::numbered::Numbered;
 
 struct Waiting {
     sender: Sender<Reply>,

@@ -23,7 +23,6 @@ use corelog_rt::timeout;
 use super::core::Core;
 use super::{controller, peers};
 use crate::api::Quorum;
-use crate::message::{METADATA_CORE, Reply, Request};
 use crate::metadata::quorum_read::{
     Witness, has_one_controller, has_one_time, is_confirmed, members,
 };
@@ -31,6 +30,7 @@ use crate::remote::{Answer, Question};
 use crate::replica::{Deletion, Permit};
 use crate::shard::clocks;
 use crate::shard::timers::{end_quorum_read, start_quorum_read};
+use crate::step::message::{METADATA_CORE, Reply, Request};
 use crate::{Error, Result};
 
 /// How long the nodes have to answer, together. They answer from memory.

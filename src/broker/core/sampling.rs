@@ -11,9 +11,9 @@ use super::core::Core;
 use super::peers::question_to;
 use super::scatter::led_elsewhere;
 use crate::api::{OffsetQuery, PartitionKey};
-use crate::message::{METADATA_CORE, Reply};
 use crate::remote::{Answer, Forwarded, Question};
 use crate::sample::{ClusterSample, CoreSample, GroupsSample, Slices, survey};
+use crate::step::message::{METADATA_CORE, Reply};
 
 /// So many leaders' answers are awaited at a time.
 const QUESTIONS_MAX: usize = 32;

@@ -10,10 +10,10 @@ use corelog_rt::timeout;
 
 use super::core::Closing;
 use super::{Core, peers};
+use crate::api::items::MarkerItem;
 use crate::api::{MarkerPart, PartitionKey};
-use crate::items::MarkerItem;
-use crate::message::{Reply, Request};
 use crate::remote::{Answer, Question};
+use crate::step::message::{Reply, Request};
 use crate::{Error, Outcomes, Result};
 
 /// How long an owning core may take for these operations; they read at most a few blocks.

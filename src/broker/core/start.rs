@@ -17,14 +17,14 @@ use super::jobs::{DISK_TURNS, REPLICATION_TURNS};
 use super::pending::Pending;
 use super::transport::Peers;
 use super::{clock_file, effects, inbox, loops};
-use crate::message::{METADATA_CORE, Message};
 use crate::metadata::{
     Boot, Deleted, Lost, ProducerIds, Replay, apply_entry, configuration_in_log,
 };
+use crate::replica::site::Site;
 use crate::shard::lifecycle::start_controller;
 use crate::shard::{CheckpointSource, Shard};
-use crate::site::Site;
-use crate::turns::Turns;
+use crate::step::message::{METADATA_CORE, Message};
+use crate::util::turns::Turns;
 
 const METADATA_LOST: &str = "the metadata is lost: nothing of it is left in the journals or in \
     segments; restore the data directory from a backup, or take what is sound out of it with \

@@ -1,4 +1,4 @@
-//! Asks the other nodes about the nodes that this one can't reach. `routing.rs` says what their answers are used for.
+//! Asks the other nodes about the nodes that this one can't reach. `view/routing.rs` says what their answers are used for.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use corelog_consensus::In;
 
 use super::core::Core;
 use super::transport::Traffic;
-use crate::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
 use crate::remote::Frame;
 use crate::replication::controller_move::ControllerMove;
-use crate::routing::testify;
-use crate::testimony::{Testimony, Witnessed};
+use crate::status::witness::{Testimony, Witnessed};
+use crate::step::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
+use crate::view::routing::testify;
 
 /// The pause between two rounds. A node must also be lost for so long before a round asks about it: if it has died, the
 /// witnesses need a moment to notice that too.

@@ -6,7 +6,7 @@ use super::super::testing::{Bench, NODE, check, member};
 use super::*;
 use crate::Broker;
 use crate::api::{Leadership, PartitionKey};
-use crate::testimony::LedThere;
+use crate::status::witness::LedThere;
 
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);

@@ -8,8 +8,8 @@ use corelog_cluster::{
 };
 
 use super::file;
-use crate::admin::{AdminReply, AdminRequest};
 use crate::api::Quorum;
+use crate::api::admin::{AdminReply, AdminRequest};
 use crate::core::{controller, hold_lease, wait_for_permit};
 use crate::{Broker, Error, Outcomes, Result};
 

@@ -15,7 +15,7 @@ use corelog_rt::{BoxFuture, Runtime, timeout};
 use crate::api::{Leadership, PartitionKey};
 use crate::core::{Core, Opened, Setup, compare_clocks, inbox};
 use crate::replication::transfer::hand_over;
-use crate::status::{Behind, ClusterHealth};
+use crate::status::cluster::{Behind, ClusterHealth};
 
 /// How often a task that waits for readiness checks it.
 const READY_LOOK: Duration = Duration::from_millis(20);

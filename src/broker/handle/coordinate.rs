@@ -8,11 +8,11 @@ use corelog_coordinator::groups::{self, TransactionalCommit};
 use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked, Result};
 use corelog_rt::Credit;
 
-use crate::admin::{AdminReply, AdminRequest};
+use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::{Leadership, PartitionKey, Verified};
 use crate::core::{led_elsewhere, peers, route};
-use crate::message::{CoordinateVisit, Reply, Request};
 use crate::remote::{Answer as Told, Question};
+use crate::step::message::{CoordinateVisit, Reply, Request};
 use crate::{Broker, Error as BrokerError};
 
 /// How long the making of an internal topic may take; clients ask again.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use corelog_base::NodeId;
 use corelog_rt::timeout;
 
+use crate::Broker;
 use crate::api::PartitionKey;
 use crate::core::witness;
-use crate::{Broker, routing};
+use crate::view::routing;
 
 /// How long one change of a partition's leader may hold up answers on one core. The elections after the loss of a node
 /// that led a thousand partitions end within this time.

@@ -8,10 +8,10 @@ use std::task::Poll;
 use corelog_base::{CoreId, Offset};
 use corelog_rt::local::Receiver;
 
+use crate::api::items::{FetchItem, Few};
 use crate::api::{FetchRequest, Fetched};
 use crate::core::{Core, route, spread};
-use crate::items::{FetchItem, Few};
-use crate::message::{Arm, FetchVisit, Message, Reply, ReplyTo, Request};
+use crate::step::message::{Arm, FetchVisit, Message, Reply, ReplyTo, Request};
 use crate::{Broker, Error, Outcomes, Result};
 
 impl Broker {

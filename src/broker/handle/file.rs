@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_cluster::{FileReport, plan_file};
 
-use crate::admin::AdminRequest;
+use crate::api::admin::AdminRequest;
 use crate::core::{Core, controller};
 
 /// Until the node looks again whether the cluster can record its file.

@@ -4,8 +4,8 @@ use corelog_base::NodeId;
 
 use crate::Broker;
 use crate::core::health;
-use crate::findings::{Finding, FindingKind, Reported, Subject, Summary};
 use crate::health::{HealthVerdict, StopVerdict};
+use crate::status::findings::{Finding, FindingKind, Reported, Subject, Summary};
 
 impl Broker {
     /// Sets a finding of this core, or clears it if there is none.

@@ -5,12 +5,12 @@ use std::time::Duration;
 use corelog_base::{GroupId, Member};
 use corelog_cluster::{Caller, LEVEL_OF_SAFETY_RULES, Survivor, core_of};
 
-use crate::admin::{AdminReply, AdminRequest};
+use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::{Inspected, Inspection, PartitionKey, RemainingReplica};
 use crate::core::{inspect, peers};
-use crate::message::{Reply, Request};
 use crate::remote::{Answer, Question};
 use crate::repair::leaderless::{Leaderless, as_told_by_level_4};
+use crate::step::message::{Reply, Request};
 use crate::{Broker, Error, Result};
 
 /// Each node answers from memory.

@@ -8,7 +8,7 @@ use corelog_base::{CoreId, MirrorStanding, Offset};
 use super::produce::{Places, SubmittedProduce, write_refusal};
 use crate::api::{MirrorEnds, MirrorHolder, MirrorPart, PartitionKey, TrimPart};
 use crate::core::{route, scatter};
-use crate::message::{MirrorVisit, Reply, Request};
+use crate::step::message::{MirrorVisit, Reply, Request};
 use crate::{Broker, Error, Outcomes};
 
 /// What is left of a part whose batches are on their way.

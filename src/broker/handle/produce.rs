@@ -7,12 +7,12 @@ use corelog_rt::local::Receiver;
 use corelog_rt::timeout_at;
 use smallvec::{SmallVec, smallvec};
 
+use crate::api::items::ProduceItem;
 use crate::api::{ProducePart, ProduceRequest, Produced};
 use crate::core::{Core, route, spread};
-use crate::findings::{Finding, FindingKind, Subject};
-use crate::items::ProduceItem;
-use crate::message::{ProduceVisit, Reply, Request};
 use crate::sample::Timed;
+use crate::status::findings::{Finding, FindingKind, Subject};
+use crate::step::message::{ProduceVisit, Reply, Request};
 use crate::{Broker, Error, Outcomes};
 
 const TAKES_NO_WRITES: FindingKind = FindingKind::problem("takes_no_writes");

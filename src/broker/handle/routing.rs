@@ -4,7 +4,8 @@ use corelog_base::{NodeId, TopicId};
 
 use crate::api::{Leadership, PartitionKey, Route};
 use crate::core::witness;
-use crate::{Broker, RouteChanges, routing};
+use crate::view::routing;
+use crate::{Broker, RouteChanges};
 
 impl Broker {
     /// A partition's leader and ISR. It has no leader if the partition doesn't exist.

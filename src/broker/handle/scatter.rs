@@ -2,14 +2,14 @@
 
 use corelog_base::{ColdSort, CoreId, Offset};
 
+use crate::api::items::{EpochItem, OffsetItem, TrimItem};
 use crate::api::{
     EpochFound, EpochPart, Isolation, OffsetFound, OffsetPart, OffsetQuery, PartitionKey,
     PartitionSize, ProducerInfo, TrimPart,
 };
 use crate::core::{ANSWER_MAX, led_elsewhere, peers, scatter, wait_for_permit};
-use crate::items::{EpochItem, OffsetItem, TrimItem};
-use crate::message::{Reply, Request};
 use crate::remote::{Answer, Question};
+use crate::step::message::{Reply, Request};
 use crate::{Broker, Error, Outcomes, Result};
 
 impl Broker {

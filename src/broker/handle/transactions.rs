@@ -1,9 +1,9 @@
 //! The ends of transactions, written into their partitions, and where they stand there.
 
+use crate::api::items::StandingItem;
 use crate::api::{MarkerPart, Standing, StandingPart};
 use crate::core::{scatter, write_markers};
-use crate::items::StandingItem;
-use crate::message::{Reply, Request};
+use crate::step::message::{Reply, Request};
 use crate::{Broker, Outcomes};
 
 impl Broker {

@@ -5,7 +5,7 @@ use corelog_cluster::{AclScope, AclStance, Image};
 
 use super::Answers;
 use super::cluster::listed;
-use crate::findings::{Finding, FindingKind, Findings, Subject};
+use crate::status::findings::{Finding, FindingKind, Findings, Subject};
 use crate::view::View;
 
 const ENFORCEMENT: FindingKind = FindingKind::warning("acl_enforcement");

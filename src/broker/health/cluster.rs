@@ -8,7 +8,7 @@ use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES};
 
 use super::reassignments::METADATA_BEHIND;
 use super::{Answers, controller};
-use crate::findings::{Finding, FindingKind, Findings, Subject, Summary};
+use crate::status::findings::{Finding, FindingKind, Findings, Subject, Summary};
 use crate::view::View;
 
 const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");

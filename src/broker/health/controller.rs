@@ -4,7 +4,7 @@ use corelog_base::{GroupId, NodeId};
 
 use super::Answers;
 use super::cluster::listed;
-use crate::findings::FindingKind;
+use crate::status::findings::FindingKind;
 use crate::view::View;
 
 const QUORUM_LOST: FindingKind = FindingKind::problem("controller_quorum_lost");

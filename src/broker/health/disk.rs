@@ -5,10 +5,10 @@ use std::ops::Range;
 use corelog_base::{GroupId, Offset};
 use corelog_log::CoreStats;
 
-use crate::findings::{Finding, FindingKind, Findings, Subject};
 use crate::repair::Repairs;
 use crate::replica::Replica;
 use crate::replica::condition::Condition;
+use crate::status::findings::{Finding, FindingKind, Findings, Subject};
 use crate::view::View;
 
 const DISK_FULL: FindingKind = FindingKind::problem("disk_full");

@@ -2,7 +2,7 @@
 
 use corelog_cluster::{Image, Observed, drains_without_space};
 
-use crate::findings::{Finding, FindingKind, Findings, Subject};
+use crate::status::findings::{Finding, FindingKind, Findings, Subject};
 
 const DRAIN_WAITS: FindingKind = FindingKind::warning("drain_without_space");
 

@@ -7,7 +7,7 @@ use corelog_base::{CollectTree, CoreId, GroupId, Member, NodeId};
 use corelog_cluster::core_of;
 
 use crate::replication::isr;
-use crate::report::Led;
+use crate::status::report::Led;
 use crate::view::View;
 
 /// A voter that held all committed records less long ago could complete a quorum without a noticeable pause.

@@ -1,7 +1,7 @@
 //! Reassignments that cannot end, and those that the metadata has forgotten.
 
-use crate::findings::{Finding, FindingKind, Findings, Subject};
 use crate::replica::condition::Condition;
+use crate::status::findings::{Finding, FindingKind, Findings, Subject};
 use crate::view::View;
 
 const STUCK: FindingKind = FindingKind::problem("reassignment_stuck");

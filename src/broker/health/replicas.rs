@@ -2,7 +2,7 @@
 
 use corelog_base::GroupId;
 
-use crate::findings::{Finding, FindingKind, Findings, Subject};
+use crate::status::findings::{Finding, FindingKind, Findings, Subject};
 use crate::view::View;
 
 const LOST_STATE: FindingKind = FindingKind::problem("lost_state");

@@ -1,7 +1,7 @@
 //! This node's configuration says something else than the cluster goes by.
 
-use crate::findings::{Finding, FindingKind, Findings, Subject};
-use crate::message::METADATA_CORE;
+use crate::status::findings::{Finding, FindingKind, Findings, Subject};
+use crate::step::message::METADATA_CORE;
 use crate::view::View;
 
 const SETTINGS: FindingKind = FindingKind::warning("settings");

@@ -2,8 +2,8 @@
 
 use corelog_log::CoreStats;
 
-use crate::findings::{Findings, Reported};
 use crate::repair::Repairs;
+use crate::status::findings::{Findings, Reported};
 use crate::view::View;
 
 /// The findings that were `set`, and those that are derived. Each source of derived findings has a line here.

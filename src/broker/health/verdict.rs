@@ -6,9 +6,9 @@ use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_cluster::{Endpoint, Image, Partition, core_of};
 
 use crate::api::Leadership;
-use crate::findings::{Finding, FindingKind, Findings, Severity, Subject, Summary};
-use crate::report::{Led, Link, Report};
-use crate::status::{ClusterHealth, ClusterStatus};
+use crate::status::cluster::{ClusterHealth, ClusterStatus};
+use crate::status::findings::{Finding, FindingKind, Findings, Severity, Subject, Summary};
+use crate::status::report::{Led, Link, Report};
 
 const LINK_DOWN: FindingKind = FindingKind::problem("link_down");
 

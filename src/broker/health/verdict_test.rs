@@ -5,7 +5,7 @@ use corelog_cluster::{Node, Partition, Record, TopicCreated};
 
 use super::*;
 use crate::health::{StopObstacle, judge_stop};
-use crate::status::Behind;
+use crate::status::cluster::Behind;
 
 /// On core 1.
 const ORDERS: GroupId = GroupId(1);

@@ -7,7 +7,7 @@ use corelog_cluster::{
     PolicyRequest, ResourceType,
 };
 
-use crate::admin::AdminRequest;
+use crate::api::admin::AdminRequest;
 use crate::{Error, Outcomes};
 
 impl AdminRequest {

@@ -11,8 +11,8 @@ use corelog_rt::Notify;
 
 use super::start_case::{Case, Directory, Facts, Found};
 use crate::api::PartitionKey;
-use crate::job::RemoveJob;
 use crate::replica::{Kept, Restored};
+use crate::step::job::RemoveJob;
 
 /// What the scan found of a group.
 struct Stashed {

@@ -21,11 +21,11 @@ use super::observer::Observer;
 use super::plan::{Planned, Planner};
 use super::step_log::log_step;
 use crate::Error;
-use crate::admin::{AdminReply, AdminRequest};
+use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::{Leadership, Quorum};
-use crate::effects::Effects;
-use crate::message::{Reply, ReplyTo};
 use crate::replica::{Patience, Starts};
+use crate::step::effects::Effects;
+use crate::step::message::{Reply, ReplyTo};
 
 /// After this many entries the image is written as one record, and what is before it is dropped.
 const ENTRIES_MAX: u64 = 20_000;

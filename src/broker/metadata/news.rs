@@ -8,7 +8,7 @@ use corelog_base::TopicId;
 use corelog_cluster::{Admitted, Change, Image, Record};
 
 use super::deleted::deleted_by;
-use crate::message::{News, Step};
+use crate::step::message::{News, Step};
 
 /// What the controller has to tell, in the order of the log.
 pub(crate) struct Published {

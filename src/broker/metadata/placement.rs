@@ -13,9 +13,9 @@ use corelog_log::{CompactionConfig, GroupConfig, JournalId, Position, RestoredGr
 use super::Boot;
 use super::{Deleted, replica_count_in_log, voters_elsewhere};
 use crate::api::PartitionKey;
-use crate::effects::Effects;
+use crate::replica::site::Site;
 use crate::replica::{Assignment, Kept, Replica, Restored, bound_producers};
-use crate::site::Site;
+use crate::step::effects::Effects;
 
 /// A partition of which this core has a replica.
 pub(crate) struct Placed {

@@ -9,7 +9,7 @@ use corelog_cluster::{
     plan_replication_factor,
 };
 
-use crate::admin::{AdminReply, AdminRequest, CreatedTopic};
+use crate::api::admin::{AdminReply, AdminRequest, CreatedTopic};
 use crate::{Error, Result};
 
 /// Of one request. They are one entry, which can have some more. Each partition of the largest topic may need one.

@@ -4,7 +4,7 @@
 use corelog_base::PartitionIndex;
 use corelog_cluster::{Image, Kind, NodeState, PolicyRequest, Survivor, TopicSpec, UserChange};
 
-use crate::admin::{AdminReply, AdminRequest, CreatedTopic};
+use crate::api::admin::{AdminReply, AdminRequest, CreatedTopic};
 use crate::{Error, Result};
 
 /// For each part of a request, whether there was something to do when it was asked first, as far as this node knew.

@@ -7,7 +7,7 @@ use corelog_base::{CollectTree, NodeId};
 use corelog_cluster::FileReport;
 
 use super::Question;
-use crate::admin::AdminRequest;
+use crate::api::admin::AdminRequest;
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) struct FileReportV1 {

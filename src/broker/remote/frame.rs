@@ -39,13 +39,13 @@ use super::v2::{AdmittedV2, QuestionV2};
 use super::v3::{AnswerV3, QuestionV3};
 use super::witness::{TestimonyV1, WitnessV1};
 use super::{SegmentPart, SegmentPiece};
-use crate::admin::{AdminReply, AdminRequest};
-use crate::api::{Inspected, Inspection, Leadership, Produced, Quorum, RemainingReplica, Told};
-use crate::items::MarkerItem;
-
-use crate::report::{DiskReport, Report};
-use crate::status::IsrNews;
-use crate::testimony::Testimony;
+use crate::api::admin::{AdminReply, AdminRequest};
+use crate::api::items::MarkerItem;
+use crate::api::{Inspected, Inspection, Produced, Quorum, RemainingReplica, Told};
+use crate::status::cluster::IsrNews;
+use crate::status::leaders::LeaderNews;
+use crate::status::report::{DiskReport, Report};
+use crate::status::witness::Testimony;
 use crate::{Outcomes, Result};
 
 const VERSION: u8 = 1;
@@ -183,13 +183,6 @@ pub(crate) enum Answer {
     /// Whole batches, back to back.
     Records(Result<Bytes>),
     Segment(Result<SegmentPiece>),
-}
-
-/// A leader tells who leads: itself.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct LeaderNews {
-    pub(crate) group: GroupId,
-    pub(crate) leadership: Leadership,
 }
 
 /// The bytes are no frame of a version that is known here.

@@ -10,9 +10,9 @@ use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
 use super::*;
 use crate::Error;
 use crate::api::{MarkerEpoch, OffsetQuery};
-use crate::findings::Severity;
 use crate::remote::samples::parts::Named;
 use crate::remote::samples::{errors, level_4, level_4_answers, level_5, level_6, level_7};
+use crate::status::findings::Severity;
 
 /// Collects a part of each value that matches a pattern.
 macro_rules! pick {

@@ -24,5 +24,5 @@ mod witness;
 
 pub(crate) use bulletin::Bulletin;
 pub(crate) use forwarded::Forwarded;
-pub(crate) use frame::{Answer, Frame, LeaderNews, Question};
+pub(crate) use frame::{Answer, Frame, Question};
 pub(crate) use segments::{SegmentPart, SegmentPiece};

@@ -4,9 +4,9 @@ use corelog_base::{CoreId, GroupId, LeaderEpoch, NodeId, PartitionIndex, Timesta
 use corelog_cluster::ReplicaSize;
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::findings::{Severity, Summary};
-use crate::report::{DiskReport, Led, Link, Report};
-use crate::status::Behind;
+use crate::status::cluster::Behind;
+use crate::status::findings::{Severity, Summary};
+use crate::status::report::{DiskReport, Led, Link, Report};
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) struct ReportV1 {

@@ -9,7 +9,7 @@ use corelog_cluster::{Admission, ClusterId, MetadataReplica, NodeState, Reassign
 use super::frame::FrameError;
 use super::v1::{nodes_in, nodes_out};
 use super::{Answer, Question};
-use crate::admin::{AdminReply, AdminRequest};
+use crate::api::admin::{AdminReply, AdminRequest};
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) struct MemberV2 {

@@ -15,8 +15,8 @@ use super::frame::FrameError;
 use super::v1::ErrorV1;
 use super::{Answer, Question};
 use crate::Error;
-use crate::admin::AdminRequest;
 use crate::api::RemainingReplica;
+use crate::api::admin::AdminRequest;
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) enum QuestionV3 {

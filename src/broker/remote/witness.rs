@@ -7,7 +7,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use super::frame::{Frame, archive};
 use crate::api::Leadership;
-use crate::testimony::{LedThere, Testimony};
+use crate::status::witness::{LedThere, Testimony};
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) struct WitnessV1 {

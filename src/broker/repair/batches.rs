@@ -15,11 +15,11 @@ use corelog_log::{CorruptBatch, Position, RestoredGroup};
 
 use super::blocks::{RETRY, TRIES_MAX, ask};
 use super::cx::{Cx, Driver, News};
-use crate::job::{Job, RepairBatchesJob};
 use crate::metadata::{Placed, voters_elsewhere};
 use crate::remote::SegmentPart;
 use crate::replica::checkpoint_without;
 use crate::replica::condition::Condition;
+use crate::step::job::{Job, RepairBatchesJob};
 
 /// How often a snapshot looks whether it has to wait any longer.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -14,8 +14,8 @@ use corelog_consensus::In;
 use corelog_log::{Hole, Kind};
 
 use super::cx::{Cx, Driver};
-use crate::job::Job;
 use crate::remote::{Answer, SegmentPart, SegmentPiece};
+use crate::step::job::Job;
 use crate::view::View;
 
 /// Corrupt ranges that are remembered per partition, one in each segment. Later reads find the others again.

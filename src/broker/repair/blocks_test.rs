@@ -14,7 +14,8 @@ use crate::Error;
 use crate::api::Leadership;
 use crate::core::inbox;
 use crate::core::testing::{Bench, check};
-use crate::remote::{Frame, LeaderNews, Question};
+use crate::remote::{Frame, Question};
+use crate::status::leaders::LeaderNews;
 
 const ENTRIES: u64 = 300;
 

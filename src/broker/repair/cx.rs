@@ -9,9 +9,9 @@ use corelog_rt::Gate;
 
 use super::state::Repairs;
 use crate::api::{Inspected, Inspection, PartitionKey};
-use crate::effects::Effects;
-use crate::findings::Findings;
-use crate::job::InstallSnapshotJob;
+use crate::status::findings::Findings;
+use crate::step::effects::Effects;
+use crate::step::job::InstallSnapshotJob;
 
 use crate::remote::{Answer, SegmentPart};
 use crate::replication;

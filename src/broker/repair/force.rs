@@ -7,7 +7,7 @@ use corelog_log::Log;
 use crate::api::RemainingReplica;
 use crate::metadata::{Placed, term_of_recovery};
 use crate::replica::Replica;
-use crate::site::Site;
+use crate::replica::site::Site;
 use crate::view::View;
 use crate::{Error, Result};
 

@@ -15,9 +15,9 @@ use super::cx::{Driver, News};
 use crate::api::{Inspection, PartitionKey};
 use crate::coordinators::label;
 
-use crate::findings::{Finding, FindingKind, Subject};
-use crate::job::RemoveJob;
-use crate::message::METADATA_CORE;
+use crate::status::findings::{Finding, FindingKind, Subject};
+use crate::step::job::RemoveJob;
+use crate::step::message::METADATA_CORE;
 
 use crate::view::View;
 

@@ -8,9 +8,9 @@ use super::blocks;
 use super::cx::{Cx, Driver};
 use super::state::Scrub;
 use crate::api::{Inspected, Inspection};
-use crate::job::{ConfirmJob, Job};
-use crate::message::{Reply, ReplyTo};
 use crate::replica::condition::Condition;
+use crate::step::job::{ConfirmJob, Job};
+use crate::step::message::{Reply, ReplyTo};
 
 /// How long other replicas get to repair what a scrub has found, and how often the scrub looks.
 const REPAIR_MAX: Duration = Duration::from_secs(5);

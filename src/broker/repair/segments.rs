@@ -13,11 +13,11 @@ use futures_lite::future::zip;
 
 use super::cx::Driver;
 use crate::Error;
-use crate::job::{InstallSnapshotJob, ServeSegmentJob};
-use crate::message::Reply;
 use crate::remote::{Answer, SegmentPart, SegmentPiece};
 use crate::replication::room::{self, Room};
 use crate::replication::{Cargo, throttle};
+use crate::step::job::{InstallSnapshotJob, ServeSegmentJob};
+use crate::step::message::Reply;
 use crate::view::View;
 
 /// Of a segment, in one answer.

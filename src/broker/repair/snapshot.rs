@@ -17,7 +17,7 @@ use super::batches;
 use super::cx::{Cx, Driver, News};
 use super::segments::{self, Missed, is_over};
 use crate::api::PartitionKey;
-use crate::job::{InstallSnapshotJob, Job, SendSnapshotJob};
+use crate::step::job::{InstallSnapshotJob, Job, SendSnapshotJob};
 
 /// After a try that failed. It takes twice as long each time, up to the last.
 const RETRY: Duration = Duration::from_secs(1);

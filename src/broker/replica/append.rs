@@ -16,9 +16,9 @@ use super::replica::{Replica, check_leads};
 use super::role::read_only;
 use super::uncommitted::{self, Uncommitted};
 use crate::api::Produced;
-use crate::items::MarkerItem;
-use crate::job::{IdsJob, Job};
-use crate::visits::ItemId;
+use crate::api::items::MarkerItem;
+use crate::step::job::{IdsJob, Job};
+use crate::step::visits::ItemId;
 use crate::{Error, MirrorRefusal, Result};
 
 /// Between nodes, a batch travels in one frame. Nodes of version 0.1 take 64 MiB at most: a longer batch would never get

@@ -16,7 +16,7 @@ use super::replica::{Replica, TrimWait, check_leads};
 use super::restore::{END_LOST, says_end_lost};
 use super::{role, uncommitted};
 use crate::api::Isolation;
-use crate::visits::ItemId;
+use crate::step::visits::ItemId;
 use crate::{Error, Result};
 
 /// So long a committed batch waits for a member that does not answer. Meanwhile it takes a place between two cores

@@ -10,8 +10,8 @@ use corelog_log::{Ages, Error as LogError, Fill, Read};
 
 use super::{Appender, Starts};
 use crate::api::{Counters, Isolation, Produced};
-use crate::effects::Effects;
-use crate::visits::ItemId;
+use crate::step::effects::Effects;
+use crate::step::visits::ItemId;
 use crate::{Error, Result};
 
 /// The clocks of a core, and its log as replicas use it in a step. Nothing here waits.

@@ -13,10 +13,10 @@ use super::super::testing::{Bench, NODE, NOW, batch};
 use super::super::write_times::Look;
 use super::super::{News, Outside, Reader, Share, follow_target};
 use super::*;
+use crate::api::items::FetchItem;
 use crate::api::{Isolation, MirrorHolder, MirrorPart, Source};
-use crate::items::FetchItem;
-use crate::job::Part;
-use crate::visits::ItemId;
+use crate::step::job::Part;
+use crate::step::visits::ItemId;
 
 const SOURCE: TopicId = TopicId([9; 16]);
 const HOUR: Duration = Duration::from_secs(3600);

@@ -28,6 +28,7 @@ mod role;
 mod rounds;
 #[cfg(test)]
 mod rules_test;
+pub(crate) mod site;
 #[cfg(test)]
 mod testing;
 mod uncommitted;

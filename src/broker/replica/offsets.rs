@@ -34,7 +34,7 @@ mod tests {
     use super::super::testing::{Bench, transactional};
     use super::super::{Appender, begin_transfer, end_transfer};
     use super::*;
-    use crate::items::MarkerItem;
+    use crate::api::items::MarkerItem;
 
     const PRODUCER: Producer = Producer {
         id: ProducerId(5),

@@ -8,11 +8,11 @@ use super::cx::{Outside, ReadRange};
 use super::replica::{Replica, check_leads, follows};
 use super::role::read_only;
 use super::transfer::awaits_leader;
+use crate::api::items::{EpochItem, FetchItem, OffsetItem, StandingItem};
 use crate::api::{
     EpochFound, Fetched, Isolation, OffsetFound, OffsetQuery, ProducerInfo, Source, Standing,
 };
-use crate::items::{EpochItem, FetchItem, OffsetItem, StandingItem};
-use crate::job::{Part, Sought};
+use crate::step::job::{Part, Sought};
 use crate::{Error, Result};
 
 /// What was read of some files of aborted transactions, by their names.

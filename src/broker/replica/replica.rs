@@ -9,7 +9,7 @@ use super::mirror::Feed;
 use super::restore::Restored;
 use super::upkeep::Upkeep;
 use crate::api::{Leadership, PartitionKey, ReplicaTraffic};
-use crate::visits::ItemId;
+use crate::step::visits::ItemId;
 use crate::{Error, Result};
 
 /// What the metadata says of a replica.

@@ -11,8 +11,8 @@ use corelog_record::EndMarker;
 use super::super::testing::{Bench, NODE, NOW, batch, transactional};
 use super::super::{Append, Appender, News, Reader, Restored, Share};
 use super::*;
+use crate::api::items::{EpochItem, FetchItem, MarkerItem, StandingItem};
 use crate::api::{Isolation, MirrorHolder, MirrorPart, Source};
-use crate::items::{EpochItem, FetchItem, MarkerItem, StandingItem};
 use crate::{MirrorRefusal, Result};
 
 const SOURCE: TopicId = TopicId([9; 16]);

@@ -21,11 +21,11 @@ use super::{
     heard_of_ids, is_quiet, lose_end,
 };
 use crate::Error;
+use crate::api::items::FetchItem;
+use crate::api::items::MarkerItem;
 use crate::api::{Isolation, Leadership, Produced, Source};
-use crate::items::FetchItem;
-use crate::items::MarkerItem;
-use crate::job::{IdsJob, Job, Part};
-use crate::visits::ItemId;
+use crate::step::job::{IdsJob, Job, Part};
+use crate::step::visits::ItemId;
 
 const OTHER: NodeId = NodeId(2);
 

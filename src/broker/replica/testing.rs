@@ -16,8 +16,8 @@ use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
 
 use super::{Append, Appender, Assignment, Cx, News, Outside, ReadRange, Replica, Restored};
 use crate::api::{Counters, Leadership, PartitionKey};
-use crate::effects::Effects;
-use crate::visits::ItemId;
+use crate::step::effects::Effects;
+use crate::step::visits::ItemId;
 
 pub(super) const NODE: NodeId = NodeId(1);
 pub(super) const NOW: TimestampMs = TimestampMs(1_700_000_000_000);

@@ -3,7 +3,7 @@ use corelog_base::Offset;
 use super::super::testing::{Bench, batch};
 use super::super::{Appender, News};
 use super::*;
-use crate::visits::ItemId;
+use crate::step::visits::ItemId;
 
 fn item(place: u32) -> Appender {
     Appender::Item(ItemId::new(1, place))

@@ -17,7 +17,7 @@ use super::replica::Replica;
 use super::role::follow_target;
 use super::write_times::{Look, Written};
 use crate::Error;
-use crate::job::{AsideJob, Job};
+use crate::step::job::{AsideJob, Job};
 
 /// Corrupt places of one partition that are logged.
 const CORRUPT_RANGES_MAX: usize = 64;

@@ -11,7 +11,7 @@ use super::cx::Driver;
 use super::room::{self, Room};
 use super::throttle;
 use super::window::Cargo;
-use crate::job::CatchUpJob;
+use crate::step::job::CatchUpJob;
 
 pub(crate) async fn run(core: &impl Driver, job: CatchUpJob) {
     let group = job.group;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use corelog_base::{CollectTree, Member, Monotonic, NodeId};
 
-use crate::testimony::Testimony;
+use crate::status::witness::Testimony;
 
 /// A node that has just started may reach one node a moment before another. That is no cut link.
 const CUT_FOR: Duration = Duration::from_secs(2);

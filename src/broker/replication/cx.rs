@@ -5,9 +5,9 @@ use corelog_log::Log;
 use corelog_rt::Runtime;
 
 use super::state::Replication;
-use crate::effects::Effects;
 use crate::replica::{self, Replica};
-use crate::turns::Turns;
+use crate::step::effects::Effects;
+use crate::util::turns::Turns;
 use crate::view::View;
 
 pub(crate) struct Cx<'a> {

@@ -10,7 +10,7 @@ use corelog_base::{CollectTree, GroupId, TimestampMs};
 use corelog_cluster::{MoveReason, Moving, Partition};
 
 use crate::replica::condition::Condition;
-use crate::status::{Behind, IsrNews};
+use crate::status::cluster::{Behind, IsrNews};
 use crate::view::View;
 
 /// A replica may take over as leader if it has held everything within this time.

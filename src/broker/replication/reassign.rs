@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::{GroupId, IdMap, Member, Monotonic};
 use corelog_cluster::Moving;
 
-use crate::admin::AdminRequest;
+use crate::api::admin::AdminRequest;
 use crate::replica::condition::Condition;
 use crate::view::View;
 

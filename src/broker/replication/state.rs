@@ -11,7 +11,7 @@ use super::reassign::Reports;
 use super::throttle;
 use super::window::{Cargo, Flight, Way, Windows};
 use super::yielding::Yielding;
-use crate::admin::AdminRequest;
+use crate::api::admin::AdminRequest;
 use crate::view::View;
 
 #[derive(Default)]

@@ -7,7 +7,7 @@ use corelog_consensus::ElectionReason;
 
 use super::data::{CommitTime, CoreSample};
 use crate::api::PartitionKey;
-use crate::items::Timed;
+use crate::api::items::Timed;
 
 /// So many batches are timed at once. Each append, flush and commit looks through them, so they are few.
 const PROBES_MAX: usize = 16;

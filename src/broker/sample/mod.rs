@@ -8,7 +8,7 @@ mod meter;
 mod slices;
 pub(crate) mod survey;
 
-pub use crate::items::Timed;
+pub use crate::api::items::Timed;
 pub use corelog_consensus::ElectionReason;
 pub use corelog_coordinator::Progress;
 pub use data::{

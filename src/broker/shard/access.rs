@@ -10,17 +10,17 @@ use super::shard::Shard;
 use crate::api::Leadership;
 use crate::api::{Counters, Told};
 use crate::coordinators::Coordinators;
-use crate::findings::{Findings, Reported, Summary, merge};
 use crate::health;
-use crate::leaders::Leaders;
 use crate::metadata::{Boot, Controller, Deleted, Lease};
-use crate::remote::LeaderNews;
 #[cfg(test)]
 use crate::replica::condition::Conditions;
 use crate::replica::elected;
-use crate::report::{DiskReport, Report};
-use crate::site::Site;
-use crate::status::{ClusterStatus, IsrNews, Reached};
+use crate::replica::site::Site;
+use crate::status::cluster::{ClusterStatus, IsrNews, Reached};
+use crate::status::findings::{Findings, Reported, Summary, merge};
+use crate::status::leaders::LeaderNews;
+use crate::status::leaders::Leaders;
+use crate::status::report::{DiskReport, Report};
 
 impl Shard {
     pub(crate) fn leaders_mut(&mut self) -> &mut Leaders {

@@ -5,9 +5,9 @@ use std::ops::Range;
 use corelog_base::TimestampMs;
 
 use super::shard::Shard;
-use crate::findings::{Finding, FindingKind, Subject};
-use crate::message::METADATA_CORE;
 use crate::metadata::quorum_read::{SKEW_MS_MAX, Witness, compare, members};
+use crate::status::findings::{Finding, FindingKind, Subject};
+use crate::step::message::METADATA_CORE;
 
 const CLOCK: FindingKind = FindingKind::warning("clock");
 const CLOCK_JUMP: FindingKind = FindingKind::warning("clock_jump");

@@ -3,10 +3,10 @@
 use corelog_base::{GroupId, IdMap};
 
 use crate::api::Isolation;
-use crate::effects::Effects;
-use crate::items::{FetchItem, Few};
-use crate::message::{Arm, Reply, ReplyTo};
+use crate::api::items::{FetchItem, Few};
 use crate::replica::Replicas;
+use crate::step::effects::Effects;
+use crate::step::message::{Arm, Reply, ReplyTo};
 
 /// By wait id. Each replica that a wait is armed at knows its id, too.
 #[derive(Default)]

@@ -6,9 +6,9 @@ use corelog_consensus::PeerMessage;
 use corelog_log::Fill;
 
 use super::shard::Shard;
-use crate::effects::Effects;
 use crate::replica::condition::Condition;
 use crate::replica::follow_start;
+use crate::step::effects::Effects;
 
 /// A follower says that it is full, and a leader where its log starts.
 pub(super) fn tell(shard: &Shard, message: &mut PeerMessage) {

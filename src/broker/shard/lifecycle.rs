@@ -17,9 +17,6 @@ use super::shard::Shard;
 use crate::Error;
 use crate::api::PartitionKey;
 use crate::coordinators::label;
-use crate::effects::Effects;
-use crate::job::{Job, RemoveJob};
-use crate::message::{METADATA_CORE, MetadataUpdate, Step};
 use crate::metadata::{
     Case, Controller, Directory, Placed, Published, Replay, config, create_metadata_log,
     open_replica, placed, read_only_term,
@@ -27,6 +24,9 @@ use crate::metadata::{
 use crate::repair::{batches, force};
 use crate::replica::condition::{Condition, Event};
 use crate::replica::{follow_target, lead_read_only};
+use crate::step::effects::Effects;
+use crate::step::job::{Job, RemoveJob};
+use crate::step::message::{METADATA_CORE, MetadataUpdate, Step};
 
 /// How long a change waits for leaders of the partitions that it makes. Nodes that would elect them
 /// may be down; the client that made the partitions learns of the leaders as all others do.

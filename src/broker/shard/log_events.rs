@@ -11,8 +11,8 @@ use super::outputs::flush;
 use super::repairs::repair;
 use super::rescue;
 use super::shard::Shard;
-use crate::effects::Effects;
 use crate::repair::blocks;
+use crate::step::effects::Effects;
 
 pub(crate) fn log_events(shard: &mut Shard, events: Vec<Event>, fx: &mut Effects) {
     for event in events {

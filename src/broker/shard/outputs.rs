@@ -9,12 +9,12 @@ use super::lifecycle::publish;
 use super::repairs::repair;
 use super::shard::Shard;
 use crate::api::Leadership;
-use crate::effects::Effects;
-use crate::job::{CatchUpJob, InstallSnapshotJob, Job, SendSnapshotJob};
 use crate::metadata::config;
 use crate::repair::snapshot;
 use crate::replica::condition::{self, Condition};
 use crate::replica::{confirm, lose_end, overhear, settle};
+use crate::step::effects::Effects;
+use crate::step::job::{CatchUpJob, InstallSnapshotJob, Job, SendSnapshotJob};
 
 /// Takes every output that consensus has, and those that follow from it.
 pub(crate) fn flush(shard: &mut Shard, fx: &mut Effects) {

@@ -3,7 +3,7 @@
 use corelog_base::Monotonic;
 use corelog_consensus::{Consensus, Out};
 
-use crate::effects::Effects;
+use crate::step::effects::Effects;
 
 pub(super) struct Raft {
     pub(super) consensus: Consensus,

@@ -6,10 +6,10 @@ use corelog_consensus::In;
 use super::shard::Shard;
 use crate::Error;
 use crate::api::PartitionKey;
-use crate::effects::Effects;
-use crate::job::{Job, RemoveJob};
 use crate::replica::condition::Event;
 use crate::replica::{Assignment, Replica, followed};
+use crate::step::effects::Effects;
+use crate::step::job::{Job, RemoveJob};
 
 /// Whether the metadata still has this replica here. A later move may have brought its partition back, as a new
 /// one.

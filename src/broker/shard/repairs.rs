@@ -8,12 +8,12 @@ use super::lifecycle::{metadata_spec, removed, start_replica};
 use super::rescue;
 use super::shard::{Shard, view};
 use crate::api::PartitionKey;
-use crate::effects::Effects;
-use crate::job::InstallSnapshotJob;
 use crate::metadata::Placed;
 use crate::repair::{Cx, News};
 use crate::replica::condition::Event;
 use crate::replica::{say_start, suspend};
+use crate::step::effects::Effects;
+use crate::step::job::InstallSnapshotJob;
 
 /// A step of repair, and what follows from it on this core.
 pub(crate) fn repair<O>(

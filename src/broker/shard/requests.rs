@@ -10,16 +10,16 @@ use super::repairs::repair;
 use crate::api::{Acks, PartitionSize, Produced};
 
 use super::shard::Shard;
-use crate::effects::Effects;
-use crate::items::{FetchItem, MarkerItem, OffsetItem, TrimItem};
-use crate::job::{FetchJob, Job, OffsetsJob, Part, ServeSegmentJob, Sought};
-use crate::message::{
-    CoordinateVisit, FetchReply, FetchVisit, MirrorVisit, ProduceVisit, Reply, ReplyTo, Request,
-};
+use crate::api::items::{FetchItem, MarkerItem, OffsetItem, TrimItem};
 use crate::repair::{force, scrub};
 use crate::replica::{Append, Appender, News, Reader, Share, judge_offsets};
-use crate::routing::testify;
-use crate::visits::ItemId;
+use crate::step::effects::Effects;
+use crate::step::job::{FetchJob, Job, OffsetsJob, Part, ServeSegmentJob, Sought};
+use crate::step::message::{
+    CoordinateVisit, FetchReply, FetchVisit, MirrorVisit, ProduceVisit, Reply, ReplyTo, Request,
+};
+use crate::step::visits::ItemId;
+use crate::view::routing::testify;
 use crate::{Error, Outcomes, Result};
 
 /// A request from a listener of this core or of another.

@@ -12,10 +12,10 @@ use corelog_log::RestoredGroup;
 
 use super::shard::Shard;
 use crate::api::PartitionKey;
-use crate::effects::Effects;
-use crate::job::{Job, Known, RescueJob};
 use crate::metadata::{Placed, empty_log, open_replica};
 use crate::replica::Assignment;
+use crate::step::effects::Effects;
+use crate::step::job::{Job, Known, RescueJob};
 
 /// The only replica of an internal partition is corrupt, so its log ends. Only a coordinator that has loaded still
 /// knows what the corrupt records said.

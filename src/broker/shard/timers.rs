@@ -11,11 +11,11 @@ use super::lifecycle::end_overdue_starts;
 use super::log_events::release_blocked;
 use super::outputs::{flush, shorten_metadata};
 use super::shard::Shard;
-use crate::effects::Effects;
-use crate::findings::{Finding, FindingKind, Subject};
-use crate::message::METADATA_CORE;
 use crate::replica::{self, COMMIT_WAIT_MAX, Deletion, Permit, delete};
-use crate::visits::ItemId;
+use crate::status::findings::{Finding, FindingKind, Subject};
+use crate::step::effects::Effects;
+use crate::step::message::METADATA_CORE;
+use crate::step::visits::ItemId;
 
 /// A warning, because all partitions may take writes meanwhile, and a rolling restart may be what ends it.
 const NO_PERMIT: FindingKind = FindingKind::warning("no_permit_to_delete");

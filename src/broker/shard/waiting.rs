@@ -5,12 +5,12 @@ use std::collections::{BTreeSet, VecDeque};
 use corelog_base::{GroupId, Offset};
 
 use super::fetch_waits::Waits;
-use crate::admin::AdminRequest;
 use crate::api::Produced;
-use crate::effects::Effects;
-use crate::job::{FlushJob, Flushed, Job};
-use crate::message::{Reply, ReplyTo};
-use crate::visits::{ItemId, Visits};
+use crate::api::admin::AdminRequest;
+use crate::step::effects::Effects;
+use crate::step::job::{FlushJob, Flushed, Job};
+use crate::step::message::{Reply, ReplyTo};
+use crate::step::visits::{ItemId, Visits};
 use crate::{Error, Result};
 
 /// A connection asks for one at a time, so only those whose askers have given up can fill this.

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use corelog_base::Offset;
 use corelog_partition::Aborted;
 
+use crate::api::items::FetchItem;
 use crate::api::{Fetched, Isolation};
 use crate::core::core::Core;
-use crate::items::FetchItem;
-use crate::job::AsideJob;
 use crate::replica::{Named, ReadAside};
+use crate::step::job::AsideJob;
 use crate::{Error, Result};
 
 pub(crate) async fn run(here: &Rc<Core>, job: AsideJob) {

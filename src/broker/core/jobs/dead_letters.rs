@@ -14,15 +14,15 @@ use corelog_coordinator::Event;
 use corelog_coordinator::shares::{DeadLetter, DeadLetters, Key};
 
 use super::markers::report;
-use crate::admin::{AdminReply, AdminRequest};
 use crate::api::PartitionKey;
+use crate::api::admin::{AdminReply, AdminRequest};
 use crate::coordinators::{Destination, Originals, label};
 use crate::core::controller;
 use crate::core::core::Core;
 use crate::core::forward::ask_leader;
 use crate::core::permit::wait_for_permit;
-use crate::job::DeadLettersJob;
 use crate::remote::{Answer, Forwarded};
+use crate::step::job::DeadLettersJob;
 use crate::{Error, Result};
 
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);

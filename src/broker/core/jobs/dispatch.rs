@@ -9,11 +9,11 @@ use super::{aside, dead_letters, load, markers, reads, rescue};
 use crate::core::controller::catch_up_metadata;
 use crate::core::core::Core;
 use crate::core::health;
-use crate::job::{FlushJob, Flushed, IdsJob, Job};
-use crate::message::{FetchReply, Reply};
 use crate::repair::{batches, blocks, kept, scrub, segments, snapshot};
 use crate::replica::heard_of_ids;
 use crate::replication::catch_up;
+use crate::step::job::{FlushJob, Flushed, IdsJob, Job};
+use crate::step::message::{FetchReply, Reply};
 use crate::{Error, Outcomes, Result};
 
 /// How many reads for other replicas a core makes at once: for catch-up, snapshots and repair.

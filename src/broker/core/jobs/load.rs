@@ -10,9 +10,9 @@ use corelog_record::{BatchHeader, batches};
 
 use super::rescue::{self, READ_BYTES_MAX};
 use crate::core::core::Core;
-use crate::effects::Effects;
-use crate::job::LoadJob;
 use crate::shard::Shard;
+use crate::step::effects::Effects;
+use crate::step::job::LoadJob;
 
 /// How much is replayed before other tasks of the core have a turn.
 const SLICE_BYTES: usize = 64 << 10;

@@ -14,9 +14,9 @@ use crate::coordinators::{label, marker_parts};
 use crate::core::core::Core;
 use crate::core::permit::wait_for_permit;
 use crate::core::{controller, scatter};
-use crate::effects::Effects;
-use crate::job::MarkJob;
 use crate::shard::Shard;
+use crate::step::effects::Effects;
+use crate::step::job::MarkJob;
 
 /// Before markers are written again; twice as long each time.
 const RETRY_MIN: Duration = Duration::from_millis(20);

@@ -5,14 +5,14 @@ use std::rc::Rc;
 use corelog_base::{GroupId, Offset};
 
 use super::aside;
+use crate::api::items::FetchItem;
 use crate::api::{Fetched, Isolation, OffsetFound};
 use crate::core::core::Core;
-use crate::items::FetchItem;
-use crate::job::{FetchJob, OffsetsJob, Part, Sought};
-use crate::message::{FetchReply, Reply, ReplyTo};
 use crate::replica::Share;
 use crate::shard::{Shard, requests};
-use crate::turns::Turn;
+use crate::step::job::{FetchJob, OffsetsJob, Part, Sought};
+use crate::step::message::{FetchReply, Reply, ReplyTo};
+use crate::util::turns::Turn;
 use crate::{Error, Result};
 
 /// How many reads for clients a core makes at once: each takes a block, and what is read ahead, before the memory of an

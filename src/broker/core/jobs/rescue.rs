@@ -14,9 +14,9 @@ use corelog_record::BatchHeader;
 use super::learner_reads::{LearnerRead, read_from_learners};
 use crate::coordinators::{Saved, Sound};
 use crate::core::core::Core;
-use crate::job::{LoadJob, RescueJob};
 use crate::shard::Shard;
 use crate::shard::rescue::{abandon, begin, place_of, restart_empty, restored};
+use crate::step::job::{LoadJob, RescueJob};
 
 /// How much of a coordinator's partition is read at a time.
 pub(super) const READ_BYTES_MAX: u32 = 1 << 20;

@@ -17,10 +17,11 @@ use super::parts::{
     CLUSTER, GROUP, Named, TOPIC, ask, ask_controller, framed, member, segment, topic_spec,
 };
 use crate::Behind;
-use crate::admin::AdminRequest;
+use crate::api::admin::AdminRequest;
+use crate::api::items::MarkerItem;
 use crate::api::{EndMarker, Leadership, MarkerEpoch};
-use crate::items::MarkerItem;
-use crate::remote::{Frame, LeaderNews, Question, SegmentPart};
+use crate::remote::{Frame, Question, SegmentPart};
+use crate::status::leaders::LeaderNews;
 
 pub(in crate::remote) fn frames() -> Named<Frame> {
     let mut frames = vec![

@@ -8,7 +8,7 @@ use corelog_coordinator::{shares, transactions};
 
 use super::parts::{CLUSTER, Named, TOPIC, answer, framed, member, quorum, reply, segment};
 use crate::Error;
-use crate::admin::{AdminReply, CreatedTopic};
+use crate::api::admin::{AdminReply, CreatedTopic};
 use crate::api::{Produced, RemainingReplica};
 use crate::remote::{Answer, Frame, SegmentPiece};
 

@@ -14,12 +14,12 @@ use corelog_record::{BatchBuilder, Codec};
 
 use super::errors::refusal;
 use super::parts::{CORE, GROUP, Named, SLOT, answer, ask, ask_controller, framed, quorum};
-use crate::admin::AdminRequest;
+use crate::api::admin::AdminRequest;
 use crate::api::{Inspected, Inspection, Leadership, OffsetQuery, Told};
-use crate::findings::{Severity, Summary};
 use crate::remote::{Answer, Bulletin, Forwarded, Frame, Question};
-use crate::report::{DiskReport, Led, Link, Report};
-use crate::testimony::{LedThere, Testimony};
+use crate::status::findings::{Severity, Summary};
+use crate::status::report::{DiskReport, Led, Link, Report};
+use crate::status::witness::{LedThere, Testimony};
 use crate::{Behind, Error};
 
 pub(in crate::remote) fn frames() -> Named<Frame> {

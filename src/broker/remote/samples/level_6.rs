@@ -10,8 +10,8 @@ use corelog_cluster::{
 use super::errors::refusal;
 use super::level_5::credential;
 use super::parts::{CORE, Named, SLOT, TOPIC, answer, ask_controller, framed, quorum, topic_spec};
-use crate::admin::AdminRequest;
 use crate::api::Told;
+use crate::api::admin::AdminRequest;
 use crate::remote::{Answer, Bulletin, Frame};
 
 pub(in crate::remote) fn frames() -> Named<Frame> {

@@ -6,7 +6,7 @@ use corelog_base::{
 use corelog_cluster::MirrorRequest;
 
 use super::parts::{Named, TOPIC, ask_controller};
-use crate::admin::AdminRequest;
+use crate::api::admin::AdminRequest;
 use crate::remote::Frame;
 
 pub(in crate::remote) fn frames() -> Named<Frame> {

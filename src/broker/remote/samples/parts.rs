@@ -7,8 +7,8 @@ use corelog_base::{
 use corelog_cluster::{ClusterId, TopicSpec};
 use corelog_log::{Position, SegmentFile};
 
-use crate::admin::{AdminReply, AdminRequest};
 use crate::api::Quorum;
+use crate::api::admin::{AdminReply, AdminRequest};
 use crate::remote::{Answer, Frame, Question};
 
 /// Values with their names in the recorded file.

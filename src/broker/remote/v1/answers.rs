@@ -12,11 +12,12 @@ use super::errors::ErrorV1;
 use super::questions::{nodes_in, nodes_out};
 use super::segments::SegmentPieceV1;
 use super::transactions::JoinedV1;
-use crate::admin::{AdminReply, CreatedTopic};
+use crate::api::admin::{AdminReply, CreatedTopic};
 use crate::api::{Leadership, Produced, Quorum};
+use crate::remote::Answer;
 use crate::remote::frame::FrameError;
-use crate::remote::{Answer, LeaderNews};
-use crate::status::Behind;
+use crate::status::cluster::Behind;
+use crate::status::leaders::LeaderNews;
 use crate::{Error, Outcomes};
 
 #[derive(Archive, Serialize, Deserialize)]

@@ -9,9 +9,9 @@ use corelog_cluster::{
 
 use super::segments::SegmentPartV1;
 use super::transactions::TransactionV1;
-use crate::admin::AdminRequest;
+use crate::api::admin::AdminRequest;
+use crate::api::items::MarkerItem;
 use crate::api::{EndMarker, MarkerEpoch};
-use crate::items::MarkerItem;
 use crate::remote::Question;
 use crate::remote::frame::FrameError;
 

@@ -9,9 +9,15 @@ use corelog_base::{GroupId, IdMap, Monotonic, NodeId};
 use corelog_cluster::Image;
 
 use crate::api::Leadership;
-use crate::remote::LeaderNews;
-use crate::route_changes::RouteChanges;
-use crate::testimony::Witnessed;
+use crate::status::route_changes::RouteChanges;
+use crate::status::witness::Witnessed;
+
+/// A node's announcement that it leads a Raft group, or that it knows no leader of the group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct LeaderNews {
+    pub(crate) group: GroupId,
+    pub(crate) leadership: Leadership,
+}
 
 #[derive(Default)]
 pub(crate) struct Leaders {
@@ -19,7 +25,7 @@ pub(crate) struct Leaders {
     /// Since when clients have waited for a group's leader, and who led at that time. A group without a leader may
     /// go through epochs that nobody wins, so these count as one change.
     awaited: IdMap<GroupId, (Option<NodeId>, Monotonic)>,
-    /// Only for answers to clients: see `routing.rs`.
+    /// Only for answers to clients: see `view/routing.rs`.
     witnessed: Arc<Witnessed>,
     changes: RouteChanges,
 }

@@ -1,4 +1,4 @@
-//! What other nodes say about the nodes that this one can't reach. `routing.rs` makes and uses it.
+//! What other nodes say about the nodes that this one can't reach. `view/routing.rs` makes and uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

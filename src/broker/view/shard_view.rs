@@ -6,11 +6,11 @@ use corelog_consensus::Consensus;
 
 use crate::api::{Leadership, PartitionKey};
 use crate::coordinators::label;
-use crate::leaders::Leaders;
 use crate::metadata::Boot;
 use crate::replica::condition::Conditions;
 use crate::replica::{Outside, Replicas};
-use crate::status::{Behind, ClusterHealth, ClusterStatus};
+use crate::status::cluster::{Behind, ClusterHealth, ClusterStatus};
+use crate::status::leaders::Leaders;
 use crate::{Error, Result};
 
 /// It lives for one step, and names no runtime.

@@ -13,10 +13,10 @@ use corelog_coordinator::transactions::Mark;
 use corelog_log::{CorruptBatch, LogEnd, Position, ReadPlan, RestoredGroup, SegmentFile};
 use corelog_partition::Aside;
 
+use crate::api::items::FetchItem;
 use crate::api::{Fetched, Isolation, OffsetFound, PartitionKey, Produced, Source};
-use crate::items::FetchItem;
-use crate::message::ReplyTo;
 use crate::remote::SegmentPart;
+use crate::step::message::ReplyTo;
 use crate::{Outcomes, Result};
 
 pub(crate) enum Job {

@@ -9,7 +9,7 @@ use corelog_base::{ColdSort, GroupId, Monotonic, NodeId, PartitionIndex, Timesta
 use corelog_cluster::{Image, MoveReason, Moving, Node, Partition, Topic, is_internal};
 
 use crate::api::Leadership;
-use crate::findings::METADATA_NAME;
+use crate::status::findings::METADATA_NAME;
 
 /// So many partitions are named in a report. The rest is counted.
 const NAMED_MAX: usize = 1_000;
@@ -258,5 +258,5 @@ impl ClusterStatus {
 }
 
 #[cfg(test)]
-#[path = "status_test.rs"]
+#[path = "cluster_test.rs"]
 mod tests;

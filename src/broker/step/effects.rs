@@ -7,8 +7,8 @@ use corelog_cluster::Node;
 use corelog_consensus::{In, PeerMessage};
 
 use crate::api::Leadership;
-use crate::job::Job;
-use crate::message::{MetadataUpdate, Reply, ReplyTo};
+use crate::step::job::Job;
+use crate::step::message::{MetadataUpdate, Reply, ReplyTo};
 
 #[derive(Default)]
 pub(crate) struct Effects {

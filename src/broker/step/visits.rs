@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use corelog_base::{CollectTree, Monotonic};
 
-use crate::message::ReplyTo;
-use crate::numbered::Numbered;
+use crate::step::message::ReplyTo;
+use crate::util::numbered::Numbered;
 use crate::{Outcomes, Result};
 
 /// An item of a visit.

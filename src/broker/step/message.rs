@@ -15,20 +15,20 @@ use corelog_base::{CoreId, GroupId, LogIndex, MirrorStanding, Monotonic, NodeId,
 use corelog_cluster::{Change, Image, Node};
 use corelog_consensus::PeerMessage;
 
-use crate::admin::{AdminReply, AdminRequest};
+use crate::api::admin::{AdminReply, AdminRequest};
+use crate::api::items::{
+    EpochItem, FetchItem, Few, MarkerItem, OffsetItem, ProduceItem, StandingItem, Timed, TrimItem,
+};
 use crate::api::{
     Acks, EpochFound, Fetched, Inspected, Inspection, Isolation, Leadership, MirrorHolder,
     MirrorPart, OffsetFound, OffsetQuery, PartitionSize, Produced, ProducerInfo, Quorum,
     RemainingReplica, Source, Standing, Verified,
 };
-use crate::items::{
-    EpochItem, FetchItem, Few, MarkerItem, OffsetItem, ProduceItem, StandingItem, Timed, TrimItem,
-};
 use crate::remote::{Answer, Forwarded, Question, SegmentPart, SegmentPiece};
-use crate::report::Report;
-use crate::status::IsrNews;
-use crate::status::Reached;
-use crate::testimony::{Testimony, Witnessed};
+use crate::status::cluster::IsrNews;
+use crate::status::cluster::Reached;
+use crate::status::report::Report;
+use crate::status::witness::{Testimony, Witnessed};
 use crate::{Outcomes, Result};
 
 /// The core that owns the metadata group.

@@ -8,7 +8,7 @@
 use corelog_base::{GroupId, NodeId};
 
 use crate::api::{Leadership, PartitionKey, Route};
-use crate::testimony::{LedThere, Testimony};
+use crate::status::witness::{LedThere, Testimony};
 use crate::view::View;
 
 /// This node's answer as a witness. It tells only what it has heard itself, so no rumour goes in a circle.

@@ -3,8 +3,8 @@
 use corelog_base::{CoreId, GroupId, LeaderEpoch, NodeId};
 use corelog_cluster::ReplicaSize;
 
-use crate::findings::Summary;
-use crate::status::Behind;
+use crate::status::cluster::Behind;
+use crate::status::findings::Summary;
 
 /// The state of a core at the moment of the question, or of all cores of a node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
