@@ -105,27 +105,6 @@ impl AdminRequest {
             _ => Vec::new(),
         }
     }
-
-    /// A node that doesn't know this level can't read the request.
-    pub(crate) fn level(&self) -> u16 {
-        match self {
-            Self::CreateTopics { .. }
-            | Self::DeleteTopics(_)
-            | Self::AddPartitions { .. }
-            | Self::AlterConfigs { .. }
-            | Self::RegisterNode { .. }
-            | Self::ReserveProducerIds => 2,
-            Self::Reassign { .. }
-            | Self::SetCopies(_)
-            | Self::SetNodeState { .. }
-            | Self::Moved { .. }
-            | Self::Admit(_) => 3,
-            Self::Force(_) | Self::Finalize { .. } => 4,
-            Self::ReportFile(_) | Self::Policy(_) => 5,
-            Self::Mirror(parts) if parts.iter().any(MirrorRequest::is_about_pair) => 7,
-            Self::Mirror(_) | Self::Envelope(..) => 6,
-        }
-    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,18 +9,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{CollectTree, NodeId};
-use corelog_cluster::{LEVEL_OF_LOOKUPS, LEVEL_OF_SAFETY_RULES};
 
 use super::core::Core;
 use super::health::ask_all;
-use super::transport::Traffic;
-use crate::remote::{Bulletin, Frame};
+use super::peers;
+use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::step::message::{METADATA_CORE, Reply, ReplyTo};
 
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// A lookup may wait for a coordinator.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
-const URGENT_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) type Answering = Pin<Box<dyn Future<Output = Option<Bytes>>>>;
 
@@ -34,74 +32,45 @@ pub(crate) struct Published {
 /// The bulletins of all other nodes that answer in time, or their answers to a lookup. None are asked below the
 /// question's feature level.
 pub(crate) async fn of_others(here: &Core, lookup: Option<Bytes>) -> Vec<(NodeId, Bytes)> {
-    let (level, limit) = match lookup {
-        Some(_) => (LEVEL_OF_LOOKUPS, LOOKUP_MAX),
-        None => (LEVEL_OF_SAFETY_RULES, ANSWER_MAX),
+    let (call, limit) = match lookup {
+        Some(_) => (Call::StatusLookup, LOOKUP_MAX),
+        None => (Call::Status, ANSWER_MAX),
     };
-    if here.view(|view| view.image.level()) < level {
+    if !peers::cluster_supports_call(here, call) {
         return Vec::new();
     }
     let others = here.other_nodes().into_iter();
     let others = others.map(|node| (node, METADATA_CORE)).collect_tree();
-    let question = |core, slot| match &lookup {
-        Some(text) => Frame::Bulletin(Bulletin::Lookup(slot, core, text.clone())),
-        None => Frame::Bulletin(Bulletin::Ask(slot, core)),
+    let make_request = || match &lookup {
+        Some(query) => PeerRequest::StatusLookup(query.clone()),
+        None => PeerRequest::Status,
     };
-    let replies = ask_all(here, others, limit, question).await;
+    let replies = ask_all(here, others, limit, make_request).await;
     let told = replies
         .into_iter()
         .filter_map(|((node, _), reply)| match reply {
-            Some(Reply::Bulletin(text)) => Some((node, text)),
+            Some(Reply::Remote(PeerResponse::Status(text))) => Some((node, text)),
             _ => None,
         });
     told.collect()
 }
 
-pub(super) fn hear(here: &Rc<Core>, from: NodeId, bulletin: Bulletin) {
-    let tell = move |here: &Core, slot, core, text: Bytes| {
-        let traffic = traffic(text.len());
-        let frame = Frame::Bulletin(Bulletin::Tell(slot, text)).encode();
-        here.peers.send(from, core, traffic, frame);
-    };
-    match bulletin {
-        Bulletin::Ask(slot, core) => {
-            tell(here, slot, core, here.bulletin.with(|own| own.text.clone()))
-        }
-        Bulletin::Lookup(slot, core, question) => {
-            let asked = Rc::clone(here);
-            let lookups = here.bulletin.with(|own| own.lookups.clone());
-            here.rt.spawn(async move {
-                let text = match lookups {
-                    Some(answer) => answer(question).await,
-                    None => None,
-                };
-                tell(&asked, slot, core, text.unwrap_or_default());
-            });
-        }
-        Bulletin::Tell(slot, text) if here.pending.with(|p| p.is_asked(from, slot)) => {
-            here.deliver(ReplyTo::here(here.rt.core(), slot), Reply::Bulletin(text));
-        }
-        // The asker has given up, or was an earlier start of this node.
-        Bulletin::Tell(..) => {}
-    }
+/// Responds to another node with the metrics that this node has published.
+pub(super) fn handle_status_request(here: &Core, to: ReplyTo) {
+    let body = here.bulletin.with(|published| published.text.clone());
+    here.respond_to_peer(to, PeerResponse::Status(body));
 }
 
-/// Behind records a bulletin is late just when a node is slow. But a long one must not delay votes and heartbeats.
-fn traffic(bytes: usize) -> Traffic {
-    if bytes <= URGENT_BYTES_MAX {
-        Traffic::Urgent
-    } else {
-        Traffic::Bulk
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_short_bulletin_travels_with_the_votes() {
-        assert_eq!(traffic(256 << 10), Traffic::Urgent);
-        assert_eq!(traffic((256 << 10) + 1), Traffic::Bulk);
-    }
+/// Runs another node's lookup in a new task, and responds with the result. The response is empty
+/// if there is no result.
+pub(super) fn handle_lookup_request(here: &Rc<Core>, to: ReplyTo, query: Bytes) {
+    let core = Rc::clone(here);
+    let handler = here.bulletin.with(|published| published.lookups.clone());
+    here.rt.spawn(async move {
+        let body = match handler {
+            Some(handler) => handler(query).await,
+            None => None,
+        };
+        core.respond_to_peer(to, PeerResponse::Status(body.unwrap_or_default()));
+    });
 }

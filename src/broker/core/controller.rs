@@ -12,7 +12,7 @@ use super::{Core, peers};
 use crate::api::Quorum;
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::metadata::retry;
-use crate::remote::{Answer, Question};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::shard::lifecycle::caught_up;
 use crate::step::message::{METADATA_CORE, Reply, Request};
 use crate::{Error, Result};
@@ -97,8 +97,8 @@ async fn admin_at(
     limit: Duration,
 ) -> Result<AdminReply> {
     let until = here.rt.now() + limit;
-    let request = authorize_below_level(here, request).await?;
-    if !peers::knows(here, node, request.level()) {
+    let request = PeerRequest::Admin(authorize_below_level(here, request).await?);
+    if !peers::supports_call(here, node, request.call()) {
         return Err(Error::Cluster(corelog_cluster::Error {
             kind: Kind::InvalidRequest,
             message: format!(
@@ -107,10 +107,9 @@ async fn admin_at(
             ),
         }));
     }
-    let question = Question::Admin(request);
-    let asked = peers::ask_node(here, node, METADATA_CORE, question, limit);
+    let asked = peers::call_node(here, node, METADATA_CORE, request, limit);
     match asked.await {
-        Ok(Answer::Admin { applied, reply }) => {
+        Ok(PeerResponse::Admin { applied, reply }) => {
             // It has happened, whether this node hears of it in time or not.
             let left = until.since(here.rt.now());
             follow(here, applied, left).await;
@@ -145,9 +144,9 @@ pub(crate) async fn quorum(here: &Rc<Core>) -> Result<Quorum> {
             _ => unreachable!("a question for the quorum is answered by it"),
         };
     };
-    let asked = peers::ask_node(here, node, METADATA_CORE, Question::Quorum, ANSWER_MAX);
+    let asked = peers::call_node(here, node, METADATA_CORE, PeerRequest::Quorum, ANSWER_MAX);
     match asked.await {
-        Ok(Answer::Quorum(found, _)) => found,
+        Ok(PeerResponse::Quorum(found, _)) => found,
         _ => Err(Error::NotController { leader: None }),
     }
 }

@@ -13,12 +13,12 @@ use corelog_rt::local::Receiver;
 use corelog_rt::mesh::Mesh;
 use corelog_rt::{Credit, Credits, Gate, Notify, Runtime, Shared};
 
-use super::answer::answer;
+use super::answer::{answer, response_traffic};
 use super::bulletin::Published;
 use super::pending::Pending;
 use super::transport::Peers;
 use crate::metadata::ProducerIds;
-use crate::remote::Frame;
+use crate::remote::{Frame, PeerResponse};
 use crate::shard::Shard;
 use crate::shard::requests::handle;
 use crate::step::effects::Effects;
@@ -205,12 +205,9 @@ impl Core {
     }
 
     pub(crate) fn deliver(&self, to: ReplyTo, reply: Reply) {
-        if let Some(node) = to.node {
-            // The other node asks again, or gives up, if the answer gets lost.
-            if let Some((answer, traffic)) = self.shard.with(|shard| answer(shard, reply)) {
-                let slot = to.slot;
-                let frame = Frame::Answer { slot, answer }.encode();
-                self.peers.send(node, to.core, traffic, frame);
+        if to.node.is_some() {
+            if let Some(response) = self.shard.with(|shard| answer(shard, reply)) {
+                self.respond_to_peer(to, response);
             }
             return;
         }
@@ -223,6 +220,18 @@ impl Core {
             // The asker may have gone: nobody wants the reply then.
             drop(sender.send(reply));
         }
+    }
+
+    /// Sends a response to the broker that `to` names. If the response is lost, that broker repeats
+    /// its request or gives up.
+    pub(super) fn respond_to_peer(&self, to: ReplyTo, response: PeerResponse) {
+        let node = to.node.expect("the request came from another broker");
+        let traffic = response_traffic(&response);
+        let frame = Frame::Response {
+            slot: to.slot,
+            response,
+        };
+        self.peers.send(node, to.core, traffic, frame.encode());
     }
 
     /// Nobody waits for this reply any more, as far as this core knows.

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{ColdSort, CoreId, GroupId, Monotonic, NodeId};
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, ReplicaSize};
+use corelog_cluster::ReplicaSize;
 
 use super::core::Core;
 use super::transport::Traffic;
 use crate::api::PartitionSize;
-use crate::remote::Frame;
+use crate::remote::{Call, Frame};
 use crate::status::report::DiskReport;
 use crate::step::message::{METADATA_CORE, Reply, Request};
 use crate::view::View;
@@ -51,7 +51,7 @@ pub(super) async fn run(here: Rc<Core>) {
 
 /// The controller, if it reads reports and has a use for this one.
 fn receiver(view: &View<'_>) -> Option<NodeId> {
-    let is_due = view.image.level() >= LEVEL_OF_SAFETY_RULES
+    let is_due = view.image.level() >= Call::ReportDisk.feature_level()
         && view.boot.is_complete()
         && view.image.node(view.node).is_some()
         && view.has_peers();

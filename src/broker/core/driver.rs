@@ -11,7 +11,7 @@ use corelog_rt::{Gate, Runtime};
 use super::core::Core;
 use super::{inspect, peers};
 use crate::api::{Inspected, Inspection};
-use crate::remote::{Answer, Question, SegmentPart};
+use crate::remote::{PeerRequest, PeerResponse, SegmentPart};
 use crate::replica::{self, Replica};
 use crate::step::job::InstallSnapshotJob;
 use crate::util::turns::Turns;
@@ -80,10 +80,10 @@ impl repair::Driver for Rc<Core> {
         group: GroupId,
         part: SegmentPart,
         limit: Duration,
-    ) -> Option<Answer> {
+    ) -> Option<PeerResponse> {
         let core = peers::core_there(self, node, group);
-        let question = Question::Segment(group, part);
-        peers::ask_node(self, node, core, question, limit)
+        let question = PeerRequest::Segment(group, part);
+        peers::call_node(self, node, core, question, limit)
             .await
             .ok()
     }

@@ -8,7 +8,7 @@ use super::core::Core;
 use super::scatter::{led_elsewhere, route};
 use super::{answer, peers};
 use crate::api::PartitionKey;
-use crate::remote::{Answer, Forwarded, Question};
+use crate::remote::{Forwarded, PeerRequest, PeerResponse};
 use crate::step::message::{FORWARDED_WAIT_MAX, Request};
 use crate::{Error, Result};
 
@@ -17,17 +17,17 @@ pub(crate) async fn ask_leader(
     here: &Rc<Core>,
     partition: PartitionKey,
     forwarded: impl FnOnce(GroupId) -> Forwarded,
-) -> Result<Answer> {
+) -> Result<PeerResponse> {
     let (group, core) = route(here, partition)?;
     let forwarded = forwarded(group);
     if let Some(leader) = led_elsewhere(here, partition) {
-        let question = Question::Forwarded(forwarded);
-        let asked = peers::ask_node(here, leader.node, leader.core, question, FORWARDED_WAIT_MAX);
+        let question = PeerRequest::Forwarded(forwarded);
+        let asked = peers::call_node(here, leader.node, leader.core, question, FORWARDED_WAIT_MAX);
         return asked.await.map_err(|_| Error::TimedOut);
     }
     let request = Request::forwarded(forwarded, here.rt.now());
     let reply = here.ask_within(core, request, FORWARDED_WAIT_MAX).await?;
-    let (answer, _) = here
+    let answer = here
         .shard
         .with(|shard| answer::answer(shard, reply))
         .expect("a partition answers at once");

@@ -7,15 +7,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, Monotonic, NodeId};
-use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
 use super::core::Core;
-use super::transport::Traffic;
 use super::{controller, peers};
 use crate::health::{Answers, HealthVerdict, StopVerdict, cluster, judge_stop, own};
-use crate::remote::{Frame, Question};
+use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::status::findings::{Finding, FindingKind, Findings, Subject, Summary, merge};
 use crate::status::report::{Link, Report};
 use crate::step::message::{METADATA_CORE, Reply, ReplyTo, Request};
@@ -84,18 +82,19 @@ async fn gather_settled(here: &Rc<Core>) -> Gathered {
 /// Nodes that can't be reached are not asked: health names them anyway. Nor are those of a version without reports.
 async fn gather(here: &Rc<Core>) -> Gathered {
     let others = here.other_nodes().into_iter();
-    let others = others.filter(|node| peers::knows(here, *node, LEVEL_OF_SAFETY_RULES));
+    let others = others.filter(|node| peers::supports_call(here, *node, Call::Health));
     let others = others.map(|node| (node, METADATA_CORE)).collect();
-    let question = |core, slot| Frame::AskReport { core, slot };
     let own = ask_cores(here).await;
-    let replies = ask_all(here, others, NODES_MAX, question).await;
+    let replies = ask_all(here, others, NODES_MAX, || PeerRequest::Health).await;
     let mut gathered = Gathered {
         reports: [(here.node, of_node(here, own).await)].into(),
         silent: Vec::new(),
     };
     for ((node, _), reply) in replies {
         match reply {
-            Some(Reply::Report(report)) => drop(gathered.reports.insert(node, *report)),
+            Some(Reply::Remote(PeerResponse::Health(report))) => {
+                gathered.reports.insert(node, *report);
+            }
             _ if here.can_reach(node) => {
                 let why = format!("it did not say how it is within {NODES_MAX:?}");
                 gathered.silent.extend(unanswered(here, node, why));
@@ -106,13 +105,13 @@ async fn gather(here: &Rc<Core>) -> Gathered {
     gathered
 }
 
-/// Answers another node. This task waits for the cores as a listener's would, so no handler waits for another core.
-pub(super) fn answer(here: &Rc<Core>, node: NodeId, core: CoreId, slot: u64) {
-    let asked = Rc::clone(here);
+/// Responds to another node with this node's health report. A new task collects the reports of the
+/// cores, because no handler may wait for another core.
+pub(super) fn handle_health_request(here: &Rc<Core>, to: ReplyTo) {
+    let core = Rc::clone(here);
     here.rt.spawn(async move {
-        let report = Box::new(of_node(&asked, ask_cores(&asked).await).await);
-        let frame = Frame::Report { slot, report }.encode();
-        asked.peers.send(node, core, Traffic::Urgent, frame);
+        let report = Box::new(of_node(&core, ask_cores(&core).await).await);
+        core.respond_to_peer(to, PeerResponse::Health(report));
     });
 }
 
@@ -159,11 +158,7 @@ async fn of_node(here: &Core, asked: AskedCores) -> Report {
 /// other until they need an election.
 pub(super) async fn report(here: &Core, to: ReplyTo) {
     // Each core of each version answers this question at once, if only with a refusal.
-    let probe = |core, slot| Frame::Question {
-        core,
-        slot,
-        question: Question::Quorum,
-    };
+    let probe = || PeerRequest::Quorum;
     let replies = ask_all(here, here.view(own::partners), LINKS_MAX, probe).await;
     let from = here.rt.core();
     let broken = replies.into_iter().filter(|(_, reply)| reply.is_none());
@@ -184,12 +179,12 @@ pub(super) fn stopping() -> Reply {
 }
 
 /// Asks cores of other nodes side by side, until each has answered or its node can't be reached, at most for `limit`.
-/// `question` gets this core and the slot for the answer.
+/// The caller must have checked that the nodes support the request.
 pub(super) async fn ask_all(
     here: &Core,
     targets: BTreeSet<(NodeId, CoreId)>,
     limit: Duration,
-    question: impl Fn(CoreId, u64) -> Frame,
+    make_request: impl Fn() -> PeerRequest,
 ) -> BTreeMap<(NodeId, CoreId), Option<Reply>> {
     let until = here.rt.now() + limit;
     let mut replies: BTreeMap<_, _> = targets.iter().map(|target| (*target, None)).collect();
@@ -197,11 +192,9 @@ pub(super) async fn ask_all(
     open.retain(|(node, _)| here.can_reach(*node));
     while !open.is_empty() && here.rt.now() < until && !here.stopping() {
         let asked = open.iter().filter_map(|&(node, core)| {
-            let (slot, receiver) = here.pending.with(|pending| pending.open_to(node));
-            let closing = here.closing(slot);
-            let frame = question(here.rt.core(), slot).encode();
-            let is_sent = here.peers.send(node, core, Traffic::Urgent, frame);
-            is_sent.then_some(((node, core), closing, receiver))
+            let (closing, receiver) =
+                peers::send_supported_request(here, node, core, make_request())?;
+            Some(((node, core), closing, receiver))
         });
         for (target, _closing, receiver) in asked.collect::<Vec<_>>() {
             if let Ok(reply) = here.answer(receiver, until.since(here.rt.now())).await {

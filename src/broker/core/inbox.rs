@@ -8,14 +8,15 @@ use corelog_consensus::{In, PeerMessage};
 
 use super::core::Core;
 use super::{bulletin, health, witness};
-use crate::remote::Frame;
+use crate::api::{OffsetQuery, Verified};
+use crate::remote::{Forwarded, Frame, PeerRequest, PeerResponse};
 use crate::replication::follower;
 use crate::shard::full_disk;
 use crate::shard::lifecycle::{applied, apply_metadata};
 use crate::shard::requests::handle;
 use crate::status::cluster::Reached;
 use crate::status::leaders::LeaderNews;
-use crate::step::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
+use crate::step::message::{CoordinateVisit, METADATA_CORE, Message, Reply, ReplyTo, Request};
 
 /// A parcel from another core.
 pub(super) fn receive(here: &Rc<Core>, from: CoreId, parcel: Vec<Message>) {
@@ -79,31 +80,20 @@ fn hear_resigned(here: &Core, from: NodeId, groups: &[GroupId]) {
 pub(crate) fn peer_frame(here: &Rc<Core>, from: NodeId, bytes: Bytes) {
     match Frame::decode(bytes) {
         Ok(Frame::Raft(message)) => raft_message(here, message.from_node(from)),
-        Ok(Frame::Question {
-            core,
+        Ok(Frame::Request {
+            reply_core,
             slot,
-            question,
+            request,
         }) => {
-            let node = Some(from);
-            let to = ReplyTo { node, core, slot };
-            let request = Request::of(question, to, here.rt.now());
-            here.run(|shard, fx| handle(shard, to, request, fx));
+            let to = ReplyTo {
+                node: Some(from),
+                core: reply_core,
+                slot,
+            };
+            handle_peer_request(here, to, request);
         }
-        // An answer to a question of an earlier start means nothing to this one.
-        Ok(Frame::Answer { slot, .. } | Frame::Report { slot, .. })
-            if !here.pending.with(|p| p.is_asked(from, slot)) => {}
-        Ok(Frame::Answer { slot, answer }) => {
-            let to = ReplyTo::here(here.rt.core(), slot);
-            here.deliver(to, Reply::Remote(answer));
-        }
-        Ok(Frame::AskReport { core, slot }) => health::answer(here, from, core, slot),
-        Ok(Frame::Report { slot, report }) => {
-            here.deliver(ReplyTo::here(here.rt.core(), slot), Reply::Report(report));
-        }
+        Ok(Frame::Response { slot, response }) => handle_peer_response(here, from, slot, response),
         Ok(Frame::Disk(report)) => here.shard.with(|shard| shard.hear_disk(from, &report)),
-        Ok(Frame::AskWitness(slot, core, lost)) => witness::answer(here, (from, core), slot, &lost),
-        Ok(Frame::Testimony(slot, told)) => witness::hear(here, from, slot, told),
-        Ok(Frame::Bulletin(frame)) => bulletin::hear(here, from, frame),
         Ok(Frame::Leaders(news)) => hear_leaders(here, from, &news),
         Ok(Frame::Isr(news)) => {
             // The other cores get all of it: one may have heard something else from a leader on this node.
@@ -112,6 +102,64 @@ pub(crate) fn peer_frame(here: &Rc<Core>, from: NodeId, bytes: Bytes) {
         }
         Err(_) => tracing::warn!(node = from.0, "a frame of this node cannot be read"),
     }
+}
+
+/// Passes another broker's request to its handler. Most requests go to the shard, in the same form
+/// as those from a core of this node.
+fn handle_peer_request(here: &Rc<Core>, to: ReplyTo, request: PeerRequest) {
+    let coordinate = |group, request| {
+        Request::Coordinate(CoordinateVisit {
+            group,
+            answer: to,
+            verified: Verified::No,
+            request,
+        })
+    };
+    let request = match request {
+        PeerRequest::Health => return health::handle_health_request(here, to),
+        PeerRequest::Witness(nodes) => return witness::handle_witness_request(here, to, &nodes),
+        PeerRequest::Status => return bulletin::handle_status_request(here, to),
+        PeerRequest::StatusLookup(query) => {
+            return bulletin::handle_lookup_request(here, to, query);
+        }
+        PeerRequest::Admin(request) => Request::Admin(request),
+        PeerRequest::Quorum => Request::Quorum,
+        PeerRequest::Markers(items) => Request::Markers(items),
+        PeerRequest::Transaction(group, request) => {
+            coordinate(group, corelog_coordinator::Request::Transaction(request))
+        }
+        PeerRequest::Share(group, request) => {
+            coordinate(group, corelog_coordinator::Request::Share(request))
+        }
+        PeerRequest::EndOffset(group) => {
+            Request::forwarded(Forwarded::Offset(group, OffsetQuery::Latest), here.rt.now())
+        }
+        PeerRequest::Forwarded(forwarded) => Request::forwarded(forwarded, here.rt.now()),
+        PeerRequest::RemainingReplica(group) => Request::Remains(group),
+        PeerRequest::Inspect(group, inspection) => Request::Inspect(group, inspection),
+        PeerRequest::Segment(group, part) => Request::Segment(group, part),
+    };
+    here.run(|shard, fx| handle(shard, to, request, fx));
+}
+
+/// Delivers another broker's response to the task that waits for it.
+fn handle_peer_response(here: &Core, from: NodeId, slot: u64, response: PeerResponse) {
+    let Some(call) = here
+        .pending
+        .with(|pending| pending.awaited_call(from, slot))
+    else {
+        // The requester has given up, or the request was sent before this node restarted.
+        return;
+    };
+    if !call.expects(&response) {
+        // The response is still delivered, so that the requester doesn't wait for its deadline.
+        tracing::warn!(
+            node = from.0,
+            ?call,
+            "received a response that does not match its request"
+        );
+    }
+    here.deliver(ReplyTo::here(here.rt.core(), slot), Reply::Remote(response));
 }
 
 fn hear_leaders(here: &Core, from: NodeId, news: &[LeaderNews]) {

@@ -8,7 +8,7 @@ use corelog_cluster::core_of;
 
 use super::{Core, peers};
 use crate::api::{Inspected, Inspection};
-use crate::remote::{Answer, Question};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{Reply, Request};
 
 /// Each node answers from memory.
@@ -34,9 +34,9 @@ pub(crate) async fn ask(
         return None;
     }
     let core = peers::core_there(here, node, group);
-    let question = Question::Inspect(group, inspection);
-    match peers::ask_node(here, node, core, question, ANSWER_MAX).await {
-        Ok(Answer::Inspected(told)) => told,
+    let question = PeerRequest::Inspect(group, inspection);
+    match peers::call_node(here, node, core, question, ANSWER_MAX).await {
+        Ok(PeerResponse::Inspected(told)) => told,
         _ => None,
     }
 }

@@ -1,6 +1,6 @@
-//! Sends Raft messages and questions to other nodes.
+//! Sends Raft messages and requests to other nodes.
 //!
-//! Any frame may get lost. Raft repeats its messages, and a question ends with its time limit or with the connection.
+//! Any frame may get lost. Raft repeats its messages, and a request ends with its time limit or with the connection.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use corelog_rt::timeout;
 
 use super::core::{Closing, Core};
 use super::transport::Traffic;
-use crate::remote::{Answer, Forwarded, Frame, Question};
+use crate::remote::{Call, Frame, PeerRequest, PeerResponse};
 use crate::step::message::Reply;
 
-/// A question that has no answer.
+/// A request that has no answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unanswered {
     /// It was never sent.
@@ -43,8 +43,10 @@ pub(crate) fn core_there(here: &Core, node: NodeId, group: GroupId) -> CoreId {
     core_of(group, cores.unwrap_or(1))
 }
 
-/// Whether a node runs a version that knows a level. One that has not registered may know the lowest only.
-pub(crate) fn knows(here: &Core, node: NodeId, level: u16) -> bool {
+/// Returns whether `node` runs a version that can decode `call`. A node that has not registered is
+/// assumed to support only the lowest feature level.
+pub(crate) fn supports_call(here: &Core, node: NodeId, call: Call) -> bool {
+    let level = call.feature_level();
     let known = here.view(|view| {
         let node = view.image.node(node);
         node.map(|node| *node.versions.end())
@@ -52,15 +54,20 @@ pub(crate) fn knows(here: &Core, node: NodeId, level: u16) -> bool {
     level <= *LEVELS.start() || known.is_some_and(|known| known >= level)
 }
 
-/// Asks a core of another broker, and waits for its answer at most for `limit`.
-pub(crate) async fn ask_node(
+/// Returns whether the cluster has finalized the feature level that `call` needs.
+pub(super) fn cluster_supports_call(here: &Core, call: Call) -> bool {
+    here.view(|view| view.image.level()) >= call.feature_level()
+}
+
+/// Sends a request to a core of another broker, and waits at most `limit` for the response.
+pub(crate) async fn call_node(
     here: &Core,
     node: NodeId,
     core: CoreId,
-    question: Question,
+    request: PeerRequest,
     limit: Duration,
-) -> Result<Answer, Unanswered> {
-    let asked = question_to(here, node, core, question);
+) -> Result<PeerResponse, Unanswered> {
+    let asked = send_request(here, node, core, request);
     let (_open, receiver) = asked.ok_or(Unanswered::Unsent)?;
     match timeout(&here.rt, limit, receiver).await {
         Ok(Some(Reply::Remote(answer))) => Ok(answer),
@@ -68,27 +75,40 @@ pub(crate) async fn ask_node(
     }
 }
 
-/// Sends a question to a core of another broker. Gives where the answer comes, which may get lost, and what
-/// closes that place when it is dropped. None if the question was surely not sent.
-pub(super) fn question_to(
+/// Sends a request to a core of another broker. Returns a guard that frees the request's slot when
+/// dropped, and the receiver of the response, which may never arrive.
+///
+/// Returns `None` if the node doesn't support the call, or the request was certainly not sent.
+pub(super) fn send_request(
     here: &Core,
     node: NodeId,
     core: CoreId,
-    question: Question,
+    request: PeerRequest,
 ) -> Option<(Closing<'_>, Receiver<Reply>)> {
-    if !knows(here, node, question.level()) {
+    if !supports_call(here, node, request.call()) {
         return None;
     }
-    let (slot, receiver) = here.pending.with(|pending| pending.open_to(node));
+    send_supported_request(here, node, core, request)
+}
+
+/// Sends a request like [`send_request`], for a caller that has checked the feature level itself.
+pub(super) fn send_supported_request(
+    here: &Core,
+    node: NodeId,
+    core: CoreId,
+    request: PeerRequest,
+) -> Option<(Closing<'_>, Receiver<Reply>)> {
+    let call = request.call();
+    let (slot, receiver) = here.pending.with(|pending| pending.open_to(node, call));
     let open = here.closing(slot);
-    let traffic = match question {
-        Question::Forwarded(Forwarded::Append(..)) => Traffic::Bulk,
+    let traffic = match call {
+        Call::ForwardAppend => Traffic::Bulk,
         _ => Traffic::Urgent,
     };
-    let frame = Frame::Question {
-        core: here.rt.core(),
+    let frame = Frame::Request {
+        reply_core: here.rt.core(),
         slot,
-        question,
+        request,
     };
     let is_sent = here.peers.send(node, core, traffic, frame.encode());
     is_sent.then_some((open, receiver))

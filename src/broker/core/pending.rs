@@ -4,6 +4,7 @@ use corelog_base::{CoreId, NodeId};
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{Credit, oneshot};
 
+use crate::remote::Call;
 use crate::step::message::Reply;
 use crate::util::numbered::Numbered;
 
@@ -12,8 +13,8 @@ struct Waiting {
     /// The request's place in the lane to a core; none for the own core. Held until that core is known to have taken the
     /// request, also when the asker has gone.
     credit: Option<(CoreId, Credit)>,
-    /// The other broker that was asked; none for cores of this one.
-    node: Option<NodeId>,
+    /// The broker that the request went to, and its call. `None` for a request within this node.
+    peer_call: Option<(NodeId, Call)>,
 }
 
 /// Bounded by the requests that the listeners have in flight.
@@ -33,10 +34,10 @@ impl Pending {
         }
     }
 
-    /// Whether this broker was asked, and its answer is still waited for.
-    pub(crate) fn is_asked(&self, node: NodeId, slot: u64) -> bool {
-        let waiting = self.waiting.get(slot);
-        waiting.is_some_and(|waiting| waiting.node == Some(node))
+    /// Returns the call that waits in `slot` for a response from `node`, if there is one.
+    pub(crate) fn awaited_call(&self, node: NodeId, slot: u64) -> Option<Call> {
+        let (peer, call) = self.waiting.get(slot)?.peer_call?;
+        (peer == node).then_some(call)
     }
 
     pub(crate) fn open(&mut self, credit: Option<(CoreId, Credit)>) -> (u64, Receiver<Reply>) {
@@ -44,20 +45,20 @@ impl Pending {
     }
 
     /// For a question to another broker, whose answer may get lost: the asker closes the slot.
-    pub(crate) fn open_to(&mut self, node: NodeId) -> (u64, Receiver<Reply>) {
-        self.insert(None, Some(node))
+    pub(crate) fn open_to(&mut self, node: NodeId, call: Call) -> (u64, Receiver<Reply>) {
+        self.insert(None, Some((node, call)))
     }
 
     fn insert(
         &mut self,
         credit: Option<(CoreId, Credit)>,
-        node: Option<NodeId>,
+        peer_call: Option<(NodeId, Call)>,
     ) -> (u64, Receiver<Reply>) {
         let (sender, receiver) = oneshot();
         let waiting = Waiting {
             sender,
             credit,
-            node,
+            peer_call,
         };
         (self.waiting.insert(waiting), receiver)
     }
@@ -66,7 +67,8 @@ impl Pending {
     /// the senders outside of any borrow.
     pub(crate) fn lose(&mut self, lost: NodeId) -> Vec<Sender<Reply>> {
         let slots = self.waiting.iter();
-        let slots = slots.filter(|(_, waiting)| waiting.node == Some(lost));
+        let slots =
+            slots.filter(|(_, waiting)| waiting.peer_call.is_some_and(|(peer, _)| peer == lost));
         let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
         slots.iter().filter_map(|slot| self.take(*slot)).collect()
     }
@@ -122,12 +124,14 @@ mod tests {
     #[test]
     fn only_who_was_asked_since_this_start_answers() {
         let mut pending = Pending::new(u64::MAX);
-        let (slot, _receiver) = pending.open_to(NodeId(2));
+        let (slot, _receiver) = pending.open_to(NodeId(2), Call::Health);
         let (own, _receiver) = pending.open(None);
-        assert!(slot < 1 << 48 && pending.is_asked(NodeId(2), slot));
-        assert!(!pending.is_asked(NodeId(3), slot) && !pending.is_asked(NodeId(2), own));
+        assert!(slot < 1 << 48);
+        assert_eq!(pending.awaited_call(NodeId(2), slot), Some(Call::Health));
+        assert_eq!(pending.awaited_call(NodeId(3), slot), None);
+        assert_eq!(pending.awaited_call(NodeId(2), own), None);
         let mut anew = Pending::new(12);
-        let (other, _receiver) = anew.open_to(NodeId(2));
-        assert!(other != slot && !anew.is_asked(NodeId(2), slot));
+        let (other, _receiver) = anew.open_to(NodeId(2), Call::Health);
+        assert!(other != slot && anew.awaited_call(NodeId(2), slot).is_none());
     }
 }

@@ -26,7 +26,7 @@ use crate::api::Quorum;
 use crate::metadata::quorum_read::{
     Witness, has_one_controller, has_one_time, is_confirmed, members,
 };
-use crate::remote::{Answer, Question};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::replica::{Deletion, Permit};
 use crate::shard::clocks;
 use crate::shard::timers::{end_quorum_read, start_quorum_read};
@@ -165,7 +165,7 @@ async fn ask_all(here: &Rc<Core>, is_enough: Enough) -> Vec<Witness> {
     let ask = |node| {
         Some((
             node,
-            peers::question_to(here, node, METADATA_CORE, Question::Quorum)?,
+            peers::send_request(here, node, METADATA_CORE, PeerRequest::Quorum)?,
         ))
     };
     let mut asked: Vec<_> = others.into_iter().filter_map(ask).collect();
@@ -178,7 +178,7 @@ async fn ask_all(here: &Rc<Core>, is_enough: Enough) -> Vec<Witness> {
     let answers = poll_fn(|cx| {
         asked.retain_mut(|(node, (_open, receiver))| {
             let answer = Pin::new(receiver).poll(cx);
-            if let Poll::Ready(Some(Reply::Remote(Answer::Quorum(found, clock)))) = &answer {
+            if let Poll::Ready(Some(Reply::Remote(PeerResponse::Quorum(found, clock)))) = &answer {
                 witnesses.push(Witness::new(*node, found, *clock));
             }
             answer.is_pending()

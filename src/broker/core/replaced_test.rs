@@ -6,7 +6,7 @@ use corelog_base::{NodeId, ProducerId};
 use corelog_consensus::{Consensus, In, Restored};
 use corelog_coordinator::groups::{self, Abilities, Join};
 use corelog_coordinator::transactions::{End, Init, Protocol, Reply, Request};
-use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked};
+use corelog_coordinator::{Error, Kind, Reply as PeerResponse, Request as Asked};
 use corelog_rt::oneshot;
 
 use super::testing::check;
@@ -46,7 +46,7 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
             fresh: ProducerId(1),
         }));
         follow(20).await;
-        let Some(Ok(Answer::Transaction(Reply::Producer(mut producer)))) = told.await else {
+        let Some(Ok(PeerResponse::Transaction(Reply::Producer(mut producer)))) = told.await else {
             panic!("a coordinator that is followed gives out the id");
         };
         producer.epoch.0 += 1;
@@ -109,7 +109,7 @@ fn a_join_while_the_followers_stand_still_is_answered_once_they_go_on() {
         follow(50).await;
         let (told, at) = rx.await.unwrap();
         assert!(
-            matches!(told, Ok(Answer::Group(groups::Reply::JoinAs(_)))),
+            matches!(told, Ok(PeerResponse::Group(groups::Reply::JoinAs(_)))),
             "{told:?}"
         );
         assert!(at >= resumed);

@@ -8,10 +8,10 @@ use corelog_base::{GroupId, NodeId, Offset};
 use corelog_coordinator::{Bookmark, PAGE_STEPS};
 
 use super::core::Core;
-use super::peers::question_to;
+use super::peers::send_request;
 use super::scatter::led_elsewhere;
 use crate::api::{OffsetQuery, PartitionKey};
-use crate::remote::{Answer, Forwarded, Question};
+use crate::remote::{Forwarded, PeerRequest, PeerResponse};
 use crate::sample::{ClusterSample, CoreSample, GroupsSample, Slices, survey};
 use crate::step::message::{METADATA_CORE, Reply};
 
@@ -71,8 +71,15 @@ pub(crate) async fn groups(here: &Core) -> GroupsSample {
     while !elsewhere.is_empty() {
         let keys = std::iter::from_fn(|| elsewhere.pop_first()).take(QUESTIONS_MAX);
         let keys: Vec<PartitionKey> = keys.collect();
-        let start = |group| Question::Forwarded(Forwarded::Offset(group, OffsetQuery::Earliest));
-        ask_offsets(here, &keys, Question::End, &mut silent, &mut sample.ends).await;
+        let start = |group| PeerRequest::Forwarded(Forwarded::Offset(group, OffsetQuery::Earliest));
+        ask_offsets(
+            here,
+            &keys,
+            PeerRequest::EndOffset,
+            &mut silent,
+            &mut sample.ends,
+        )
+        .await;
         ask_offsets(here, &keys, start, &mut silent, &mut sample.starts).await;
         slices.step(&here.rt, QUESTIONS_MAX).await;
     }
@@ -82,7 +89,7 @@ pub(crate) async fn groups(here: &Core) -> GroupsSample {
 async fn ask_offsets(
     here: &Core,
     keys: &[PartitionKey],
-    question: fn(GroupId) -> Question,
+    question: fn(GroupId) -> PeerRequest,
     silent: &mut BTreeSet<NodeId>,
     found: &mut BTreeMap<PartitionKey, Offset>,
 ) {
@@ -90,12 +97,12 @@ async fn ask_offsets(
     let asked = keys.iter().filter_map(|&key| {
         let leader = led_elsewhere(here, key);
         let leader = leader.filter(|at| here.can_reach(at.node) && !silent.contains(&at.node))?;
-        let asked = question_to(here, leader.node, leader.core, question(leader.group))?;
+        let asked = send_request(here, leader.node, leader.core, question(leader.group))?;
         Some((key, leader.node, asked))
     });
     for (key, node, (_open, receiver)) in asked.collect::<Vec<_>>() {
         match here.answer(receiver, until.since(here.rt.now())).await {
-            Ok(Reply::Remote(Answer::End(at))) => found.extend(at.map(|at| (key, at))),
+            Ok(Reply::Remote(PeerResponse::Offset(at))) => found.extend(at.map(|at| (key, at))),
             _ => drop(silent.insert(node)),
         }
     }

@@ -12,7 +12,7 @@ use super::core::Closing;
 use super::{Core, peers};
 use crate::api::items::MarkerItem;
 use crate::api::{MarkerPart, PartitionKey};
-use crate::remote::{Answer, Question};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{Reply, Request};
 use crate::{Error, Outcomes, Result};
 
@@ -56,7 +56,7 @@ pub(crate) async fn write_markers(here: &Rc<Core>, parts: Vec<MarkerPart>) -> Ou
         None => near(here, key),
     };
     let replied = |reply| match reply {
-        Reply::Produce(written) | Reply::Remote(Answer::Produced(written)) => {
+        Reply::Produce(written) | Reply::Remote(PeerResponse::Produced(written)) => {
             written.into_iter().map(|o| o.map(|_| ())).collect()
         }
         // Another node may answer anything: this is no outcome of any part.
@@ -158,7 +158,8 @@ async fn ask(
     let Request::Markers(items) = request else {
         unreachable!("only markers are asked of other nodes")
     };
-    let (open, receiver) = peers::question_to(here, node, place.core, Question::Markers(items))?;
+    let (open, receiver) =
+        peers::send_request(here, node, place.core, PeerRequest::Markers(items))?;
     Some((Some(open), receiver))
 }
 

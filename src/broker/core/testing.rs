@@ -17,7 +17,7 @@ use corelog_sim::{Options as SimOptions, Sim, Simulated};
 use super::{Core, Opened, Peers, Setup, Traffic, inbox, lanes};
 use crate::api::{Leadership, PartitionKey};
 use crate::metadata::{Fresh, Published};
-use crate::remote::{Answer, Frame, Question};
+use crate::remote::{Frame, PeerRequest, PeerResponse};
 use crate::shard::lifecycle::publish;
 
 const CORES: u16 = 2;
@@ -285,17 +285,20 @@ impl Bench {
     }
 
     /// Other nodes answer what they were asked. Some say nothing.
-    pub(crate) fn answer(&self, answer: impl Fn(NodeId) -> Option<Answer>) {
+    pub(crate) fn answer(&self, answer: impl Fn(NodeId) -> Option<PeerResponse>) {
         self.answer_each(|node, _| answer(node));
     }
 
     /// The same, by what they were asked.
-    pub(crate) fn answer_each(&self, answer: impl Fn(NodeId, &Question) -> Option<Answer>) {
+    pub(crate) fn answer_each(
+        &self,
+        answer: impl Fn(NodeId, &PeerRequest) -> Option<PeerResponse>,
+    ) {
         for (node, frame) in self.sent.with(std::mem::take) {
-            if let Frame::Question { slot, question, .. } = frame
-                && let Some(answer) = answer(node, &question)
+            if let Frame::Request { slot, request, .. } = frame
+                && let Some(response) = answer(node, &request)
             {
-                let frame = Frame::Answer { slot, answer }.encode();
+                let frame = Frame::Response { slot, response }.encode();
                 inbox::peer_frame(&self.here, node, frame.concat().into());
             }
         }
@@ -308,7 +311,7 @@ impl Bench {
 
     /// The nodes that were asked something, in this order.
     pub(crate) fn asked(&self) -> Vec<NodeId> {
-        let is_question = |frame: &Frame| matches!(frame, Frame::Question { .. });
+        let is_question = |frame: &Frame| matches!(frame, Frame::Request { .. });
         self.sent.with(|sent| {
             let asked = sent.iter().filter(|(_, frame)| is_question(frame));
             asked.map(|(node, _)| *node).collect()

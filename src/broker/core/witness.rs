@@ -4,13 +4,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, NodeId};
-use corelog_cluster::LEVEL_OF_SAFETY_RULES;
+use corelog_base::{GroupId, NodeId};
 use corelog_consensus::In;
 
 use super::core::Core;
-use super::transport::Traffic;
-use crate::remote::Frame;
+use super::peers;
+use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::replication::controller_move::ControllerMove;
 use crate::status::witness::{Testimony, Witnessed};
 use crate::step::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
@@ -82,7 +81,7 @@ fn move_controller(
 
 /// Whether all nodes know the question.
 pub(crate) fn can_ask(here: &Core) -> bool {
-    here.view(|view| view.image.level()) >= LEVEL_OF_SAFETY_RULES
+    peers::cluster_supports_call(here, Call::Witness)
 }
 
 /// The answers of all other nodes that answer in time. None do below feature level 5.
@@ -94,33 +93,24 @@ pub(crate) async fn ask_all(here: &Core, lost: &[NodeId]) -> Vec<(NodeId, Testim
     let witnesses = here.other_nodes().into_iter();
     let witnesses = witnesses.filter(|node| here.can_reach(*node));
     let asked = witnesses.filter_map(|node| {
-        let (slot, receiver) = here.pending.with(|pending| pending.open_to(node));
-        let open = here.closing(slot);
-        let frame = Frame::AskWitness(slot, here.rt.core(), lost.to_vec()).encode();
-        let is_sent = here.peers.send(node, METADATA_CORE, Traffic::Urgent, frame);
-        is_sent.then_some((node, (open, receiver)))
+        let request = PeerRequest::Witness(lost.to_vec());
+        let pending = peers::send_supported_request(here, node, METADATA_CORE, request)?;
+        Some((node, pending))
     });
     let mut answers = Vec::new();
     for (node, (_open, receiver)) in asked.collect::<Vec<_>>() {
         let reply = here.answer(receiver, until.since(here.rt.now())).await;
-        if let Ok(Reply::Testimony(testimony)) = reply {
+        if let Ok(Reply::Remote(PeerResponse::Witness(testimony))) = reply {
             answers.push((node, testimony));
         }
     }
     answers
 }
 
-/// A core of another node has asked this one.
-pub(super) fn answer(here: &Core, to: (NodeId, CoreId), slot: u64, lost: &[NodeId]) {
-    let frame = Frame::Testimony(slot, here.view(|view| testify(view, lost)));
-    here.peers.send(to.0, to.1, Traffic::Urgent, frame.encode());
-}
-
-/// An answer to a question of an earlier start is dropped.
-pub(super) fn hear(here: &Rc<Core>, from: NodeId, slot: u64, told: Testimony) {
-    if here.pending.with(|pending| pending.is_asked(from, slot)) {
-        here.deliver(ReplyTo::here(here.rt.core(), slot), Reply::Testimony(told));
-    }
+/// Responds to another node with this node's view of the nodes that the other can't reach.
+pub(super) fn handle_witness_request(here: &Core, to: ReplyTo, unreachable_nodes: &[NodeId]) {
+    let report = here.view(|view| testify(view, unreachable_nodes));
+    here.respond_to_peer(to, PeerResponse::Witness(report));
 }
 
 /// This node's own answer, from the metadata's core.

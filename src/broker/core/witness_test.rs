@@ -1,11 +1,12 @@
-use corelog_base::{GroupId, LeaderEpoch};
-use corelog_cluster::{LEVEL_FEATURE, Node, Record};
+use corelog_base::{CoreId, GroupId, LeaderEpoch};
+use corelog_cluster::{LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, Node, Record};
 
 use super::super::inbox;
 use super::super::testing::{Bench, NODE, check, member};
 use super::*;
 use crate::Broker;
 use crate::api::{Leadership, PartitionKey};
+use crate::remote::Frame;
 use crate::status::witness::LedThere;
 
 const TWO: NodeId = NodeId(2);
@@ -44,10 +45,13 @@ async fn listen(bench: &Bench, led: Option<&[GroupId]>) {
     for _ in 0..30 {
         bench.here.rt.sleep(Duration::from_millis(100)).await;
         for (node, frame) in bench.take_sent() {
-            if let (THREE, Frame::AskWitness(slot, _, lost)) = (node, frame) {
+            if let (THREE, Frame::Request { slot, request, .. }) = (node, frame)
+                && let PeerRequest::Witness(lost) = request
+            {
                 assert!(lost.contains(&TWO));
-                let answer = Frame::Testimony(slot, testimony.clone()).encode();
-                inbox::peer_frame(&bench.here, THREE, answer.concat().into());
+                let response = PeerResponse::Witness(testimony.clone());
+                let frame = Frame::Response { slot, response }.encode();
+                inbox::peer_frame(&bench.here, THREE, frame.concat().into());
             }
         }
     }
@@ -114,10 +118,20 @@ fn a_witness_tells_only_of_nodes_that_it_reaches() {
     check(3, |bench| async move {
         let (broker, _) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
         let ask = || {
-            let question = Frame::AskWitness(7, CoreId(0), vec![TWO]).encode();
-            inbox::peer_frame(&bench.here, THREE, question.concat().into());
+            let frame = Frame::Request {
+                reply_core: CoreId(0),
+                slot: 7,
+                request: PeerRequest::Witness(vec![TWO]),
+            };
+            inbox::peer_frame(&bench.here, THREE, frame.encode().concat().into());
             match bench.take_sent().pop() {
-                Some((THREE, Frame::Testimony(7, testimony))) => testimony,
+                Some((
+                    THREE,
+                    Frame::Response {
+                        slot: 7,
+                        response: PeerResponse::Witness(testimony),
+                    },
+                )) => testimony,
                 other => panic!("{other:?}"),
             }
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{ProducerEpoch, ProducerId};
 use corelog_cluster::{
-    LEVEL_OF_MIRROR_FACTS, PolicyRequest, check_mirror_level, check_pair_level, check_policy_level,
+    MirrorRequest, PolicyRequest, check_mirror_level, check_pair_level, check_policy_level,
 };
 
 use super::file;
@@ -50,7 +50,9 @@ impl Broker {
     async fn check_level(&self, request: &AdminRequest) -> Result<()> {
         let check = match request {
             AdminRequest::Policy(_) => check_policy_level,
-            AdminRequest::Mirror(_) if request.level() == LEVEL_OF_MIRROR_FACTS => check_pair_level,
+            AdminRequest::Mirror(parts) if parts.iter().any(MirrorRequest::is_about_pair) => {
+                check_pair_level
+            }
             AdminRequest::Mirror(_) => check_mirror_level,
             _ => return Ok(()),
         };

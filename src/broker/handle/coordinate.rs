@@ -11,7 +11,7 @@ use corelog_rt::Credit;
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::{Leadership, PartitionKey, Verified};
 use crate::core::{led_elsewhere, peers, route};
-use crate::remote::{Answer as Told, Question};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{CoordinateVisit, Reply, Request};
 use crate::{Broker, Error as BrokerError};
 
@@ -123,10 +123,10 @@ impl Broker {
             } else {
                 limit
             };
-            let asked = peers::ask_node(here, leader.node, leader.core, question, limit);
+            let asked = peers::call_node(here, leader.node, leader.core, question, limit);
             return match asked.await {
-                Ok(Told::Transaction(answer)) => answer.map(Answer::Transaction),
-                Ok(Told::Share(answer)) => Ok(Answer::Share(answer)),
+                Ok(PeerResponse::Transaction(answer)) => answer.map(Answer::Transaction),
+                Ok(PeerResponse::Share(answer)) => Ok(Answer::Share(answer)),
                 _ => Err(Error::NotCoordinator),
             };
         }
@@ -223,12 +223,12 @@ impl Broker {
 }
 
 /// Clients find their coordinator themselves. But what concerns a partition, its leader asks for them.
-fn from_leader(group: GroupId, request: &Asked) -> Option<Question> {
+fn from_leader(group: GroupId, request: &Asked) -> Option<PeerRequest> {
     match request {
         Asked::Transaction(request) if request.comes_from_leaders() => {
-            Some(Question::Transaction(group, request.clone()))
+            Some(PeerRequest::Transaction(group, request.clone()))
         }
-        Asked::Share(request) => Some(Question::Share(group, request.clone())),
+        Asked::Share(request) => Some(PeerRequest::Share(group, request.clone())),
         _ => None,
     }
 }

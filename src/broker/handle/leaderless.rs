@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use corelog_base::{GroupId, Member};
-use corelog_cluster::{Caller, LEVEL_OF_SAFETY_RULES, Survivor, core_of};
+use corelog_cluster::{Caller, Survivor, core_of};
 
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::{Inspected, Inspection, PartitionKey, RemainingReplica};
 use crate::core::{inspect, peers};
-use crate::remote::{Answer, Question};
+use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::repair::leaderless::{Leaderless, as_told_by_level_4};
 use crate::step::message::{Reply, Request};
 use crate::{Broker, Error, Result};
@@ -40,9 +40,9 @@ impl Broker {
                 }
             } else if self.can_reach(node) {
                 let core = peers::core_there(&self.0, node, group);
-                let question = Question::Remains(group);
-                match peers::ask_node(&self.0, node, core, question, ANSWER_MAX).await {
-                    Ok(Answer::Remains(told)) => told,
+                let question = PeerRequest::RemainingReplica(group);
+                match peers::call_node(&self.0, node, core, question, ANSWER_MAX).await {
+                    Ok(PeerResponse::RemainingReplica(told)) => told,
                     _ => Err(Error::TimedOut),
                 }
             } else {
@@ -68,7 +68,7 @@ impl Broker {
         what: Inspection,
     ) -> Option<Inspected> {
         let node = copy.replica.node;
-        if node == self.node() || peers::knows(&self.0, node, LEVEL_OF_SAFETY_RULES) {
+        if node == self.node() || peers::supports_call(&self.0, node, Call::InspectReplica) {
             inspect::ask(&self.0, node, group, what).await
         } else {
             Some(as_told_by_level_4(copy))

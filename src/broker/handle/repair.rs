@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Member, NodeId};
-use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::{Configuration, StateLoss};
 
 use crate::Broker;
 use crate::api::Inspection;
 use crate::core::{inspect, peers};
-use crate::remote::{Answer, Question};
+use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::repair::leaderless::lost_by;
 use crate::replica::condition::Condition;
 
@@ -71,8 +70,14 @@ impl Broker {
             };
         }
         let core = peers::core_there(&self.0, node, group);
-        let answer = peers::ask_node(&self.0, node, core, Question::Remains(group), ANSWER_MAX);
-        let Ok(Answer::Remains(Ok(remains))) = answer.await else {
+        let answer = peers::call_node(
+            &self.0,
+            node,
+            core,
+            PeerRequest::RemainingReplica(group),
+            ANSWER_MAX,
+        );
+        let Ok(PeerResponse::RemainingReplica(Ok(remains))) = answer.await else {
             return StateLoss::Nothing;
         };
         if remains.as_ref().is_some_and(|replica| replica.is_whole) {
@@ -80,7 +85,7 @@ impl Broker {
         }
         // A failed replica and a lost one both report no remains. An inspection tells them apart,
         // but version 0.1.0 doesn't support it.
-        let has_state = peers::knows(&self.0, node, LEVEL_OF_SAFETY_RULES)
+        let has_state = peers::supports_call(&self.0, node, Call::InspectReplica)
             && inspect::ask(&self.0, node, group, Inspection::State)
                 .await
                 .is_none_or(|told| told.has_state);
@@ -105,7 +110,7 @@ mod tests {
     use crate::replica::condition::Event;
 
     /// What another node says to both questions. None is silent.
-    fn answer(node: NodeId, lost: Option<StateLoss>, is_second: bool) -> Option<Answer> {
+    fn answer(node: NodeId, lost: Option<StateLoss>, is_second: bool) -> Option<PeerResponse> {
         let copy = RemainingReplica {
             replica: member(node.0),
             last: (Term(1), LogIndex(1)),
@@ -117,14 +122,14 @@ mod tests {
             },
         };
         Some(if is_second {
-            Answer::Inspected(Some(Inspected {
+            PeerResponse::Inspected(Some(Inspected {
                 has_state: !lost?.is_state(),
                 is_corrupt: false,
                 is_read: false,
                 holds: false,
             }))
         } else {
-            Answer::Remains(Ok(Some(copy)))
+            PeerResponse::RemainingReplica(Ok(Some(copy)))
         })
     }
 
@@ -159,8 +164,8 @@ mod tests {
                 bench.answer_each(|node, question| {
                     let lost = others[node.0 as usize - 2];
                     match question {
-                        Question::Remains(_) => answer(node, lost, false),
-                        Question::Inspect(..) => answer(node, lost, true),
+                        PeerRequest::RemainingReplica(_) => answer(node, lost, false),
+                        PeerRequest::Inspect(..) => answer(node, lost, true),
                         _ => None,
                     }
                 });

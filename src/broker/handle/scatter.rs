@@ -8,7 +8,7 @@ use crate::api::{
     PartitionSize, ProducerInfo, TrimPart,
 };
 use crate::core::{ANSWER_MAX, led_elsewhere, peers, scatter, wait_for_permit};
-use crate::remote::{Answer, Question};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{Reply, Request};
 use crate::{Broker, Error, Outcomes, Result};
 
@@ -36,10 +36,10 @@ impl Broker {
     /// Those of [`Broker::list_offsets`]; `TimedOut` if the other node doesn't answer.
     pub async fn end(&self, key: PartitionKey) -> Result<Offset> {
         if let Some(leader) = led_elsewhere(&self.0, key) {
-            let question = Question::End(leader.group);
-            let asked = peers::ask_node(&self.0, leader.node, leader.core, question, ANSWER_MAX);
+            let question = PeerRequest::EndOffset(leader.group);
+            let asked = peers::call_node(&self.0, leader.node, leader.core, question, ANSWER_MAX);
             return match asked.await {
-                Ok(Answer::End(end)) => end,
+                Ok(PeerResponse::Offset(end)) => end,
                 _ => Err(Error::TimedOut),
             };
         }

@@ -9,7 +9,7 @@ use corelog_cluster::Image;
 
 use crate::api::{OffsetQuery, PartitionKey};
 use crate::core::{ask_leader, bulletin};
-use crate::remote::{Answer, Forwarded};
+use crate::remote::{Forwarded, PeerResponse};
 use crate::{Broker, Error, Result};
 
 impl Broker {
@@ -47,7 +47,7 @@ impl Broker {
     /// Those of [`Broker::list_offsets`]; `TimedOut` if the other node doesn't answer.
     pub async fn offset_at_leader(&self, key: PartitionKey, query: OffsetQuery) -> Result<Offset> {
         match ask_leader(&self.0, key, |group| Forwarded::Offset(group, query)).await? {
-            Answer::End(found) => found,
+            PeerResponse::Offset(found) => found,
             _ => Err(Error::TimedOut),
         }
     }
@@ -58,7 +58,7 @@ impl Broker {
     /// Those of a fetch; `TooLarge` for a batch above 32 MiB; `TimedOut` if the other node doesn't answer.
     pub async fn read_at_leader(&self, key: PartitionKey, offset: Offset) -> Result<Bytes> {
         match ask_leader(&self.0, key, |group| Forwarded::Read(group, offset)).await? {
-            Answer::Records(read) => read,
+            PeerResponse::Records(read) => read,
             _ => Err(Error::TimedOut),
         }
     }

@@ -9,7 +9,9 @@ use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
 
 use super::*;
 use crate::Error;
-use crate::api::{MarkerEpoch, OffsetQuery};
+use crate::api::MarkerEpoch;
+use crate::remote::calls::KINDS;
+use crate::remote::header::HEADER_BYTES;
 use crate::remote::samples::parts::Named;
 use crate::remote::samples::{errors, level_4, level_4_answers, level_5, level_6, level_7};
 use crate::status::findings::Severity;
@@ -43,16 +45,16 @@ fn frames() -> Vec<Frame> {
     named_frames().into_iter().map(|(_, frame)| frame).collect()
 }
 
-fn questions() -> Vec<Question> {
-    pick!(frames(), Frame::Question { question, .. } => question)
+fn questions() -> Vec<PeerRequest> {
+    pick!(frames(), Frame::Request { request, .. } => request)
 }
 
 fn admin_requests() -> Vec<AdminRequest> {
-    pick!(questions(), Question::Admin(request) => request)
+    pick!(questions(), PeerRequest::Admin(request) => request)
 }
 
-fn answers() -> Vec<Answer> {
-    pick!(frames(), Frame::Answer { answer, .. } => answer)
+fn answers() -> Vec<PeerResponse> {
+    pick!(frames(), Frame::Response { response, .. } => response)
 }
 
 fn encode(frame: &Frame) -> Vec<u8> {
@@ -94,21 +96,14 @@ fn each_frame_has_a_sample() {
         frames(),
         [
             Frame::Raft(_),
-            Frame::Question { .. },
-            Frame::Answer { .. },
+            Frame::Request { .. },
+            Frame::Response { .. },
             Frame::Leaders(_),
             Frame::Isr(_),
-            Frame::AskReport { .. },
-            Frame::Report { .. },
             Frame::Disk(_),
-            Frame::AskWitness(..),
-            Frame::Testimony(..),
-            Frame::Bulletin(Bulletin::Ask(..)),
-            Frame::Bulletin(Bulletin::Tell(..)),
-            Frame::Bulletin(Bulletin::Lookup(..)),
         ]
     );
-    let findings = pick!(frames(), Frame::Report { report, .. } => report.findings).concat();
+    let findings = pick!(answers(), PeerResponse::Health(report) => report.findings).concat();
     let severities = findings.iter().map(|finding| finding.severity);
     assert_each_variant!(severities, [Severity::Problem, Severity::Warning]);
 }
@@ -118,27 +113,31 @@ fn each_question_has_a_sample() {
     assert_each_variant!(
         questions(),
         [
-            Question::Admin(_),
-            Question::Quorum,
-            Question::Markers(_),
-            Question::Transaction(..),
-            Question::Share(..),
-            Question::End(_),
-            Question::Remains(_),
-            Question::Inspect(_, Inspection::State),
-            Question::Inspect(_, Inspection::Read),
-            Question::Inspect(_, Inspection::Holds(_)),
-            Question::Forwarded(Forwarded::Read(..)),
-            Question::Forwarded(Forwarded::Append(..)),
-            Question::Forwarded(Forwarded::Offset(..)),
-            Question::Segment(_, SegmentPart::List),
-            Question::Segment(_, SegmentPart::Map(_)),
-            Question::Segment(_, SegmentPart::Bytes(..)),
-            Question::Segment(_, SegmentPart::Aside(_)),
-            Question::Segment(_, SegmentPart::Records { .. }),
+            PeerRequest::Admin(_),
+            PeerRequest::Quorum,
+            PeerRequest::Markers(_),
+            PeerRequest::Transaction(..),
+            PeerRequest::Share(..),
+            PeerRequest::EndOffset(_),
+            PeerRequest::RemainingReplica(_),
+            PeerRequest::Inspect(_, Inspection::State),
+            PeerRequest::Inspect(_, Inspection::Read),
+            PeerRequest::Inspect(_, Inspection::Holds(_)),
+            PeerRequest::Forwarded(Forwarded::Read(..)),
+            PeerRequest::Forwarded(Forwarded::Append(..)),
+            PeerRequest::Forwarded(Forwarded::Offset(..)),
+            PeerRequest::Segment(_, SegmentPart::List),
+            PeerRequest::Segment(_, SegmentPart::Map(_)),
+            PeerRequest::Segment(_, SegmentPart::Bytes(..)),
+            PeerRequest::Segment(_, SegmentPart::Aside(_)),
+            PeerRequest::Segment(_, SegmentPart::Records { .. }),
+            PeerRequest::Health,
+            PeerRequest::Witness(_),
+            PeerRequest::Status,
+            PeerRequest::StatusLookup(_),
         ]
     );
-    let queries = pick!(questions(), Question::Forwarded(Forwarded::Offset(_, query)) => query);
+    let queries = pick!(questions(), PeerRequest::Forwarded(Forwarded::Offset(_, query)) => query);
     assert_each_variant!(
         queries,
         [
@@ -150,7 +149,7 @@ fn each_question_has_a_sample() {
             OffsetQuery::LatestTiered,
         ]
     );
-    let markers = pick!(questions(), Question::Markers(markers) => markers).concat();
+    let markers = pick!(questions(), PeerRequest::Markers(markers) => markers).concat();
     let rules = markers.iter().map(|marker| marker.rule);
     assert_each_variant!(rules, [MarkerEpoch::AtLeast, MarkerEpoch::Above]);
 }
@@ -160,11 +159,11 @@ fn each_question_for_a_coordinator_has_a_sample() {
     use shares::Mode;
     use transactions::Protocol;
     use transactions::Request::{Add, Describe, End, Init, List, Verify};
-    let requests = pick!(questions(), Question::Transaction(_, request) => request);
+    let requests = pick!(questions(), PeerRequest::Transaction(_, request) => request);
     assert_each_variant!(&requests, [Add(_), Verify(_)], never_sent: Init(_) | End(_) | List(_) | Describe(_));
     let protocols = pick!(requests, Add(add) => add.protocol);
     assert_each_variant!(protocols, [Protocol::Classic, Protocol::Epochs]);
-    let requests = pick!(questions(), Question::Share(_, request) => request);
+    let requests = pick!(questions(), PeerRequest::Share(_, request) => request);
     assert_each_variant!(
         &requests,
         [
@@ -296,31 +295,34 @@ fn each_answer_has_a_sample() {
     assert_each_variant!(
         answers(),
         [
-            Answer::Admin { reply: Ok(_), .. },
-            Answer::Admin { reply: Err(_), .. },
-            Answer::Quorum(Ok(_), _),
-            Answer::Quorum(Err(_), _),
-            Answer::Produced(_),
-            Answer::Transaction(Ok(_)),
-            Answer::Transaction(Err(_)),
-            Answer::Share(shares::Reply::Done),
-            Answer::Share(shares::Reply::Unknown),
-            Answer::Share(shares::Reply::Next(_)),
-            Answer::Share(shares::Reply::Acquired(_)),
-            Answer::Share(shares::Reply::Position(_)),
-            Answer::End(Ok(_)),
-            Answer::End(Err(_)),
-            Answer::Remains(Ok(_)),
-            Answer::Remains(Err(_)),
-            Answer::Inspected(_),
-            Answer::Records(Ok(_)),
-            Answer::Records(Err(_)),
-            Answer::Segment(Ok(SegmentPiece::List { .. })),
-            Answer::Segment(Ok(SegmentPiece::Data(_))),
-            Answer::Segment(Err(_)),
+            PeerResponse::Admin { reply: Ok(_), .. },
+            PeerResponse::Admin { reply: Err(_), .. },
+            PeerResponse::Quorum(Ok(_), _),
+            PeerResponse::Quorum(Err(_), _),
+            PeerResponse::Produced(_),
+            PeerResponse::Transaction(Ok(_)),
+            PeerResponse::Transaction(Err(_)),
+            PeerResponse::Share(shares::Reply::Done),
+            PeerResponse::Share(shares::Reply::Unknown),
+            PeerResponse::Share(shares::Reply::Next(_)),
+            PeerResponse::Share(shares::Reply::Acquired(_)),
+            PeerResponse::Share(shares::Reply::Position(_)),
+            PeerResponse::Offset(Ok(_)),
+            PeerResponse::Offset(Err(_)),
+            PeerResponse::RemainingReplica(Ok(_)),
+            PeerResponse::RemainingReplica(Err(_)),
+            PeerResponse::Inspected(_),
+            PeerResponse::Records(Ok(_)),
+            PeerResponse::Records(Err(_)),
+            PeerResponse::Segment(Ok(SegmentPiece::List { .. })),
+            PeerResponse::Segment(Ok(SegmentPiece::Data(_))),
+            PeerResponse::Segment(Err(_)),
+            PeerResponse::Health(_),
+            PeerResponse::Witness(_),
+            PeerResponse::Status(_),
         ]
     );
-    let replies = pick!(answers(), Answer::Admin { reply: Ok(reply), .. } => reply);
+    let replies = pick!(answers(), PeerResponse::Admin { reply: Ok(reply), .. } => reply);
     assert_each_variant!(
         replies,
         [
@@ -330,12 +332,12 @@ fn each_answer_has_a_sample() {
             AdminReply::Admitted { .. },
         ]
     );
-    let replies = pick!(answers(), Answer::Transaction(Ok(reply)) => reply);
+    let replies = pick!(answers(), PeerResponse::Transaction(Ok(reply)) => reply);
     assert_each_variant!(replies, [Done, Partitions(_)], never_sent: Producer(_) | Listed(_) | Described(_));
 }
 
 fn broker_errors() -> Vec<Error> {
-    pick!(answers(), Answer::Admin { reply: Err(error), .. } => error)
+    pick!(answers(), PeerResponse::Admin { reply: Err(error), .. } => error)
 }
 
 #[test]
@@ -373,7 +375,7 @@ fn each_error_has_a_sample() {
         // These only answer a client of the node itself.
         never_sent: Error::TopicForbidden | Error::Mirror(_)
     );
-    let errors = pick!(answers(), Answer::Transaction(Err(error)) => error);
+    let errors = pick!(answers(), PeerResponse::Transaction(Err(error)) => error);
     assert_contains_all(errors.into_iter(), corelog_coordinator::Error::ALL);
 }
 

@@ -1,28 +1,23 @@
-//! What brokers of a cluster say to each other beyond a core's own mesh: Raft messages, requests and
-//! their answers, and who leads.
+//! The protocol between brokers: Raft messages, requests with their responses, and announcements.
 //!
-//! The transport belongs to whoever implements [`Peers`]; here is only what the frames mean. A frame
-//! may be lost at any time: Raft repeats its messages, a request ends with its deadline or with the
-//! connection, and leaderships are told again once a node is reachable again.
+//! Start with `calls.rs`, the table of all calls. `frame.rs` has the decoded messages, and
+//! `header.rs` and `codecs` have their encodings.
+//!
+//! The transport is an implementation of [`Peers`](crate::Peers), and may lose any frame. Raft
+//! repeats its messages, a request fails at its deadline or with its connection, and leaders are
+//! announced again when a node becomes reachable.
 //!
 //! `tests/released/frames/broker.txt` has each frame as releases wrote it; `samples` has its value.
 
-mod bulletin;
-mod file;
-mod forwarded;
+mod calls;
+mod codecs;
+mod define_calls;
 mod frame;
-mod inspect;
-mod mirror;
-mod report;
+mod header;
 #[cfg(test)]
 mod samples;
 mod segments;
-mod v1;
-mod v2;
-mod v3;
-mod witness;
 
-pub(crate) use bulletin::Bulletin;
-pub(crate) use forwarded::Forwarded;
-pub(crate) use frame::{Answer, Frame, Question};
+pub(crate) use calls::Call;
+pub(crate) use frame::{Forwarded, Frame, PeerRequest, PeerResponse};
 pub(crate) use segments::{SegmentPart, SegmentPiece};

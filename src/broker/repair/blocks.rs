@@ -14,7 +14,7 @@ use corelog_consensus::In;
 use corelog_log::{Hole, Kind};
 
 use super::cx::{Cx, Driver};
-use crate::remote::{Answer, SegmentPart, SegmentPiece};
+use crate::remote::{PeerResponse, SegmentPart, SegmentPiece};
 use crate::step::job::Job;
 use crate::view::View;
 
@@ -285,8 +285,8 @@ pub(super) async fn ask(
     part: SegmentPart,
 ) -> Result<Option<Bytes>, String> {
     match core.fetch_part(node, group, part, ANSWER_MAX).await {
-        Some(Answer::Segment(Ok(SegmentPiece::Data(bytes)))) => Ok(Some(bytes)),
-        Some(Answer::Segment(Err(error))) => Err(error.to_string()),
+        Some(PeerResponse::Segment(Ok(SegmentPiece::Data(bytes)))) => Ok(Some(bytes)),
+        Some(PeerResponse::Segment(Err(error))) => Err(error.to_string()),
         Some(_) => Err("the answer has no records".to_owned()),
         None => Ok(None),
     }

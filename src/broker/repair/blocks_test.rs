@@ -14,7 +14,7 @@ use crate::Error;
 use crate::api::Leadership;
 use crate::core::inbox;
 use crate::core::testing::{Bench, check};
-use crate::remote::{Frame, Question};
+use crate::remote::{Frame, PeerRequest};
 use crate::status::leaders::LeaderNews;
 
 const ENTRIES: u64 = 300;
@@ -72,7 +72,7 @@ fn follow_node_2(bench: &Bench, group: GroupId) {
 }
 
 /// Whether a replica gives its log up if the others say this.
-fn check_answers(says: fn(NodeId) -> Option<Answer>, is_given_up: bool) {
+fn check_answers(says: fn(NodeId) -> Option<PeerResponse>, is_given_up: bool) {
     check(3, move |bench| async move {
         let (group, _) = damaged(&bench).await;
         let here = &bench.here;
@@ -87,9 +87,9 @@ fn check_answers(says: fn(NodeId) -> Option<Answer>, is_given_up: bool) {
     });
 }
 
-fn other_bytes() -> Option<Answer> {
+fn other_bytes() -> Option<PeerResponse> {
     let bytes = Bytes::from_static(&[7; 1 << 16]);
-    Some(Answer::Segment(Ok(SegmentPiece::Data(bytes))))
+    Some(PeerResponse::Segment(Ok(SegmentPiece::Data(bytes))))
 }
 
 #[test]
@@ -98,15 +98,16 @@ fn a_chunk_with_another_corrupt_batch_on_each_replica_is_repaired() {
         let (group, _) = damaged(&bench).await;
         let here = &bench.here;
         // Here the batch at offset 2 is corrupt, and on the others the next one.
-        let says = |_, question: &Question| {
-            let Question::Segment(_, SegmentPart::Records { from, skip, bytes }) = *question else {
+        let says = |_, question: &PeerRequest| {
+            let PeerRequest::Segment(_, SegmentPart::Records { from, skip, bytes }) = *question
+            else {
                 return None;
             };
             let sound =
                 Vec::from_iter((from.0..3).flat_map(|offset| entry(offset as u64 + 1).data));
             let piece = sound.get(skip as usize..skip as usize + bytes as usize);
             let piece = piece.map(|piece| SegmentPiece::Data(Bytes::copy_from_slice(piece)));
-            Some(Answer::Segment(piece.ok_or(Error::TimedOut)))
+            Some(PeerResponse::Segment(piece.ok_or(Error::TimedOut)))
         };
         follow_node_2(&bench, group);
         let holes = async || {
@@ -129,7 +130,7 @@ fn a_chunk_with_another_corrupt_batch_on_each_replica_is_repaired() {
 #[test]
 fn a_copy_is_given_up_only_if_all_others_have_other_bytes() {
     check_answers(|_| None, false);
-    check_answers(|_| Some(Answer::Segment(Err(Error::Stopping))), false);
+    check_answers(|_| Some(PeerResponse::Segment(Err(Error::Stopping))), false);
     check_answers(|node| other_bytes().filter(|_| node == NodeId(2)), false);
     check_answers(|_| other_bytes(), true);
 }

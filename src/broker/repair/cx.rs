@@ -13,7 +13,7 @@ use crate::status::findings::Findings;
 use crate::step::effects::Effects;
 use crate::step::job::InstallSnapshotJob;
 
-use crate::remote::{Answer, SegmentPart};
+use crate::remote::{PeerResponse, SegmentPart};
 use crate::replication;
 use crate::view::View;
 
@@ -75,5 +75,5 @@ pub(crate) trait Driver: replication::Driver {
         group: GroupId,
         part: SegmentPart,
         limit: Duration,
-    ) -> Option<Answer>;
+    ) -> Option<PeerResponse>;
 }

@@ -13,7 +13,7 @@ use futures_lite::future::zip;
 
 use super::cx::Driver;
 use crate::Error;
-use crate::remote::{Answer, SegmentPart, SegmentPiece};
+use crate::remote::{PeerResponse, SegmentPart, SegmentPiece};
 use crate::replication::room::{self, Room};
 use crate::replication::{Cargo, throttle};
 use crate::step::job::{InstallSnapshotJob, ServeSegmentJob};
@@ -241,12 +241,12 @@ async fn ask(
         }
         match core.fetch_part(leader, group, part, ANSWER_MAX).await {
             // Another snapshot may be using the folder by now.
-            Some(Answer::Segment(_)) if core.repair(|cx| is_over(&cx.view, job)) => {
+            Some(PeerResponse::Segment(_)) if core.repair(|cx| is_over(&cx.view, job)) => {
                 return Err(Missed::Gone);
             }
             // Its node may still be starting.
-            Some(Answer::Segment(Err(_))) if is_deposed => core.rt().sleep(RETRY).await,
-            Some(Answer::Segment(told)) => {
+            Some(PeerResponse::Segment(Err(_))) if is_deposed => core.rt().sleep(RETRY).await,
+            Some(PeerResponse::Segment(told)) => {
                 return told.map_err(|error| Missed::Refused(error.to_string()));
             }
             Some(_) => {

@@ -10,7 +10,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use corelog_base::{CoreId, GroupId, LogIndex, MirrorStanding, Monotonic, NodeId, Offset, TopicId};
 use corelog_cluster::{Change, Image, Node};
 use corelog_consensus::PeerMessage;
@@ -21,10 +20,10 @@ use crate::api::items::{
 };
 use crate::api::{
     Acks, EpochFound, Fetched, Inspected, Inspection, Isolation, Leadership, MirrorHolder,
-    MirrorPart, OffsetFound, OffsetQuery, PartitionSize, Produced, ProducerInfo, Quorum,
-    RemainingReplica, Source, Standing, Verified,
+    MirrorPart, OffsetFound, PartitionSize, Produced, ProducerInfo, Quorum, RemainingReplica,
+    Source, Standing, Verified,
 };
-use crate::remote::{Answer, Forwarded, Question, SegmentPart, SegmentPiece};
+use crate::remote::{Forwarded, PeerResponse, SegmentPart, SegmentPiece};
 use crate::status::cluster::IsrNews;
 use crate::status::cluster::Reached;
 use crate::status::report::Report;
@@ -189,34 +188,6 @@ impl Request {
             }),
         }
     }
-
-    /// What another broker asks is asked as by a core of this one.
-    pub(crate) fn of(question: Question, to: ReplyTo, now: Monotonic) -> Self {
-        match question {
-            Question::Admin(request) => Request::Admin(request),
-            Question::Quorum => Request::Quorum,
-            Question::Markers(items) => Request::Markers(items),
-            Question::Transaction(group, request) => Request::Coordinate(CoordinateVisit {
-                group,
-                answer: to,
-                verified: Verified::No,
-                request: corelog_coordinator::Request::Transaction(request),
-            }),
-            Question::Share(group, request) => Request::Coordinate(CoordinateVisit {
-                group,
-                answer: to,
-                verified: Verified::No,
-                request: corelog_coordinator::Request::Share(request),
-            }),
-            Question::End(group) => {
-                Request::forwarded(Forwarded::Offset(group, OffsetQuery::Latest), now)
-            }
-            Question::Forwarded(forwarded) => Request::forwarded(forwarded, now),
-            Question::Remains(group) => Request::Remains(group),
-            Question::Inspect(group, inspection) => Request::Inspect(group, inspection),
-            Question::Segment(group, part) => Request::Segment(group, part),
-        }
-    }
 }
 
 pub(crate) enum Reply {
@@ -232,22 +203,20 @@ pub(crate) enum Reply {
     Standings(Outcomes<Standing>),
     Roles(Outcomes<MirrorStanding>),
     Sizes(Vec<PartitionSize>),
-    /// Of a core, or of another node.
+    /// The health report of one core.
     Report(Box<Report>),
     Quorum(Result<Quorum>),
     Admin(Result<AdminReply>),
     /// Whether this node has the entry that was asked for.
     Followed(bool),
     /// From another broker.
-    Remote(Answer),
+    Remote(PeerResponse),
     /// A coordinator has taken the request; its answer comes to the slot named in the visit.
     Coordinating,
     Coordinated(corelog_coordinator::Result<corelog_coordinator::Reply>),
     Remains(Result<Option<RemainingReplica>>),
     Inspected(Option<Inspected>),
     Testimony(Testimony),
-    /// Of another node.
-    Bulletin(Bytes),
     /// For another broker.
     Segment(Result<SegmentPiece>),
 }

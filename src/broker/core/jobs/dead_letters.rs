@@ -21,7 +21,7 @@ use crate::core::controller;
 use crate::core::core::Core;
 use crate::core::forward::ask_leader;
 use crate::core::permit::wait_for_permit;
-use crate::remote::{Answer, Forwarded};
+use crate::remote::{Forwarded, PeerResponse};
 use crate::step::job::DeadLettersJob;
 use crate::{Error, Result};
 
@@ -153,7 +153,7 @@ fn plan(image: &Image, key: &Key) -> Plan {
 /// The source from `offset` on. A letter whose original will never be read again goes without it.
 async fn read(here: &Rc<Core>, source: PartitionKey, offset: Offset) -> Result<Originals> {
     let read = match ask_leader(here, source, |group| Forwarded::Read(group, offset)).await? {
-        Answer::Records(read) => read,
+        PeerResponse::Records(read) => read,
         _ => Err(Error::TimedOut),
     };
     let next = Offset(offset.0 + 1);
@@ -172,7 +172,9 @@ async fn read(here: &Rc<Core>, source: PartitionKey, offset: Offset) -> Result<O
 async fn append(here: &Rc<Core>, to: PartitionKey, batch: BytesMut) -> Result<()> {
     let header = corelog_record::BatchHeader::parse(&batch).expect("it was built here");
     match ask_leader(here, to, |group| Forwarded::Append(group, header, batch)).await? {
-        Answer::Produced(mut outcomes) => outcomes.pop().unwrap_or(Err(Error::TimedOut)).map(drop),
+        PeerResponse::Produced(mut outcomes) => {
+            outcomes.pop().unwrap_or(Err(Error::TimedOut)).map(drop)
+        }
         _ => Err(Error::TimedOut),
     }
 }

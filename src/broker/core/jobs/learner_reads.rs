@@ -13,7 +13,7 @@ use corelog_record::{BatchHeader, batches};
 use super::rescue::READ_BYTES_MAX;
 use crate::Error;
 use crate::core::core::Core;
-use crate::remote::{Answer, SegmentPart, SegmentPiece};
+use crate::remote::{PeerResponse, SegmentPart, SegmentPiece};
 use crate::repair::Driver;
 use crate::repair::blocks::{ANSWER_MAX, RETRY, TRIES_MAX};
 use crate::shard::rescue::learners;
@@ -131,10 +131,12 @@ async fn read_batches(
         let skip = received.len() as u64;
         let part = SegmentPart::Records { from, skip, bytes };
         match here.fetch_part(node, group, part, ANSWER_MAX).await? {
-            Answer::Segment(Ok(SegmentPiece::Data(piece))) if piece.is_empty() => break,
-            Answer::Segment(Ok(SegmentPiece::Data(piece))) => received.extend_from_slice(&piece),
+            PeerResponse::Segment(Ok(SegmentPiece::Data(piece))) if piece.is_empty() => break,
+            PeerResponse::Segment(Ok(SegmentPiece::Data(piece))) => {
+                received.extend_from_slice(&piece)
+            }
             // The node refuses a read that reaches corruption of its own. A shorter one may not.
-            Answer::Segment(Err(Error::Storage(_))) => bytes /= 4,
+            PeerResponse::Segment(Err(Error::Storage(_))) => bytes /= 4,
             _ => return None,
         }
     }

@@ -13,7 +13,7 @@ use super::*;
 use crate::api::{Leadership, Produced, Quorum};
 use crate::core::testing::{Bench, TOPIC, check, member};
 use crate::metadata::Fresh;
-use crate::remote::Answer;
+use crate::remote::PeerResponse;
 use crate::shard::lifecycle::applied;
 
 const CONTROLLER: NodeId = NodeId(2);
@@ -112,9 +112,9 @@ fn check_marked(old: Result<Produced, Error>, tells: NodeId) {
                 }
                 is_marked.with(|is_marked| *is_marked |= node == NEW_LEADER);
                 Some(match node {
-                    CONTROLLER => Answer::Quorum(Ok(quorum.clone()), None),
-                    OLD_LEADER => Answer::Produced(vec![old.clone()]),
-                    _ => Answer::Produced(vec![Ok(WRITTEN)]),
+                    CONTROLLER => PeerResponse::Quorum(Ok(quorum.clone()), None),
+                    OLD_LEADER => PeerResponse::Produced(vec![old.clone()]),
+                    _ => PeerResponse::Produced(vec![Ok(WRITTEN)]),
                 })
             });
         }

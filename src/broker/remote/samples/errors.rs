@@ -5,14 +5,14 @@ use corelog_cluster::Kind;
 
 use super::parts::{Named, answer, framed, reply};
 use crate::Error;
-use crate::remote::{Answer, Frame};
+use crate::remote::{Frame, PeerResponse};
 
 pub(in crate::remote) fn frames() -> Named<Frame> {
     let mut frames = framed(without_content(), |error| reply(Err(error)));
     frames.extend(framed(with_content(), |error| reply(Err(error))));
     frames.extend(framed(refused_changes(), refusal));
     frames.extend(framed(of_coordinators(), |error| {
-        answer(Answer::Transaction(Err(error)))
+        answer(PeerResponse::Transaction(Err(error)))
     }));
     frames
 }

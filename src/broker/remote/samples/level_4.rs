@@ -20,7 +20,7 @@ use crate::Behind;
 use crate::api::admin::AdminRequest;
 use crate::api::items::MarkerItem;
 use crate::api::{EndMarker, Leadership, MarkerEpoch};
-use crate::remote::{Frame, Question, SegmentPart};
+use crate::remote::{Frame, PeerRequest, SegmentPart};
 use crate::status::leaders::LeaderNews;
 
 pub(in crate::remote) fn frames() -> Named<Frame> {
@@ -28,24 +28,24 @@ pub(in crate::remote) fn frames() -> Named<Frame> {
         ("raft", Frame::Raft(heartbeat())),
         ("leaders", leaders()),
         ("isr", isr()),
-        ("ask/quorum", ask(Question::Quorum)),
+        ("ask/quorum", ask(PeerRequest::Quorum)),
         ("ask/markers", ask(markers())),
-        ("ask/end", ask(Question::End(GROUP))),
-        ("ask/remains", ask(Question::Remains(GROUP))),
+        ("ask/end", ask(PeerRequest::EndOffset(GROUP))),
+        ("ask/remains", ask(PeerRequest::RemainingReplica(GROUP))),
     ];
     for requests in [topics(), configs(), nodes(), replicas()] {
         frames.extend(framed(requests, ask_controller));
     }
     frames.extend(framed(transactions(), |request| {
-        ask(Question::Transaction(GROUP, request))
+        ask(PeerRequest::Transaction(GROUP, request))
     }));
     for requests in [share_positions(), share_deliveries()] {
         frames.extend(framed(requests, |request| {
-            ask(Question::Share(GROUP, request))
+            ask(PeerRequest::Share(GROUP, request))
         }));
     }
     frames.extend(framed(segment_parts(), |part| {
-        ask(Question::Segment(GROUP, part))
+        ask(PeerRequest::Segment(GROUP, part))
     }));
     frames
 }
@@ -81,7 +81,7 @@ fn isr() -> Frame {
     Frame::Isr(vec![(GroupId(1), out_of_sync), (GroupId(6), Vec::new())])
 }
 
-fn markers() -> Question {
+fn markers() -> PeerRequest {
     let marker = |committed, rule| MarkerItem {
         group: GROUP,
         producer: ProducerId(2),
@@ -92,7 +92,7 @@ fn markers() -> Question {
         },
         rule,
     };
-    Question::Markers(vec![
+    PeerRequest::Markers(vec![
         marker(true, MarkerEpoch::AtLeast),
         marker(false, MarkerEpoch::Above),
     ])

@@ -10,7 +10,7 @@ use super::parts::{CLUSTER, Named, TOPIC, answer, framed, member, quorum, reply,
 use crate::Error;
 use crate::api::admin::{AdminReply, CreatedTopic};
 use crate::api::{Produced, RemainingReplica};
-use crate::remote::{Answer, Frame, SegmentPiece};
+use crate::remote::{Frame, PeerResponse, SegmentPiece};
 
 const FAILED: Error = Error::TimedOut;
 
@@ -19,10 +19,10 @@ pub(in crate::remote) fn frames() -> Named<Frame> {
     frames.extend(framed(of_leaders(), answer));
     frames.extend(framed(of_replicas(), answer));
     frames.extend(framed(of_transactions(), |done| {
-        answer(Answer::Transaction(Ok(done)))
+        answer(PeerResponse::Transaction(Ok(done)))
     }));
     frames.extend(framed(of_share_groups(), |done| {
-        answer(Answer::Share(done))
+        answer(PeerResponse::Share(done))
     }));
     frames
 }
@@ -54,27 +54,30 @@ fn of_the_controller() -> Named<AdminReply> {
     ]
 }
 
-fn of_leaders() -> Named<Answer> {
+fn of_leaders() -> Named<PeerResponse> {
     let produced = Produced {
         base: Offset(3),
         log_start: Offset(1),
         append_time: TimestampMs(2),
     };
     vec![
-        ("answer/quorum", Answer::Quorum(Ok(quorum()), None)),
-        ("answer/quorum/error", Answer::Quorum(Err(FAILED), None)),
+        ("answer/quorum", PeerResponse::Quorum(Ok(quorum()), None)),
+        (
+            "answer/quorum/error",
+            PeerResponse::Quorum(Err(FAILED), None),
+        ),
         (
             "answer/produced",
-            Answer::Produced(vec![Ok(produced), Err(FAILED)]),
+            PeerResponse::Produced(vec![Ok(produced), Err(FAILED)]),
         ),
-        ("answer/end", Answer::End(Ok(Offset(9)))),
-        ("answer/end/error", Answer::End(Err(FAILED))),
+        ("answer/end", PeerResponse::Offset(Ok(Offset(9)))),
+        ("answer/end/error", PeerResponse::Offset(Err(FAILED))),
     ]
 }
 
-fn of_replicas() -> Named<Answer> {
+fn of_replicas() -> Named<PeerResponse> {
     let remains = |is_whole: bool| {
-        Answer::Remains(Ok(Some(RemainingReplica {
+        PeerResponse::RemainingReplica(Ok(Some(RemainingReplica {
             replica: member(1),
             last: (Term(7), LogIndex(8)),
             offsets: Offset(9)..Offset(10),
@@ -96,11 +99,17 @@ fn of_replicas() -> Named<Answer> {
     vec![
         ("answer/remains", remains(true)),
         ("answer/remains/incomplete", remains(false)),
-        ("answer/remains/none", Answer::Remains(Ok(None))),
-        ("answer/remains/error", Answer::Remains(Err(FAILED))),
-        ("answer/segment/list", Answer::Segment(Ok(list))),
-        ("answer/segment/data", Answer::Segment(Ok(data))),
-        ("answer/segment/error", Answer::Segment(Err(FAILED))),
+        (
+            "answer/remains/none",
+            PeerResponse::RemainingReplica(Ok(None)),
+        ),
+        (
+            "answer/remains/error",
+            PeerResponse::RemainingReplica(Err(FAILED)),
+        ),
+        ("answer/segment/list", PeerResponse::Segment(Ok(list))),
+        ("answer/segment/data", PeerResponse::Segment(Ok(data))),
+        ("answer/segment/error", PeerResponse::Segment(Err(FAILED))),
     ]
 }
 

@@ -13,44 +13,39 @@ use corelog_log::LogEnd;
 use corelog_record::{BatchBuilder, Codec};
 
 use super::errors::refusal;
-use super::parts::{CORE, GROUP, Named, SLOT, answer, ask, ask_controller, framed, quorum};
+use super::parts::{GROUP, Named, answer, ask, ask_controller, framed, quorum};
 use crate::api::admin::AdminRequest;
 use crate::api::{Inspected, Inspection, Leadership, OffsetQuery, Told};
-use crate::remote::{Answer, Bulletin, Forwarded, Frame, Question};
+use crate::remote::{Forwarded, Frame, PeerRequest, PeerResponse};
 use crate::status::findings::{Severity, Summary};
 use crate::status::report::{DiskReport, Led, Link, Report};
 use crate::status::witness::{LedThere, Testimony};
 use crate::{Behind, Error};
 
 pub(in crate::remote) fn frames() -> Named<Frame> {
-    let ask_report = Frame::AskReport {
-        core: CORE,
-        slot: SLOT,
-    };
-    let report = |report| Frame::Report {
-        slot: SLOT,
-        report: Box::new(report),
-    };
+    let report = |report| answer(PeerResponse::Health(Box::new(report)));
     let lost = vec![NodeId(2), NodeId(1)];
-    let figures = Bulletin::Tell(SLOT, Bytes::from_static(b"figures"));
+    let figures = PeerResponse::Status(Bytes::from_static(b"figures"));
     let mut frames = vec![
-        ("health/ask", ask_report),
+        ("health/ask", ask(PeerRequest::Health)),
         ("health/report", report(health())),
         ("health/report/empty", report(Report::default())),
         ("disk", disk()),
-        ("witness/ask", Frame::AskWitness(SLOT, CORE, lost)),
+        ("witness/ask", ask(PeerRequest::Witness(lost))),
         ("witness/testimony", testimony()),
-        ("bulletin/ask", Frame::Bulletin(Bulletin::Ask(SLOT, CORE))),
-        ("bulletin/tell", Frame::Bulletin(figures)),
+        ("bulletin/ask", ask(PeerRequest::Status)),
+        ("bulletin/tell", answer(figures)),
         ("admin/report-file", ask_controller(file_report())),
     ];
     frames.extend(framed(policy(), |request| {
         ask_controller(AdminRequest::Policy(request))
     }));
     frames.extend(framed(inspections(), |what| {
-        ask(Question::Inspect(GROUP, what))
+        ask(PeerRequest::Inspect(GROUP, what))
     }));
-    frames.extend(framed(forwarded(), |what| ask(Question::Forwarded(what))));
+    frames.extend(framed(forwarded(), |what| {
+        ask(PeerRequest::Forwarded(what))
+    }));
     frames.extend(framed(answers(), answer));
     frames.extend(framed(refused_changes(), refusal));
     frames
@@ -134,7 +129,7 @@ fn testimony() -> Frame {
         ],
         metadata_end: 9,
     };
-    Frame::Testimony(SLOT, testimony)
+    answer(PeerResponse::Witness(testimony))
 }
 
 fn file_report() -> AdminRequest {
@@ -270,9 +265,9 @@ fn forwarded() -> Named<Forwarded> {
     ]
 }
 
-fn answers() -> Named<Answer> {
+fn answers() -> Named<PeerResponse> {
     let only = |fact: u8| {
-        Answer::Inspected(Some(Inspected {
+        PeerResponse::Inspected(Some(Inspected {
             has_state: fact == 0,
             is_corrupt: fact == 1,
             is_read: fact == 2,
@@ -291,15 +286,15 @@ fn answers() -> Named<Answer> {
         ("answer/inspected/is-corrupt", only(1)),
         ("answer/inspected/is-read", only(2)),
         ("answer/inspected/holds", only(3)),
-        ("answer/inspected/not-yet", Answer::Inspected(None)),
-        ("answer/records", Answer::Records(Ok(batches))),
+        ("answer/inspected/not-yet", PeerResponse::Inspected(None)),
+        ("answer/records", PeerResponse::Records(Ok(batches))),
         (
             "answer/records/error",
-            Answer::Records(Err(Error::TimedOut)),
+            PeerResponse::Records(Err(Error::TimedOut)),
         ),
         (
             "answer/quorum/clock",
-            Answer::Quorum(Ok(quorum()), Some(clock)),
+            PeerResponse::Quorum(Ok(quorum()), Some(clock)),
         ),
     ]
 }

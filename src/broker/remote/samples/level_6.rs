@@ -9,20 +9,20 @@ use corelog_cluster::{
 
 use super::errors::refusal;
 use super::level_5::credential;
-use super::parts::{CORE, Named, SLOT, TOPIC, answer, ask_controller, framed, quorum, topic_spec};
+use super::parts::{Named, TOPIC, answer, ask, ask_controller, framed, quorum, topic_spec};
 use crate::api::Told;
 use crate::api::admin::AdminRequest;
-use crate::remote::{Answer, Bulletin, Frame};
+use crate::remote::{Frame, PeerRequest, PeerResponse};
 
 pub(in crate::remote) fn frames() -> Named<Frame> {
-    let lookup = Bulletin::Lookup(SLOT, CORE, Bytes::from_static(b"lookup"));
+    let lookup = PeerRequest::StatusLookup(Bytes::from_static(b"lookup"));
     let clocks = Told {
         steady: TimestampMs(1_700_000_000_123),
         wall: TimestampMs(1_800_000_000_456),
     };
-    let quorum = Answer::Quorum(Ok(quorum()), Some(clocks));
+    let quorum = PeerResponse::Quorum(Ok(quorum()), Some(clocks));
     let mut frames = vec![
-        ("bulletin/lookup", Frame::Bulletin(lookup)),
+        ("bulletin/lookup", ask(lookup)),
         ("answer/quorum/two-clocks", answer(quorum)),
     ];
     frames.extend(framed(requests(), ask_controller));

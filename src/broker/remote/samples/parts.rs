@@ -9,7 +9,7 @@ use corelog_log::{Position, SegmentFile};
 
 use crate::api::Quorum;
 use crate::api::admin::{AdminReply, AdminRequest};
-use crate::remote::{Answer, Frame, Question};
+use crate::remote::{Frame, PeerRequest, PeerResponse};
 
 /// Values with their names in the recorded file.
 pub(in crate::remote) type Named<T> = Vec<(&'static str, T)>;
@@ -20,25 +20,28 @@ pub(super) const GROUP: GroupId = GroupId(0x51);
 pub(super) const TOPIC: TopicId = TopicId(*b"id of the topic.");
 pub(super) const CLUSTER: ClusterId = ClusterId(*b"id of a cluster.");
 
-pub(super) fn ask(question: Question) -> Frame {
-    Frame::Question {
-        core: CORE,
+pub(super) fn ask(request: PeerRequest) -> Frame {
+    Frame::Request {
+        reply_core: CORE,
         slot: SLOT,
-        question,
+        request,
     }
 }
 
 pub(super) fn ask_controller(request: AdminRequest) -> Frame {
-    ask(Question::Admin(request))
+    ask(PeerRequest::Admin(request))
 }
 
-pub(super) fn answer(answer: Answer) -> Frame {
-    Frame::Answer { slot: SLOT, answer }
+pub(super) fn answer(response: PeerResponse) -> Frame {
+    Frame::Response {
+        slot: SLOT,
+        response,
+    }
 }
 
 pub(super) fn reply(reply: crate::Result<AdminReply>) -> Frame {
     let applied = LogIndex(0x52);
-    answer(Answer::Admin { applied, reply })
+    answer(PeerResponse::Admin { applied, reply })
 }
 
 /// Puts each value into a frame.

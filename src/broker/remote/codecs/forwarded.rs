@@ -1,30 +1,18 @@
-//! Reads and appends that one node asks of a partition's leader on another, for dead letters and the status page.
-//! Frozen: a change is a new version beside it. Only a node whose version knows feature level 5 is asked so.
+//! The encodings of the operations that a node forwards to a partition's leader.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use corelog_base::{GroupId, Offset, TimestampMs};
-use corelog_record::BatchHeader;
 
-use super::frame::FrameError;
+use super::traits::wrong_codec;
 use super::v1::ErrorV1;
-use super::{Answer, Question};
 use crate::Error;
 use crate::api::OffsetQuery;
-
-#[derive(PartialEq, Debug)]
-pub(crate) enum Forwarded {
-    /// Batches from an offset on. The answer is `Records`.
-    Read(GroupId, Offset),
-    /// One batch, as from a producer with `acks=all`. The answer is `Produced`.
-    Append(GroupId, BatchHeader, BytesMut),
-    /// The answer is `End`.
-    Offset(GroupId, OffsetQuery),
-}
+use crate::remote::frame::{Forwarded, FrameError, PeerRequest, PeerResponse};
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) enum ForwardedV1 {
+pub(in crate::remote) enum ForwardedV1 {
     Read {
         group: u64,
         offset: i64,
@@ -41,10 +29,13 @@ pub(super) enum ForwardedV1 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct RecordsV1(Result<Vec<u8>, ErrorV1>);
+pub(in crate::remote) struct RecordsV1(Result<Vec<u8>, ErrorV1>);
 
-impl From<&Forwarded> for ForwardedV1 {
-    fn from(forwarded: &Forwarded) -> Self {
+impl From<&PeerRequest> for ForwardedV1 {
+    fn from(request: &PeerRequest) -> Self {
+        let PeerRequest::Forwarded(forwarded) = request else {
+            wrong_codec()
+        };
         match forwarded {
             Forwarded::Read(GroupId(group), Offset(offset)) => Self::Read {
                 group: *group,
@@ -69,7 +60,7 @@ impl From<&Forwarded> for ForwardedV1 {
     }
 }
 
-impl TryFrom<ForwardedV1> for Question {
+impl TryFrom<ForwardedV1> for PeerRequest {
     type Error = FrameError;
 
     fn try_from(forwarded: ForwardedV1) -> Result<Self, FrameError> {
@@ -95,8 +86,11 @@ impl TryFrom<ForwardedV1> for Question {
     }
 }
 
-impl RecordsV1 {
-    pub(super) fn new(read: &crate::Result<Bytes>) -> Self {
+impl From<&PeerResponse> for RecordsV1 {
+    fn from(response: &PeerResponse) -> Self {
+        let PeerResponse::Records(read) = response else {
+            wrong_codec()
+        };
         Self(
             read.as_ref()
                 .map(|batches| batches.to_vec())
@@ -105,7 +99,7 @@ impl RecordsV1 {
     }
 }
 
-impl TryFrom<RecordsV1> for Answer {
+impl TryFrom<RecordsV1> for PeerResponse {
     type Error = FrameError;
 
     fn try_from(RecordsV1(read): RecordsV1) -> Result<Self, FrameError> {

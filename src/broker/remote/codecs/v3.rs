@@ -1,5 +1,5 @@
-//! What levels that somebody finalizes, and share groups across nodes, added to the questions and answers between
-//! brokers. Frozen: a change is a new version beside it. Only a node whose version knows level 4 is asked so.
+//! The wire types that feature level 4 added: finalizing a level, share groups across nodes, and
+//! the recovery of offline partitions.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -11,15 +11,15 @@ use corelog_coordinator::shares::{
     Verdicts,
 };
 
-use super::frame::FrameError;
+use super::traits::wrong_codec;
 use super::v1::ErrorV1;
-use super::{Answer, Question};
 use crate::Error;
 use crate::api::RemainingReplica;
 use crate::api::admin::AdminRequest;
+use crate::remote::frame::{FrameError, PeerRequest, PeerResponse};
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) enum QuestionV3 {
+pub(in crate::remote) enum RequestV3 {
     Finalize {
         level: u16,
         validate_only: bool,
@@ -36,7 +36,7 @@ pub(super) enum QuestionV3 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) enum AnswerV3 {
+pub(in crate::remote) enum ResponseV3 {
     Share(SharedV3),
     End(Result<i64, ErrorV1>),
     /// None if there is no replica that is of use; an error if the node can't say that yet.
@@ -44,7 +44,7 @@ pub(super) enum AnswerV3 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct RemainsV3 {
+pub(in crate::remote) struct RemainsV3 {
     node: i32,
     replica: u64,
     term: u64,
@@ -58,7 +58,7 @@ pub(super) struct RemainsV3 {
 
 /// For the coordinator of a share group's place in a partition.
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct ShareV3 {
+pub(in crate::remote) struct ShareV3 {
     /// Of the coordinator's partition.
     coordinator: u64,
     group: String,
@@ -101,7 +101,7 @@ enum AskedV3 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) enum SharedV3 {
+pub(in crate::remote) enum SharedV3 {
     Done,
     Unknown,
     Next(Option<i64>),
@@ -113,45 +113,44 @@ pub(super) enum SharedV3 {
     },
 }
 
-impl QuestionV3 {
-    /// None if an earlier version has a question for it.
-    pub(super) fn of(question: &Question) -> Option<Self> {
-        match question {
-            Question::Admin(AdminRequest::Finalize {
+impl From<&PeerRequest> for RequestV3 {
+    fn from(request: &PeerRequest) -> Self {
+        match request {
+            PeerRequest::Admin(AdminRequest::Finalize {
                 level,
                 validate_only,
-            }) => Some(Self::Finalize {
+            }) => Self::Finalize {
                 level: *level,
                 validate_only: *validate_only,
-            }),
-            Question::Share(group, request) => Some(Self::Share(ShareV3::new(*group, request))),
-            Question::Admin(AdminRequest::Force(asked)) => Some(Self::Force {
+            },
+            PeerRequest::Share(group, request) => Self::Share(ShareV3::new(*group, request)),
+            PeerRequest::Admin(AdminRequest::Force(asked)) => Self::Force {
                 topic: asked.topic.0,
                 partition: asked.partition.0,
                 node: asked.replica.node.0,
                 replica: asked.replica.id,
-            }),
-            Question::End(group) => Some(Self::End(group.0)),
-            Question::Remains(group) => Some(Self::Remains(group.0)),
-            _ => None,
+            },
+            PeerRequest::EndOffset(group) => Self::End(group.0),
+            PeerRequest::RemainingReplica(group) => Self::Remains(group.0),
+            _ => wrong_codec(),
         }
     }
 }
 
-impl From<QuestionV3> for Question {
-    fn from(question: QuestionV3) -> Self {
-        match question {
-            QuestionV3::Finalize {
+impl From<RequestV3> for PeerRequest {
+    fn from(request: RequestV3) -> Self {
+        match request {
+            RequestV3::Finalize {
                 level,
                 validate_only,
             } => Self::Admin(AdminRequest::Finalize {
                 level,
                 validate_only,
             }),
-            QuestionV3::Share(share) => Self::Share(GroupId(share.coordinator), share.into()),
-            QuestionV3::End(group) => Self::End(GroupId(group)),
-            QuestionV3::Remains(group) => Self::Remains(GroupId(group)),
-            QuestionV3::Force {
+            RequestV3::Share(share) => Self::Share(GroupId(share.coordinator), share.into()),
+            RequestV3::End(group) => Self::EndOffset(GroupId(group)),
+            RequestV3::Remains(group) => Self::RemainingReplica(GroupId(group)),
+            RequestV3::Force {
                 topic,
                 partition,
                 node,
@@ -168,36 +167,35 @@ impl From<QuestionV3> for Question {
     }
 }
 
-impl AnswerV3 {
-    /// None if an earlier version has an answer for it.
-    pub(super) fn of(answer: &Answer) -> Option<Self> {
-        match answer {
-            Answer::Share(reply) => Some(Self::Share(SharedV3::from(reply))),
-            Answer::End(end) => {
+impl From<&PeerResponse> for ResponseV3 {
+    fn from(response: &PeerResponse) -> Self {
+        match response {
+            PeerResponse::Share(reply) => Self::Share(SharedV3::from(reply)),
+            PeerResponse::Offset(end) => {
                 let end = end.as_ref().map(|end| end.0);
-                Some(Self::End(end.map_err(ErrorV1::from)))
+                Self::End(end.map_err(ErrorV1::from))
             }
-            Answer::Remains(told) => {
+            PeerResponse::RemainingReplica(told) => {
                 let told = told.as_ref().map(|copy| copy.as_ref().map(RemainsV3::from));
-                Some(Self::Remains(told.map_err(ErrorV1::from)))
+                Self::Remains(told.map_err(ErrorV1::from))
             }
-            _ => None,
+            _ => wrong_codec(),
         }
     }
 }
 
-impl TryFrom<AnswerV3> for Answer {
+impl TryFrom<ResponseV3> for PeerResponse {
     type Error = FrameError;
 
-    fn try_from(answer: AnswerV3) -> Result<Self, FrameError> {
-        Ok(match answer {
-            AnswerV3::Share(reply) => Self::Share(reply.into()),
-            AnswerV3::End(Ok(end)) => Self::End(Ok(Offset(end))),
-            AnswerV3::End(Err(error)) => Self::End(Err(Error::try_from(error)?)),
-            AnswerV3::Remains(Ok(copy)) => {
-                Self::Remains(Ok(copy.map(RemainingReplica::try_from).transpose()?))
+    fn try_from(response: ResponseV3) -> Result<Self, FrameError> {
+        Ok(match response {
+            ResponseV3::Share(reply) => Self::Share(reply.into()),
+            ResponseV3::End(Ok(end)) => Self::Offset(Ok(Offset(end))),
+            ResponseV3::End(Err(error)) => Self::Offset(Err(Error::try_from(error)?)),
+            ResponseV3::Remains(Ok(copy)) => {
+                Self::RemainingReplica(Ok(copy.map(RemainingReplica::try_from).transpose()?))
             }
-            AnswerV3::Remains(Err(error)) => Self::Remains(Err(Error::try_from(error)?)),
+            ResponseV3::Remains(Err(error)) => Self::RemainingReplica(Err(Error::try_from(error)?)),
         })
     }
 }

@@ -1,15 +1,63 @@
-//! What a node says about itself, as it tells another one. Frozen: a change is a new version beside it.
+//! The encodings of a node's reports about its health and its disk.
 
-use corelog_base::{CoreId, GroupId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs};
+use bytes::Bytes;
+use corelog_base::{CoreId, Gathered, GroupId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs};
 use corelog_cluster::ReplicaSize;
 use rkyv::{Archive, Deserialize, Serialize};
 
+use super::archive::WireType;
+use super::traits::{NotificationCodec, RequestCodec, ResponseCodec, wrong_codec};
+use crate::remote::frame::{Frame, FrameError, PeerRequest, PeerResponse};
+use crate::remote::header::{RawHeader, RequestHeader, ResponseHeader};
 use crate::status::cluster::Behind;
 use crate::status::findings::{Severity, Summary};
 use crate::status::report::{DiskReport, Led, Link, Report};
 
+/// The codec of the empty request for a node's health report, and of that report.
+pub(in crate::remote) struct HealthCodec;
+
+impl RequestCodec for HealthCodec {
+    fn encode_request(header: RequestHeader, _request: &PeerRequest) -> Gathered {
+        header.encode_with([])
+    }
+
+    fn decode_request(header: RequestHeader, _body: &[u8]) -> Result<Frame, FrameError> {
+        Ok(header.into_frame(PeerRequest::Health))
+    }
+}
+
+impl ResponseCodec for HealthCodec {
+    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> Gathered {
+        let PeerResponse::Health(report) = response else {
+            wrong_codec()
+        };
+        header.encode_with([ReportV1::new(report).to_archive()])
+    }
+
+    fn decode_response(header: ResponseHeader, body: &[u8]) -> Result<Frame, FrameError> {
+        let report = Box::new(ReportV1::from_archive(body)?.into());
+        Ok(header.into_frame(PeerResponse::Health(report)))
+    }
+}
+
+/// The codec of a node's report of its disk usage.
+pub(in crate::remote) struct DiskCodec;
+
+impl NotificationCodec for DiskCodec {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> Gathered {
+        let Frame::Disk(report) = frame else {
+            wrong_codec()
+        };
+        header.encode_with([DiskV1::new(report).to_archive()])
+    }
+
+    fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
+        Ok(Frame::Disk(DiskV1::from_archive(&body)?.into()))
+    }
+}
+
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct ReportV1 {
+struct ReportV1 {
     findings: Vec<SummaryV1>,
     /// Group and epoch of those that are led here and lack nothing, which are nearly all.
     led_well: Vec<(u64, i32)>,
@@ -31,7 +79,7 @@ struct LedV1 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct DiskV1 {
+struct DiskV1 {
     free_bytes: u64,
     /// The group, its bytes, and whether it is complete.
     replicas: Vec<(u64, u64, bool)>,
@@ -49,7 +97,7 @@ struct SummaryV1 {
 }
 
 impl ReportV1 {
-    pub(super) fn new(report: &Report) -> Self {
+    fn new(report: &Report) -> Self {
         let (well, lacking): (Vec<&Led>, Vec<&Led>) = report.led.iter().partition(|led| {
             led.out_of_sync.is_empty() && led.lagging.is_empty() && !led.is_changing
         });
@@ -120,7 +168,7 @@ impl From<LedV1> for Led {
 }
 
 impl DiskV1 {
-    pub(super) fn new(report: &DiskReport) -> Self {
+    fn new(report: &DiskReport) -> Self {
         let replica = |size: &ReplicaSize| (size.group.0, size.bytes, size.is_complete);
         Self {
             free_bytes: report.free_bytes,

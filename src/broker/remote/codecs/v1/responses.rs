@@ -1,21 +1,23 @@
-//! What a broker answers, and what it tells others unasked.
+//! The responses and announcements of feature level 2.
 
 use std::collections::BTreeMap;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{
-    GroupId, LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex, TimestampMs, TopicId,
+    Gathered, GroupId, LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex, TimestampMs, TopicId,
 };
 
 use super::errors::ErrorV1;
-use super::questions::{nodes_in, nodes_out};
+use super::requests::{nodes_in, nodes_out};
 use super::segments::SegmentPieceV1;
 use super::transactions::JoinedV1;
 use crate::api::admin::{AdminReply, CreatedTopic};
-use crate::api::{Leadership, Produced, Quorum};
-use crate::remote::Answer;
-use crate::remote::frame::FrameError;
+use crate::api::{Leadership, Produced, Quorum, Told};
+use crate::remote::codecs::archive::WireType;
+use crate::remote::codecs::traits::{ResponseCodec, wrong_codec};
+use crate::remote::frame::{Frame, FrameError, PeerResponse};
+use crate::remote::header::ResponseHeader;
 use crate::status::cluster::Behind;
 use crate::status::leaders::LeaderNews;
 use crate::{Error, Outcomes};
@@ -41,7 +43,7 @@ struct BehindV1 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum AnswerV1 {
+pub(in crate::remote) enum ResponseV1 {
     Created(u64, Vec<Result<CreatedV1, ErrorV1>>),
     Done(u64, Vec<Result<(), ErrorV1>>),
     ProducerIds(u64, i64, i64),
@@ -53,7 +55,7 @@ pub(in crate::remote) enum AnswerV1 {
 }
 
 /// Older brokers find an archive by its size.
-const _: () = assert!(size_of::<ArchivedAnswerV1>() == 56);
+const _: () = assert!(size_of::<ArchivedResponseV1>() == 56);
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct CreatedV1 {
@@ -79,6 +81,43 @@ pub(in crate::remote) struct ProducedV1 {
     append_time: i64,
 }
 
+/// The bytes that precede the sender's wall clock in a response about the controller quorum. No
+/// archive starts with them, because they are neither text nor an id.
+const WALL_CLOCK_MARK: [u8; 8] = *b"\xff\xfe\xff\xfeWALL";
+
+/// A response about the controller quorum carries the sender's clocks outside its archive. The
+/// steady clock is in the header. [`WALL_CLOCK_MARK`] and the wall clock, as an i64, precede the
+/// archive. Versions before 0.3.0 don't send these 16 bytes, and skip them because an archive is
+/// read from its end.
+impl ResponseCodec for ResponseV1 {
+    fn encode_response(mut header: ResponseHeader, response: &PeerResponse) -> Gathered {
+        let archive = Self::from(response).to_archive();
+        let PeerResponse::Quorum(_, Some(clocks)) = response else {
+            return header.encode_with([archive]);
+        };
+        header.steady_clock = Some(clocks.steady);
+        let wall_clock = [WALL_CLOCK_MARK, clocks.wall.0.to_le_bytes()].concat();
+        header.encode_with([wall_clock.into(), archive])
+    }
+
+    fn decode_response(header: ResponseHeader, body: &[u8]) -> Result<Frame, FrameError> {
+        let mut response = PeerResponse::try_from(Self::from_archive(body)?)?;
+        if let PeerResponse::Quorum(_, clocks) = &mut response {
+            *clocks = header.steady_clock.map(|steady| Told {
+                steady,
+                wall: decode_wall_clock(body).unwrap_or(steady),
+            });
+        }
+        Ok(header.into_frame(response))
+    }
+}
+
+/// Returns the wall clock at the start of a response's body, if the sender has included it.
+fn decode_wall_clock(body: &[u8]) -> Option<TimestampMs> {
+    let clock = body.strip_prefix(&WALL_CLOCK_MARK)?.first_chunk()?;
+    Some(TimestampMs(i64::from_le_bytes(*clock)))
+}
+
 fn outcomes_out<T, V>(outcomes: &Outcomes<T>, one: impl Fn(&T) -> V) -> Vec<Result<V, ErrorV1>> {
     let outcomes = outcomes.iter();
     outcomes
@@ -97,10 +136,10 @@ fn outcomes_in<V, T>(
     outcomes.into_iter().map(outcome).collect()
 }
 
-impl From<&Answer> for AnswerV1 {
-    fn from(answer: &Answer) -> Self {
-        match answer {
-            Answer::Admin { applied, reply } => match reply {
+impl From<&PeerResponse> for ResponseV1 {
+    fn from(response: &PeerResponse) -> Self {
+        match response {
+            PeerResponse::Admin { applied, reply } => match reply {
                 Ok(AdminReply::Created(topics)) => Self::Created(
                     applied.0,
                     outcomes_out(topics, |topic| CreatedV1 {
@@ -114,10 +153,10 @@ impl From<&Answer> for AnswerV1 {
                 Ok(AdminReply::ProducerIds(ids)) => {
                     Self::ProducerIds(applied.0, ids.start, ids.end)
                 }
-                Ok(AdminReply::Admitted { .. }) => unreachable!("version 2 has this answer"),
+                Ok(AdminReply::Admitted { .. }) => wrong_codec(),
                 Err(error) => Self::Refused(applied.0, ErrorV1::from(error)),
             },
-            Answer::Quorum(found, _) => {
+            PeerResponse::Quorum(found, _) => {
                 let quorum = |quorum: &Quorum| QuorumV1 {
                     leader: quorum.leader.0,
                     epoch: quorum.epoch.0,
@@ -127,35 +166,29 @@ impl From<&Answer> for AnswerV1 {
                 };
                 Self::Quorum(found.as_ref().map(quorum).map_err(ErrorV1::from))
             }
-            Answer::Produced(outcomes) => {
+            PeerResponse::Produced(outcomes) => {
                 Self::Produced(outcomes_out(outcomes, |produced| ProducedV1 {
                     base: produced.base.0,
                     log_start: produced.log_start.0,
                     append_time: produced.append_time.0,
                 }))
             }
-            Answer::Transaction(answer) => Self::Transaction(JoinedV1::from(answer)),
-            Answer::Records(_)
-            | Answer::Share(_)
-            | Answer::End(_)
-            | Answer::Remains(_)
-            | Answer::Inspected(_) => {
-                unreachable!("later versions have these answers")
-            }
-            Answer::Segment(told) => {
+            PeerResponse::Transaction(response) => Self::Transaction(JoinedV1::from(response)),
+            PeerResponse::Segment(told) => {
                 let told = told.as_ref().map(SegmentPieceV1::from);
                 Self::Segment(Box::new(told.map_err(ErrorV1::from)))
             }
+            _ => wrong_codec(),
         }
     }
 }
 
-impl TryFrom<AnswerV1> for Answer {
+impl TryFrom<ResponseV1> for PeerResponse {
     type Error = FrameError;
 
-    fn try_from(answer: AnswerV1) -> Result<Self, FrameError> {
-        let (applied, reply) = match answer {
-            AnswerV1::Created(applied, topics) => {
+    fn try_from(response: ResponseV1) -> Result<Self, FrameError> {
+        let (applied, reply) = match response {
+            ResponseV1::Created(applied, topics) => {
                 let topics = outcomes_in(topics, |topic| CreatedTopic {
                     id: TopicId(topic.id),
                     partitions: PartitionIndex(topic.partitions),
@@ -164,17 +197,17 @@ impl TryFrom<AnswerV1> for Answer {
                 })?;
                 (applied, Ok(AdminReply::Created(topics)))
             }
-            AnswerV1::Done(applied, done) => {
+            ResponseV1::Done(applied, done) => {
                 (applied, Ok(AdminReply::Done(outcomes_in(done, |()| ())?)))
             }
-            AnswerV1::ProducerIds(applied, start, end) => {
+            ResponseV1::ProducerIds(applied, start, end) => {
                 (applied, Ok(AdminReply::ProducerIds(start..end)))
             }
-            AnswerV1::Refused(applied, error) => (applied, Err(Error::try_from(error)?)),
-            AnswerV1::Quorum(Err(error)) => {
+            ResponseV1::Refused(applied, error) => (applied, Err(Error::try_from(error)?)),
+            ResponseV1::Quorum(Err(error)) => {
                 return Ok(Self::Quorum(Err(Error::try_from(error)?), None));
             }
-            AnswerV1::Quorum(Ok(quorum)) => {
+            ResponseV1::Quorum(Ok(quorum)) => {
                 let quorum = Quorum {
                     leader: NodeId(quorum.leader),
                     epoch: LeaderEpoch(quorum.epoch),
@@ -184,7 +217,7 @@ impl TryFrom<AnswerV1> for Answer {
                 };
                 return Ok(Self::Quorum(Ok(quorum), None));
             }
-            AnswerV1::Produced(outcomes) => {
+            ResponseV1::Produced(outcomes) => {
                 return Ok(Self::Produced(outcomes_in(outcomes, |produced| {
                     Produced {
                         base: Offset(produced.base),
@@ -193,8 +226,10 @@ impl TryFrom<AnswerV1> for Answer {
                     }
                 })?));
             }
-            AnswerV1::Transaction(answer) => return Ok(Self::Transaction(answer.into_answer()?)),
-            AnswerV1::Segment(told) => {
+            ResponseV1::Transaction(response) => {
+                return Ok(Self::Transaction(response.into_answer()?));
+            }
+            ResponseV1::Segment(told) => {
                 return Ok(Self::Segment(match *told {
                     Ok(piece) => Ok(piece.into()),
                     Err(error) => Err(Error::try_from(error)?),

@@ -1,4 +1,4 @@
-//! What one broker asks another.
+//! The requests of feature level 2.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -12,11 +12,11 @@ use super::transactions::TransactionV1;
 use crate::api::admin::AdminRequest;
 use crate::api::items::MarkerItem;
 use crate::api::{EndMarker, MarkerEpoch};
-use crate::remote::Question;
-use crate::remote::frame::FrameError;
+use crate::remote::codecs::traits::wrong_codec;
+use crate::remote::frame::{FrameError, PeerRequest};
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum QuestionV1 {
+pub(in crate::remote) enum RequestV1 {
     CreateTopics {
         topics: Vec<TopicSpecV1>,
         validate_only: bool,
@@ -44,7 +44,7 @@ pub(in crate::remote) enum QuestionV1 {
 }
 
 /// Older brokers find an archive by its size.
-const _: () = assert!(size_of::<ArchivedQuestionV1>() == 48);
+const _: () = assert!(size_of::<ArchivedRequestV1>() == 48);
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct TopicSpecV1 {
@@ -182,31 +182,27 @@ impl From<ResourceV1> for ConfigResource {
     }
 }
 
-impl From<&Question> for QuestionV1 {
-    fn from(question: &Question) -> Self {
-        match question {
-            Question::Admin(request) => Self::from(request),
-            Question::Quorum => Self::Quorum,
-            Question::Markers(items) => Self::Markers(items.iter().map(MarkerV1::from).collect()),
-            Question::Transaction(group, request) => {
+impl From<&PeerRequest> for RequestV1 {
+    fn from(request: &PeerRequest) -> Self {
+        match request {
+            PeerRequest::Admin(request) => Self::from(request),
+            PeerRequest::Quorum => Self::Quorum,
+            PeerRequest::Markers(items) => {
+                Self::Markers(items.iter().map(MarkerV1::from).collect())
+            }
+            PeerRequest::Transaction(group, request) => {
                 let asked = TransactionV1::new(*group, request);
                 Self::Transaction(asked.expect("the asker has made sure of it"))
             }
-            Question::Segment(group, part) => {
+            PeerRequest::Segment(group, part) => {
                 Self::Segment(Box::new(SegmentPartV1::new(*group, part)))
             }
-            Question::Share(..)
-            | Question::Forwarded(_)
-            | Question::End(_)
-            | Question::Remains(_)
-            | Question::Inspect(..) => {
-                unreachable!("later versions have these questions")
-            }
+            _ => wrong_codec(),
         }
     }
 }
 
-impl From<&AdminRequest> for QuestionV1 {
+impl From<&AdminRequest> for RequestV1 {
     fn from(request: &AdminRequest) -> Self {
         match request {
             AdminRequest::CreateTopics {
@@ -253,37 +249,27 @@ impl From<&AdminRequest> for QuestionV1 {
                 node: corelog_cluster::encode(&[Record::Node(node.clone())]).to_vec(),
             },
             AdminRequest::ReserveProducerIds => Self::ReserveProducerIds,
-            AdminRequest::Reassign { .. }
-            | AdminRequest::SetCopies(_)
-            | AdminRequest::SetNodeState { .. }
-            | AdminRequest::Moved { .. }
-            | AdminRequest::Admit(_)
-            | AdminRequest::Force(_)
-            | AdminRequest::ReportFile(_)
-            | AdminRequest::Policy(_)
-            | AdminRequest::Mirror(_)
-            | AdminRequest::Envelope(..)
-            | AdminRequest::Finalize { .. } => unreachable!("later versions have these questions"),
+            _ => wrong_codec(),
         }
     }
 }
 
-impl TryFrom<QuestionV1> for Question {
+impl TryFrom<RequestV1> for PeerRequest {
     type Error = FrameError;
 
-    fn try_from(question: QuestionV1) -> Result<Self, FrameError> {
-        Ok(Self::Admin(match question {
-            QuestionV1::CreateTopics {
+    fn try_from(request: RequestV1) -> Result<Self, FrameError> {
+        Ok(Self::Admin(match request {
+            RequestV1::CreateTopics {
                 topics,
                 validate_only,
             } => AdminRequest::CreateTopics {
                 topics: topics.into_iter().map(TopicSpec::from).collect(),
                 validate_only,
             },
-            QuestionV1::DeleteTopics(ids) => {
+            RequestV1::DeleteTopics(ids) => {
                 AdminRequest::DeleteTopics(ids.into_iter().map(TopicId).collect())
             }
-            QuestionV1::AddPartitions {
+            RequestV1::AddPartitions {
                 topics,
                 validate_only,
             } => {
@@ -297,7 +283,7 @@ impl TryFrom<QuestionV1> for Question {
                     validate_only,
                 }
             }
-            QuestionV1::AlterConfigs {
+            RequestV1::AlterConfigs {
                 resources,
                 replace,
                 validate_only,
@@ -314,7 +300,7 @@ impl TryFrom<QuestionV1> for Question {
                     validate_only,
                 }
             }
-            QuestionV1::RegisterNode { cluster, node } => {
+            RequestV1::RegisterNode { cluster, node } => {
                 let mut records = corelog_cluster::decode(&node).map_err(|_| FrameError)?;
                 let Some(Record::Node(node)) = records.pop() else {
                     return Err(FrameError);
@@ -324,18 +310,18 @@ impl TryFrom<QuestionV1> for Question {
                     node,
                 }
             }
-            QuestionV1::ReserveProducerIds => AdminRequest::ReserveProducerIds,
-            QuestionV1::Quorum => return Ok(Self::Quorum),
-            QuestionV1::Markers(items) => {
+            RequestV1::ReserveProducerIds => AdminRequest::ReserveProducerIds,
+            RequestV1::Quorum => return Ok(Self::Quorum),
+            RequestV1::Markers(items) => {
                 return Ok(Self::Markers(
                     items.into_iter().map(MarkerItem::from).collect(),
                 ));
             }
-            QuestionV1::Transaction(asked) => {
+            RequestV1::Transaction(asked) => {
                 let group = GroupId(asked.group);
                 return Ok(Self::Transaction(group, asked.into_request()));
             }
-            QuestionV1::Segment(asked) => {
+            RequestV1::Segment(asked) => {
                 let (group, part) = asked.into_part();
                 return Ok(Self::Segment(group, part));
             }

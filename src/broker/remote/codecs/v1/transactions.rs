@@ -118,8 +118,8 @@ fn error(number: u16) -> Result<Error, FrameError> {
 }
 
 impl From<&Coordinated<Reply>> for JoinedV1 {
-    fn from(answer: &Coordinated<Reply>) -> Self {
-        match answer {
+    fn from(response: &Coordinated<Reply>) -> Self {
+        match response {
             Ok(Reply::Partitions(each)) => {
                 let each = each.iter().map(|one| one.as_ref().copied().map_err(number));
                 Self::Each(each.collect())

@@ -1,24 +1,23 @@
-//! What changing members added to the questions and answers between brokers. Frozen: a change is a new version
-//! beside it. Only a cluster of level 3 asks and answers so.
+//! The wire types that feature level 3 added: reassignments, and nodes that join or leave.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{LogIndex, Member, NodeId, PartitionIndex, TopicId};
 use corelog_cluster::{Admission, ClusterId, MetadataReplica, NodeState, Reassignment};
 
-use super::frame::FrameError;
+use super::traits::wrong_codec;
 use super::v1::{nodes_in, nodes_out};
-use super::{Answer, Question};
 use crate::api::admin::{AdminReply, AdminRequest};
+use crate::remote::frame::{FrameError, PeerRequest, PeerResponse};
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct MemberV2 {
+pub(in crate::remote) struct MemberV2 {
     node: i32,
     id: u64,
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) enum QuestionV2 {
+pub(in crate::remote) enum RequestV2 {
     Reassign {
         partitions: Vec<ReassignmentV2>,
         keeps_count: bool,
@@ -43,7 +42,7 @@ pub(super) enum QuestionV2 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct ReassignmentV2 {
+pub(in crate::remote) struct ReassignmentV2 {
     topic: String,
     partition: i32,
     nodes: Option<Vec<i32>>,
@@ -58,71 +57,70 @@ struct KeeperV2 {
 
 /// A node may join.
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct AdmittedV2 {
+pub(in crate::remote) struct AdmittedV2 {
     applied: u64,
     replica: MemberV2,
     cluster: [u8; 16],
     members: Vec<KeeperV2>,
 }
 
-impl QuestionV2 {
-    /// None if version 1 has a question for it.
-    pub(super) fn of(question: &Question) -> Option<Self> {
-        let Question::Admin(request) = question else {
-            return None;
+impl From<&PeerRequest> for RequestV2 {
+    fn from(request: &PeerRequest) -> Self {
+        let PeerRequest::Admin(request) = request else {
+            wrong_codec()
         };
         match request {
             AdminRequest::Reassign {
                 partitions,
                 keeps_count,
-            } => Some(Self::Reassign {
+            } => Self::Reassign {
                 partitions: partitions.iter().map(ReassignmentV2::from).collect(),
                 keeps_count: *keeps_count,
-            }),
-            AdminRequest::SetCopies(topics) => Some(Self::SetCopies(topics.clone())),
-            AdminRequest::SetNodeState { node, state } => Some(Self::SetNodeState {
+            },
+            AdminRequest::SetCopies(topics) => Self::SetCopies(topics.clone()),
+            AdminRequest::SetNodeState { node, state } => Self::SetNodeState {
                 node: node.0,
                 state: match state {
                     NodeState::Active => 1,
                     NodeState::Draining => 2,
                     NodeState::Leaving => 3,
                 },
-            }),
+            },
             AdminRequest::Moved {
                 topic,
                 partition,
                 replicas,
                 epoch,
-            } => Some(Self::Moved {
+            } => Self::Moved {
                 topic: topic.0,
                 partition: partition.0,
                 replicas: replicas.iter().map(MemberV2::from).collect(),
                 epoch: *epoch,
-            }),
-            AdminRequest::Admit(asked) => Some(Self::Admit {
+            },
+            AdminRequest::Admit(asked) => Self::Admit {
                 name: asked.name.clone(),
                 incarnation: asked.incarnation,
                 node: asked.node.map(|node| node.0),
-            }),
-            _ => None,
+            },
+            _ => wrong_codec(),
         }
     }
 }
 
-impl TryFrom<QuestionV2> for Question {
+impl TryFrom<RequestV2> for PeerRequest {
     type Error = FrameError;
 
-    fn try_from(question: QuestionV2) -> Result<Self, FrameError> {
-        Ok(Self::Admin(match question {
-            QuestionV2::Reassign {
+    fn try_from(request: RequestV2) -> Result<Self, FrameError> {
+        Ok(Self::Admin(match request {
+            RequestV2::Reassign {
                 partitions,
                 keeps_count,
             } => AdminRequest::Reassign {
                 partitions: partitions.into_iter().map(Reassignment::from).collect(),
                 keeps_count,
             },
-            QuestionV2::SetCopies(topics) => AdminRequest::SetCopies(topics),
-            QuestionV2::SetNodeState { node, state } => AdminRequest::SetNodeState {
+            RequestV2::SetCopies(topics) => AdminRequest::SetCopies(topics),
+            RequestV2::SetNodeState { node, state } => AdminRequest::SetNodeState {
                 node: NodeId(node),
                 state: match state {
                     1 => NodeState::Active,
@@ -131,7 +129,7 @@ impl TryFrom<QuestionV2> for Question {
                     _ => return Err(FrameError),
                 },
             },
-            QuestionV2::Moved {
+            RequestV2::Moved {
                 topic,
                 partition,
                 replicas,
@@ -142,7 +140,7 @@ impl TryFrom<QuestionV2> for Question {
                 replicas: replicas.into_iter().map(Member::from).collect(),
                 epoch,
             },
-            QuestionV2::Admit {
+            RequestV2::Admit {
                 name,
                 incarnation,
                 node,
@@ -155,11 +153,10 @@ impl TryFrom<QuestionV2> for Question {
     }
 }
 
-impl AdmittedV2 {
-    /// None if version 1 has an answer for it.
-    pub(super) fn of(answer: &Answer) -> Option<Self> {
-        let Answer::Admin { applied, reply } = answer else {
-            return None;
+impl From<&PeerResponse> for AdmittedV2 {
+    fn from(response: &PeerResponse) -> Self {
+        let PeerResponse::Admin { applied, reply } = response else {
+            wrong_codec()
         };
         let Ok(AdminReply::Admitted {
             replica,
@@ -167,23 +164,23 @@ impl AdmittedV2 {
             members,
         }) = reply
         else {
-            return None;
+            wrong_codec()
         };
         let keeper = |keeper: &MetadataReplica| KeeperV2 {
             replica: MemberV2::from(&keeper.replica),
             name: keeper.name.clone(),
             incarnation: keeper.incarnation,
         };
-        Some(Self {
+        Self {
             applied: applied.0,
             replica: MemberV2::from(replica),
             cluster: cluster.0,
             members: members.iter().map(keeper).collect(),
-        })
+        }
     }
 }
 
-impl From<AdmittedV2> for Answer {
+impl From<AdmittedV2> for PeerResponse {
     fn from(admitted: AdmittedV2) -> Self {
         let keeper = |keeper: KeeperV2| MetadataReplica {
             replica: keeper.replica.into(),

@@ -1,16 +1,16 @@
-//! The question what a replica holds, and its answer. Frozen: a change is a new version beside it. Only a node whose
-//! version knows level 5 is asked so.
+//! The encodings of the request to inspect a replica, and of its response.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{GroupId, Offset, Term};
 use corelog_log::LogEnd;
 
-use super::{Answer, Question};
+use super::traits::wrong_codec;
 use crate::api::{Inspected, Inspection};
+use crate::remote::frame::{PeerRequest, PeerResponse};
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) enum InspectV1 {
+pub(in crate::remote) enum InspectV1 {
     State { group: u64 },
     Read { group: u64 },
     Holds { group: u64, offset: i64, term: u64 },
@@ -18,7 +18,7 @@ pub(super) enum InspectV1 {
 
 /// None if the node can't say it yet.
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct InspectedV1(Option<FactsV1>);
+pub(in crate::remote) struct InspectedV1(Option<FactsV1>);
 
 #[derive(Archive, Serialize, Deserialize)]
 struct FactsV1 {
@@ -28,8 +28,11 @@ struct FactsV1 {
     holds: bool,
 }
 
-impl InspectV1 {
-    pub(super) fn new(GroupId(group): GroupId, inspection: Inspection) -> Self {
+impl From<&PeerRequest> for InspectV1 {
+    fn from(request: &PeerRequest) -> Self {
+        let &PeerRequest::Inspect(GroupId(group), inspection) = request else {
+            wrong_codec()
+        };
         match inspection {
             Inspection::State => Self::State { group },
             Inspection::Read => Self::Read { group },
@@ -42,9 +45,9 @@ impl InspectV1 {
     }
 }
 
-impl From<InspectV1> for Question {
-    fn from(question: InspectV1) -> Self {
-        let (group, inspection) = match question {
+impl From<InspectV1> for PeerRequest {
+    fn from(request: InspectV1) -> Self {
+        let (group, inspection) = match request {
             InspectV1::State { group } => (group, Inspection::State),
             InspectV1::Read { group } => (group, Inspection::Read),
             InspectV1::Holds {
@@ -61,24 +64,27 @@ impl From<InspectV1> for Question {
     }
 }
 
-impl InspectedV1 {
-    pub(super) fn new(told: Option<Inspected>) -> Self {
-        Self(told.map(|told| FactsV1 {
-            has_state: told.has_state,
-            is_corrupt: told.is_corrupt,
-            is_read: told.is_read,
-            holds: told.holds,
+impl From<&PeerResponse> for InspectedV1 {
+    fn from(response: &PeerResponse) -> Self {
+        let PeerResponse::Inspected(facts) = response else {
+            wrong_codec()
+        };
+        Self(facts.map(|facts| FactsV1 {
+            has_state: facts.has_state,
+            is_corrupt: facts.is_corrupt,
+            is_read: facts.is_read,
+            holds: facts.holds,
         }))
     }
 }
 
-impl From<InspectedV1> for Answer {
-    fn from(InspectedV1(told): InspectedV1) -> Self {
-        Self::Inspected(told.map(|told| Inspected {
-            has_state: told.has_state,
-            is_corrupt: told.is_corrupt,
-            is_read: told.is_read,
-            holds: told.holds,
+impl From<InspectedV1> for PeerResponse {
+    fn from(InspectedV1(facts): InspectedV1) -> Self {
+        Self::Inspected(facts.map(|facts| Inspected {
+            has_state: facts.has_state,
+            is_corrupt: facts.is_corrupt,
+            is_read: facts.is_read,
+            holds: facts.holds,
         }))
     }
 }

@@ -1,37 +1,36 @@
-//! A node tells the controller what its file says. Frozen: a change is a new version beside it. Only a cluster of level 5
-//! asks so.
+//! The encoding of a node's report of the settings in its configuration file.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{CollectTree, NodeId};
 use corelog_cluster::FileReport;
 
-use super::Question;
+use super::traits::wrong_codec;
 use crate::api::admin::AdminRequest;
+use crate::remote::frame::PeerRequest;
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct FileReportV1 {
+pub(in crate::remote) struct FileReportV1 {
     node: i32,
     incarnation: u64,
     /// Names and values.
     values: Vec<(String, String)>,
 }
 
-impl FileReportV1 {
-    /// None for any other question.
-    pub(super) fn of(question: &Question) -> Option<Self> {
-        let Question::Admin(AdminRequest::ReportFile(report)) = question else {
-            return None;
+impl From<&PeerRequest> for FileReportV1 {
+    fn from(request: &PeerRequest) -> Self {
+        let PeerRequest::Admin(AdminRequest::ReportFile(report)) = request else {
+            wrong_codec()
         };
-        Some(Self {
+        Self {
             node: report.node.0,
             incarnation: report.incarnation,
             values: report.values.clone().into_iter().collect(),
-        })
+        }
     }
 }
 
-impl From<FileReportV1> for Question {
+impl From<FileReportV1> for PeerRequest {
     fn from(report: FileReportV1) -> Self {
         Self::Admin(AdminRequest::ReportFile(FileReport {
             node: NodeId(report.node),

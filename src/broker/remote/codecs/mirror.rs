@@ -1,14 +1,40 @@
-//! A node asks the controller to create mirrored topics or to change roles. Frozen: a change is a new version beside it.
-//! Only a cluster of level 6 asks so.
+//! The encoding of requests that create mirrored topics, or change their roles or cluster pairs.
 
-use corelog_base::TopicId;
+use corelog_base::{Gathered, TopicId};
 use corelog_cluster::{MirrorRequest, Record, decode, encode};
 use rkyv::{Archive, Deserialize, Serialize};
 
+use super::archive::WireType;
+use super::traits::{RequestCodec, wrong_codec};
 use super::v1::TopicSpecV1;
+use crate::api::admin::AdminRequest;
+use crate::remote::frame::{Frame, FrameError, PeerRequest};
+use crate::remote::header::RequestHeader;
+
+/// The codec of [`AdminRequest::Mirror`].
+pub(in crate::remote) struct MirrorCodec;
+
+impl RequestCodec for MirrorCodec {
+    fn encode_request(header: RequestHeader, request: &PeerRequest) -> Gathered {
+        let PeerRequest::Admin(AdminRequest::Mirror(parts)) = request else {
+            wrong_codec()
+        };
+        let parts: Vec<_> = parts.iter().map(MirrorRequestV1::new).collect();
+        header.encode_with([parts.to_archive()])
+    }
+
+    fn decode_request(header: RequestHeader, body: &[u8]) -> Result<Frame, FrameError> {
+        let parts = Vec::<MirrorRequestV1>::from_archive(body)?
+            .into_iter()
+            .map(MirrorRequestV1::into_request)
+            .collect::<Option<_>>()
+            .ok_or(FrameError)?;
+        Ok(header.into_frame(PeerRequest::Admin(AdminRequest::Mirror(parts))))
+    }
+}
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct MirrorRequestV1 {
+struct MirrorRequestV1 {
     /// None if the topic exists.
     new: Option<TopicSpecV1>,
     /// The wanted target as a record of the metadata. The id of a new topic is zero.
@@ -17,7 +43,7 @@ pub(super) struct MirrorRequestV1 {
 }
 
 impl MirrorRequestV1 {
-    pub(super) fn new(request: &MirrorRequest) -> Self {
+    fn new(request: &MirrorRequest) -> Self {
         let (new, record) = match request.clone() {
             MirrorRequest::Create(spec, target) => {
                 (Some((&spec).into()), Record::Mirror(TopicId::ZERO, target))
@@ -30,7 +56,7 @@ impl MirrorRequestV1 {
     }
 
     /// None if the record is of another kind.
-    pub(super) fn into_request(self) -> Option<MirrorRequest> {
+    fn into_request(self) -> Option<MirrorRequest> {
         Some(match (self.new, decode(&self.record).ok()?.pop()?) {
             (Some(spec), Record::Mirror(_, target)) => MirrorRequest::Create(spec.into(), target),
             (None, Record::Mirror(id, target)) => MirrorRequest::Set(id, target),

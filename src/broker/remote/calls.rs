@@ -1,0 +1,222 @@
+//! The table of all calls between brokers.
+//!
+//! | column | meaning |
+//! |---|---|
+//! | `kind` | the frame's type in its header; rows that share a kind must share its codec |
+//! | `level` | the feature level that a node must support to decode the frame |
+//! | `codec` | the type that encodes and decodes the frame's body |
+//! | `frame`, `request` | the messages that the row applies to |
+//! | `response` | a valid response; the first row that names it also gives its kind and codec |
+//!
+//! A new call is one row, its variants of [`PeerRequest`] and [`PeerResponse`], and their codecs.
+//! The compiler rejects a variant that has no row. Released kinds and codecs never change.
+
+use corelog_cluster::{LEVEL_OF_LOOKUPS, MirrorRequest};
+
+use super::codecs::{
+    AdmittedV2, DiskCodec, EnvelopeCodec, FileReportV1, ForwardedV1, HealthCodec, InspectV1,
+    InspectedV1, IsrCodec, LeadersCodec, LookupCodec, MirrorCodec, PolicyCodec, RaftCodec,
+    RecordsV1, RequestV1, RequestV2, RequestV3, ResponseV1, ResponseV3, Rkyv, StatusCodec,
+    WitnessCodec,
+};
+use super::define_calls::define_calls;
+use super::frame::{Forwarded, Frame, PeerRequest, PeerResponse};
+use crate::api::admin::{AdminReply, AdminRequest};
+
+define_calls! {
+    notifications {
+        /// Delivers a Raft message.
+        Raft {
+            kind: 1, level: 2, codec: RaftCodec,
+            frame: Frame::Raft(_),
+        }
+        /// Announces changes of leadership.
+        AnnounceLeaders {
+            kind: 4, level: 2, codec: LeadersCodec,
+            frame: Frame::Leaders(_),
+        }
+        /// Announces which replicas are out of sync.
+        AnnounceIsr {
+            kind: 5, level: 2, codec: IsrCodec,
+            frame: Frame::Isr(_),
+        }
+        /// Reports a node's disk usage to the controller.
+        ReportDisk {
+            kind: 12, level: 5, codec: DiskCodec,
+            frame: Frame::Disk(_),
+        }
+    }
+
+    requests {
+        /// Changes topics or configurations, registers a node, or reserves producer ids.
+        AlterMetadata {
+            kind: 2, level: 2, codec: Rkyv<RequestV1>,
+            request: PeerRequest::Admin(
+                AdminRequest::CreateTopics { .. }
+                | AdminRequest::DeleteTopics(_)
+                | AdminRequest::AddPartitions { .. }
+                | AdminRequest::AlterConfigs { .. }
+                | AdminRequest::RegisterNode { .. }
+                | AdminRequest::ReserveProducerIds
+            ),
+            response: PeerResponse::Admin {
+                reply: Ok(AdminReply::Created(_) | AdminReply::Done(_) | AdminReply::ProducerIds(_))
+                    | Err(_),
+                ..
+            } => { kind: 3, codec: ResponseV1 },
+        }
+        /// Reads the state of the controller quorum, and the receiver's clocks.
+        DescribeQuorum {
+            kind: 2, level: 2, codec: Rkyv<RequestV1>,
+            request: PeerRequest::Quorum,
+            response: PeerResponse::Quorum(..) => { kind: 3, codec: ResponseV1 },
+        }
+        /// Writes transaction markers.
+        WriteMarkers {
+            kind: 2, level: 2, codec: Rkyv<RequestV1>,
+            request: PeerRequest::Markers(_),
+            response: PeerResponse::Produced(_) => { kind: 3, codec: ResponseV1 },
+        }
+        /// Adds partitions to a transaction, or verifies that they are in it.
+        Transaction {
+            kind: 2, level: 2, codec: Rkyv<RequestV1>,
+            request: PeerRequest::Transaction(..),
+            response: PeerResponse::Transaction(_) => { kind: 3, codec: ResponseV1 },
+        }
+        /// Reads a part of a replica's files.
+        FetchSegment {
+            kind: 2, level: 2, codec: Rkyv<RequestV1>,
+            request: PeerRequest::Segment(..),
+            response: PeerResponse::Segment(_) => { kind: 3, codec: ResponseV1 },
+        }
+        /// Starts or completes reassignments, or changes the state of a node.
+        AlterPlacement {
+            kind: 6, level: 3, codec: Rkyv<RequestV2>,
+            request: PeerRequest::Admin(
+                AdminRequest::Reassign { .. }
+                | AdminRequest::SetCopies(_)
+                | AdminRequest::SetNodeState { .. }
+                | AdminRequest::Moved { .. }
+            ),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Admits a new node to the cluster.
+        AdmitNode {
+            kind: 6, level: 3, codec: Rkyv<RequestV2>,
+            request: PeerRequest::Admin(AdminRequest::Admit(_)),
+            response: PeerResponse::Admin { reply: Ok(AdminReply::Admitted { .. }), .. }
+                => { kind: 7, codec: Rkyv<AdmittedV2> },
+            response: PeerResponse::Admin { reply: Ok(AdminReply::Done(_)) | Err(_), .. },
+        }
+        /// Raises the cluster's feature level.
+        FinalizeLevel {
+            kind: 8, level: 4, codec: Rkyv<RequestV3>,
+            request: PeerRequest::Admin(AdminRequest::Finalize { .. }),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Makes a partition continue with one replica.
+        ForceReconfigure {
+            kind: 8, level: 4, codec: Rkyv<RequestV3>,
+            request: PeerRequest::Admin(AdminRequest::Force(_)),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Reads or changes a share group's state in a partition.
+        Share {
+            kind: 8, level: 4, codec: Rkyv<RequestV3>,
+            request: PeerRequest::Share(..),
+            response: PeerResponse::Share(_) => { kind: 9, codec: Rkyv<ResponseV3> },
+            response: PeerResponse::Transaction(Err(_)),
+        }
+        /// Reads a partition's end offset.
+        EndOffset {
+            kind: 8, level: 4, codec: Rkyv<RequestV3>,
+            request: PeerRequest::EndOffset(_),
+            response: PeerResponse::Offset(_) => { kind: 9, codec: Rkyv<ResponseV3> },
+        }
+        /// Describes the receiver's replica of an offline partition.
+        RemainingReplica {
+            kind: 8, level: 4, codec: Rkyv<RequestV3>,
+            request: PeerRequest::RemainingReplica(_),
+            response: PeerResponse::RemainingReplica(_) => { kind: 9, codec: Rkyv<ResponseV3> },
+        }
+        /// Collects a node's health report.
+        Health {
+            kind: 10, level: 5, codec: HealthCodec,
+            request: PeerRequest::Health,
+            response: PeerResponse::Health(_) => { kind: 11, codec: HealthCodec },
+        }
+        /// Reports the settings in a node's configuration file to the controller.
+        ReportFile {
+            kind: 20, level: 5, codec: Rkyv<FileReportV1>,
+            request: PeerRequest::Admin(AdminRequest::ReportFile(_)),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Changes users, ACLs or quotas.
+        AlterPolicy {
+            kind: 21, level: 5, codec: PolicyCodec,
+            request: PeerRequest::Admin(AdminRequest::Policy(_)),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Passes on an admin request together with its client, for the controller to authorize.
+        Envelope {
+            kind: 22, level: 6, codec: EnvelopeCodec,
+            request: PeerRequest::Admin(AdminRequest::Envelope(..)),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Changes what is stored about a pair of mirrored clusters.
+        AlterMirrorPair {
+            kind: 23, level: 7, codec: MirrorCodec,
+            request: PeerRequest::Admin(AdminRequest::Mirror(parts))
+                if parts.iter().any(MirrorRequest::is_about_pair),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Creates mirrored topics, or changes their roles.
+        AlterMirrorTopics {
+            kind: 23, level: 6, codec: MirrorCodec,
+            request: PeerRequest::Admin(AdminRequest::Mirror(_)),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Checks what a replica holds.
+        InspectReplica {
+            kind: 30, level: 5, codec: Rkyv<InspectV1>,
+            request: PeerRequest::Inspect(..),
+            response: PeerResponse::Inspected(_) => { kind: 31, codec: Rkyv<InspectedV1> },
+        }
+        /// Gets the receiver's view of the nodes that the sender can't reach.
+        Witness {
+            kind: 40, level: 5, codec: WitnessCodec,
+            request: PeerRequest::Witness(_),
+            response: PeerResponse::Witness(_) => { kind: 41, codec: WitnessCodec },
+        }
+        /// Reads batches from a partition's leader.
+        ForwardRead {
+            kind: 50, level: 5, codec: Rkyv<ForwardedV1>,
+            request: PeerRequest::Forwarded(Forwarded::Read(..)),
+            response: PeerResponse::Records(_) => { kind: 51, codec: Rkyv<RecordsV1> },
+        }
+        /// Appends a batch at a partition's leader.
+        ForwardAppend {
+            kind: 50, level: 5, codec: Rkyv<ForwardedV1>,
+            request: PeerRequest::Forwarded(Forwarded::Append(..)),
+            response: PeerResponse::Produced(_),
+        }
+        /// Looks up an offset at a partition's leader.
+        ForwardListOffset {
+            kind: 50, level: 5, codec: Rkyv<ForwardedV1>,
+            request: PeerRequest::Forwarded(Forwarded::Offset(..)),
+            response: PeerResponse::Offset(_),
+        }
+        /// Reads a node's metrics for the status page.
+        Status {
+            kind: 60, level: 5, codec: StatusCodec,
+            request: PeerRequest::Status,
+            response: PeerResponse::Status(_) => { kind: 61, codec: StatusCodec },
+        }
+        /// Reads the details of a topic or consumer group for the status page.
+        StatusLookup {
+            kind: 62, level: LEVEL_OF_LOOKUPS, codec: LookupCodec,
+            request: PeerRequest::StatusLookup(_),
+            response: PeerResponse::Status(_),
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! The encodings of frame bodies, which the table in `calls.rs` assigns to the calls.
+//!
+//! Most bodies are rkyv archives of a *wire type*, whose name ends in its version. A released
+//! encoding is frozen: a change is a new type with a new kind of frame.
+
+mod archive;
+mod envelope;
+mod file;
+mod forwarded;
+mod inspect;
+mod mirror;
+mod notifications;
+mod policy;
+mod report;
+mod status_page;
+mod traits;
+mod v1;
+mod v2;
+mod v3;
+mod witness;
+
+pub(super) use archive::Rkyv;
+pub(super) use envelope::EnvelopeCodec;
+pub(super) use file::FileReportV1;
+pub(super) use forwarded::{ForwardedV1, RecordsV1};
+pub(super) use inspect::{InspectV1, InspectedV1};
+pub(super) use mirror::MirrorCodec;
+pub(super) use notifications::{IsrCodec, LeadersCodec, RaftCodec};
+pub(super) use policy::PolicyCodec;
+pub(super) use report::{DiskCodec, HealthCodec};
+pub(super) use status_page::{LookupCodec, StatusCodec};
+pub(super) use traits::{NotificationCodec, RequestCodec, ResponseCodec};
+pub(super) use v1::{RequestV1, ResponseV1};
+pub(super) use v2::{AdmittedV2, RequestV2};
+pub(super) use v3::{RequestV3, ResponseV3};
+pub(super) use witness::WitnessCodec;

@@ -1,0 +1,65 @@
+//! The encodings of Raft messages, and of the announcements of leaders and ISRs.
+
+use bytes::Bytes;
+use corelog_base::Gathered;
+use corelog_consensus::PeerMessage;
+
+use super::archive::WireType;
+use super::traits::{NotificationCodec, wrong_codec};
+use super::v1::{IsrV1, LeaderV1};
+use crate::remote::frame::{Frame, FrameError};
+use crate::remote::header::RawHeader;
+
+/// The codec of Raft messages. The crate `consensus` defines the body.
+pub(in crate::remote) struct RaftCodec;
+
+impl NotificationCodec for RaftCodec {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> Gathered {
+        let Frame::Raft(message) = frame else {
+            wrong_codec()
+        };
+        message.encode(&header.to_bytes())
+    }
+
+    fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
+        PeerMessage::decode(body)
+            .map(Frame::Raft)
+            .map_err(|_| FrameError)
+    }
+}
+
+/// The codec of announcements of leaders.
+pub(in crate::remote) struct LeadersCodec;
+
+impl NotificationCodec for LeadersCodec {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> Gathered {
+        let Frame::Leaders(leaders) = frame else {
+            wrong_codec()
+        };
+        let leaders: Vec<_> = leaders.iter().map(LeaderV1::from).collect();
+        header.encode_with([leaders.to_archive()])
+    }
+
+    fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
+        let leaders = Vec::<LeaderV1>::from_archive(&body)?;
+        Ok(Frame::Leaders(leaders.iter().map(Into::into).collect()))
+    }
+}
+
+/// The codec of announcements of out-of-sync replicas.
+pub(in crate::remote) struct IsrCodec;
+
+impl NotificationCodec for IsrCodec {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> Gathered {
+        let Frame::Isr(updates) = frame else {
+            wrong_codec()
+        };
+        let updates: Vec<_> = updates.iter().map(IsrV1::from).collect();
+        header.encode_with([updates.to_archive()])
+    }
+
+    fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
+        let updates = Vec::<IsrV1>::from_archive(&body)?;
+        Ok(Frame::Isr(updates.into_iter().map(Into::into).collect()))
+    }
+}
