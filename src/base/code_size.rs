@@ -1,8 +1,8 @@
 //! Sorting and collecting that compile to little machine code.
 //!
 //! The standard library's stable sort takes about 6 kB, and is compiled again for each comparison.
-//! `collect` into a `BTreeMap` or `BTreeSet` sorts too. Hundreds of such copies cost a release build
-//! more than a minute. Code that runs per record keeps the standard calls, which are faster.
+//! `collect` into a `BTreeMap` or `BTreeSet` sorts too. Hundreds of such copies cost a release
+//! build more than a minute. Code that runs per record keeps the standard calls, which are faster.
 
 use std::cmp::Ordering;
 
@@ -42,7 +42,8 @@ fn sorting_swaps(count: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering
     let mut sources: Vec<usize> = (0..count).collect();
     sources.sort_by(|left, right| compare(*left, *right));
     for index in 0..count {
-        // An item that stood before `index` has been swapped away. Follow it to where it is now.
+        // An item that was originally before `index` has been swapped away. Follow the swaps to its
+        // current index.
         let mut source = sources[index];
         while source < index {
             source = sources[source];
@@ -54,7 +55,8 @@ fn sorting_swaps(count: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering
 
 /// Collects an iterator into a B-tree without a sort.
 pub trait CollectTree: Iterator + Sized {
-    /// Inserts each item into a new `BTreeMap` or `BTreeSet`. Of equal keys, the last value stays.
+    /// Inserts each item into a new `BTreeMap` or `BTreeSet`. If a key repeats, its last value
+    /// wins.
     fn collect_tree<Tree: Default + Extend<Self::Item>>(self) -> Tree {
         let mut tree = Tree::default();
         tree.extend(self);
@@ -75,7 +77,7 @@ mod tests {
     fn both_give_what_the_standard_library_gives() {
         let mut random = Random::new(1);
         for count in 0..200 {
-            // Few keys, so that the order of equal ones shows.
+            // Use few keys, so that an unstable sort would be noticed.
             let pairs: Vec<(u64, u32)> = (0..count).map(|n| (random.below(20), n)).collect();
             let tree: BTreeMap<_, _> = pairs.iter().copied().collect_tree();
             assert_eq!(tree, pairs.iter().copied().collect());

@@ -1,10 +1,11 @@
-//! What a Raft group's log is made of, as replica, log and partition pass it on.
+//! The entries and the persistent state of a Raft group, shared by consensus, log and partition.
 
 use bytes::Bytes;
 
 use crate::{LogIndex, NodeId, Offset, Term};
 
-/// What an entry carries. The numbers are on disk and on the wire between brokers: frozen.
+/// The type of a log entry's payload. The numbers are stored on disk and sent between brokers, so
+/// they must not change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum EntryKind {
@@ -12,18 +13,23 @@ pub enum EntryKind {
     Opening = 0,
     /// One record batch v2, stamped with its base offset and leader epoch. Takes offsets.
     Batch = 1,
-    /// A change of the group's members, encoded by `replica`. Takes no offset.
+    /// A change of the group's Raft configuration, encoded by `consensus`. Takes no offset.
     Members = 2,
-    /// The log start moves: the new start offset as i64 little-endian. Takes no offset. 0 moves nothing: it says that
-    /// all copies together have lost the end of the log before this entry.
+    /// Advances the log start. The payload is the new start offset as a little-endian i64. Takes no
+    /// offset.
+    ///
+    /// The value 0 moves nothing. It records that all replicas have lost the end of the log before
+    /// this entry.
     LogStart = 3,
     /// Records of the cluster's metadata, encoded by `cluster`. Takes one offset.
     Metadata = 4,
-    /// A change of the partition's state with a tagged body, encoded by `partition`. Takes no offset. Needs feature level 6.
+    /// A change of the partition's state with a tagged body, encoded by `partition`. Takes no
+    /// offset. Needs feature level 6.
     Control = 5,
 }
 
 impl EntryKind {
+    /// Decodes a stored kind. Returns `None` for an unknown number.
     pub fn from_u8(byte: u8) -> Option<Self> {
         Some(match byte {
             0 => Self::Opening,
@@ -37,42 +43,44 @@ impl EntryKind {
     }
 }
 
-/// One entry. `base_offset == next_offset` for an entry that takes no offset.
+/// One entry of a Raft log. If it takes no offset, `base_offset` equals `next_offset`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Entry {
+pub struct Entry/*>LogEntry*/ {
     pub index: LogIndex,
     pub term: Term,
     pub kind: EntryKind,
-    /// The partition's offset before this entry.
+    /// The partition's log end offset before this entry.
     pub base_offset: Offset,
-    /// The partition's offset after this entry.
+    /// The partition's log end offset after this entry.
     pub next_offset: Offset,
+    /// The payload, in the format that `kind` selects.
     pub data: Bytes,
 }
 
-/// What a voter must never forget.
+/// Raft's persistent state of a voter: term, vote and commit index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
     pub term: Term,
-    /// The replica id voted for in `term`; 0 is none.
+    /// The id of the replica that received this voter's vote in `term`, or 0 if it has not voted.
     pub vote: u64,
+    /// The highest index that is known to be committed.
     pub commit: LogIndex,
 }
 
-/// A member of a group: a broker, and the id of this assignment, which is never reused.
+/// A member of a Raft group: a broker, and the id of its replica.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Member {
+pub struct Member/*>RaftMember*/ {
     pub node: NodeId,
-    /// Above 0.
+    /// The replica id, above 0. Each assignment gets a new one, which is never reused.
     pub id: u64,
 }
 
-/// Where a group's log begins: everything before has been deleted.
+/// The start of a group's log. Everything before it has been deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogStart {
     /// The first index that is kept.
     pub index: LogIndex,
-    /// The term of the entry before `index`; 0 at the very beginning.
+    /// The term of the entry before `index`, or 0 if there was none.
     pub term_before: Term,
     /// The first offset that may be read.
     pub offset: Offset,

@@ -1,4 +1,4 @@
-//! Bytes in parts, which are sent as one without being copied.
+//! A list of buffers that are sent as one message without being copied.
 
 use std::ops::Deref;
 
@@ -6,15 +6,17 @@ use bytes::Bytes;
 
 use crate::crc::{crc32c, crc32c_append, crc32c_combine};
 
-/// The parts, with the length and the CRC32C of all of them.
+/// The buffers of a vectored write, with their total length and the CRC32C of their concatenation.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Gathered {
+pub struct Gathered/*>GatheredBytes*/ {
     parts: Vec<Bytes>,
-    bytes: u64,
+    bytes/*>total_bytes*/: u64,
+    /// The CRC32C of all parts, concatenated.
     crc: u32,
 }
 
 impl Gathered {
+    /// Appends a part, and reads it to update the checksum.
     pub fn push(&mut self, part: Bytes) {
         self.crc = match self.bytes {
             0 => crc32c(&part),
@@ -23,22 +25,24 @@ impl Gathered {
         self.add(part);
     }
 
-    /// A part whose CRC32C is known: its bytes are not read.
-    pub fn push_summed(&mut self, part: Bytes, crc: u32) {
+    /// Appends a part whose CRC32C is already known, without reading its bytes.
+    pub fn push_summed/*>push_with_crc*/(&mut self, part: Bytes, crc: u32) {
         debug_assert_eq!(crc, crc32c(&part));
         self.crc = crc32c_combine(self.crc, crc, part.len() as u64);
         self.add(part);
     }
 
-    fn add(&mut self, part: Bytes) {
+    /// Appends a part and counts its length. The caller updates the checksum.
+    fn add/*>store_part*/(&mut self, part: Bytes) {
         self.bytes += part.len() as u64;
         self.parts.push(part);
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub fn bytes/*>total_bytes*/(&self) -> u64 {
         self.bytes
     }
 
+    /// Returns the CRC32C of all parts, concatenated.
     pub fn crc(&self) -> u32 {
         self.crc
     }
@@ -50,9 +54,9 @@ impl Gathered {
 
 impl From<Vec<Bytes>> for Gathered {
     fn from(parts: Vec<Bytes>) -> Self {
-        let mut all = Self::default();
-        parts.into_iter().for_each(|part| all.push(part));
-        all
+        let mut gathered = Self::default();
+        parts.into_iter().for_each(|part| gathered.push(part));
+        gathered
     }
 }
 
@@ -70,13 +74,13 @@ mod tests {
 
     #[test]
     fn the_sum_is_that_of_the_whole() {
-        let mut all = Gathered::default();
-        assert_eq!(all.crc(), crc32c(b""));
-        all.push(Bytes::from_static(b"123"));
-        all.push_summed(Bytes::from_static(b"4567"), crc32c(b"4567"));
-        all.push(Bytes::new());
-        all.push(Bytes::from_static(b"89"));
-        assert_eq!(all.concat(), b"123456789");
-        assert_eq!((all.bytes(), all.crc()), (9, crc32c(b"123456789")));
+        let mut gathered = Gathered::default();
+        assert_eq!(gathered.crc(), crc32c(b""));
+        gathered.push(Bytes::from_static(b"123"));
+        gathered.push_summed(Bytes::from_static(b"4567"), crc32c(b"4567"));
+        gathered.push(Bytes::new());
+        gathered.push(Bytes::from_static(b"89"));
+        assert_eq!(gathered.concat(), b"123456789");
+        assert_eq!((gathered.bytes(), gathered.crc()), (9, crc32c(b"123456789")));
     }
 }

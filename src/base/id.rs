@@ -1,7 +1,8 @@
-//! Identifiers. What crosses a function is one of these, never a bare integer.
+//! Identifier types. Functions take and return these instead of bare integers.
 
 use std::fmt;
 
+/// Defines an integer newtype that displays as its number.
 macro_rules! newtype {
     ($(#[$doc:meta])* $name:ident, $inner:ty) => {
         $(#[$doc])*
@@ -24,15 +25,15 @@ macro_rules! newtype {
 }
 
 newtype!(
-    /// A core of this process, counted from 0 in the order of `--cores`. Not a CPU number.
+    /// The index of a broker's core, from 0 in the order of `--cores`. It is not a CPU number.
     CoreId, u16
 );
 newtype!(
-    /// A broker of the cluster, as Kafka's clients see it: 0 or above.
+    /// The id of a broker, as Kafka's clients see it: 0 or above.
     NodeId, i32
 );
 newtype!(
-    /// A Raft group. One a partition, and `GroupId::METADATA` for the cluster. Never reused.
+    /// The id of a Raft group: a partition's, or [`GroupId::METADATA`]. Ids are never reused.
     GroupId, u64
 );
 newtype!(
@@ -70,47 +71,51 @@ impl GroupId {
 }
 
 impl ProducerId {
+    /// The id in the batches of a producer that is not idempotent.
     pub const NONE: ProducerId = ProducerId(-1);
 }
 
 impl LeaderEpoch {
+    /// Kafka's value for an unknown leader epoch.
     pub const UNKNOWN: LeaderEpoch = LeaderEpoch(-1);
 
-    /// The epoch of a term.
+    /// Converts a Raft term to the leader epoch with the same number.
     ///
     /// # Panics
-    /// If the term exceeds `i32::MAX`: at one election a second that is 68 years of elections.
+    /// If the term exceeds `i32::MAX`, which takes 68 years at one election per second.
     pub fn of(term: Term) -> LeaderEpoch {
         LeaderEpoch(i32::try_from(term.0).expect("a term fits Kafka's leader epoch"))
     }
 }
 
 impl LogIndex {
+    /// Returns the index of the following entry.
     pub fn next(self) -> LogIndex {
         LogIndex(self.0 + 1)
     }
 }
 
 impl Offset {
-    /// This offset moved forward by `count` records.
+    /// Returns this offset advanced by `count` records.
     pub fn plus(self, count: i64) -> Offset {
         Offset(self.0 + count)
     }
 }
 
-/// A topic's identity: a random UUID, given at creation and never reused.
+/// A topic's id: a random UUID that is assigned at creation and never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TopicId(pub [u8; 16]);
 
 impl TopicId {
-    /// Kafka's "no id".
+    /// The all-zero UUID, which means "no id" in Kafka's protocol.
     pub const ZERO: TopicId = TopicId([0; 16]);
-    /// The folder of the metadata group; Kafka reserves the same UUID for its own.
+    /// The id that names the directory of the metadata group. Kafka reserves the same UUID for its
+    /// metadata topic.
     pub const METADATA: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 }
 
 impl fmt::Display for TopicId {
-    /// The form with hyphens: folders are named by it.
+    /// Formats the id as a hyphenated UUID, the form that directory names use.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, byte) in self.0.iter().enumerate() {
             if matches!(i, 4 | 6 | 8 | 10) {
@@ -131,6 +136,7 @@ impl fmt::Debug for TopicId {
 impl std::str::FromStr for TopicId {
     type Err = ();
 
+    /// Parses 32 hexadecimal digits. Hyphens are ignored.
     fn from_str(text: &str) -> Result<Self, ()> {
         let mut id = [0u8; 16];
         let mut digits = text.bytes().filter(|b| *b != b'-');

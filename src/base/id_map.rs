@@ -1,4 +1,4 @@
-//! A map by ids.
+//! A fast, deterministic hash map for integer ids.
 
 #[cfg(debug_assertions)]
 use std::cell::Cell;
@@ -10,13 +10,17 @@ thread_local! {
     static LOOKUPS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// How often this thread has looked for something in any [`IdMap`]: tests bound what a request costs.
+/// Returns how many keys this thread has hashed for any [`IdMap`]. Tests use the count to bound the
+/// cost of a request.
 #[cfg(debug_assertions)]
-pub fn lookups() -> u64 {
+pub fn lookups/*>id_map_lookups*/() -> u64 {
     LOOKUPS.get()
 }
 
-/// Spreads ids without a random seed.
+/// 2^64 divided by the golden ratio: the multiplier of Fibonacci hashing.
+const MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
+
+/// A multiplicative hasher for integer ids, without a random seed.
 #[derive(Default, Clone)]
 pub struct IdHasher(u64);
 
@@ -32,7 +36,8 @@ impl Hasher for IdHasher {
         }
     }
     fn write_u64(&mut self, value: u64) {
-        let mixed = (self.0 ^ value).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let mixed = (self.0 ^ value).wrapping_mul(MULTIPLIER);
+        // The high bits of a product are mixed best, so fold them into the low bits.
         self.0 = mixed ^ (mixed >> 32);
     }
     fn write_i64(&mut self, value: i64) {
@@ -40,6 +45,8 @@ impl Hasher for IdHasher {
     }
 }
 
-/// Found at once by an id that this program has given out: nobody chooses ids that meet. Iteration
-/// repeats under simulation.
+/// A hash map whose iteration order is deterministic, so that simulations repeat.
+///
+/// Use it only for ids that this program has assigned: it has no defence against keys that are
+/// chosen to collide.
 pub type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;

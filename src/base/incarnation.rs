@@ -1,22 +1,27 @@
 //! The order of the data directories that a node has had.
 //!
-//! A directory is known by its *incarnation*, a random number. If it takes the place of a lost one, its
-//! upper 16 bits count on from there, and the lower 48 are random. So whoever knows two incarnations of
-//! a node knows which of them is out, from wherever and in whichever order it has heard of them.
+//! A directory is identified by its *incarnation*, a random number. If it replaces a lost
+//! directory, its upper 16 bits are those of the lost one plus 1, and the lower 48 are random. So
+//! two incarnations of a node are enough to decide which is stale, in whatever order and from
+//! whatever source they were received.
 
+/// The number of low bits of an incarnation that are random. The bits above count replacements.
 const RANDOM_BITS: u32 = 48;
 
-/// The incarnation of a directory that takes the place of `lost`; never 0.
-pub fn successor(lost: u64, random: u64) -> u64 {
-    let count = (lost >> RANDOM_BITS).wrapping_add(1) << RANDOM_BITS;
-    count | (random >> (u64::BITS - RANDOM_BITS)).max(1)
+/// Returns the incarnation for a data directory that replaces the one with incarnation `lost`. The
+/// result is never 0.
+pub fn successor/*>next_incarnation*/(lost: u64, random: u64) -> u64 {
+    let counter = (lost >> RANDOM_BITS).wrapping_add(1) << RANDOM_BITS;
+    counter | (random >> (u64::BITS - RANDOM_BITS)).max(1)
 }
 
-/// Whether `incarnation` took the place of `other`, or of one that did. The count wraps around: a node has
-/// fewer than 2^15 directories.
-pub fn succeeds(incarnation: u64, other: u64) -> bool {
-    let counts = (incarnation >> RANDOM_BITS).wrapping_sub(other >> RANDOM_BITS);
-    (1..1 << 15).contains(&(counts & 0xffff))
+/// Returns whether `incarnation` replaced `other`, directly or through others.
+///
+/// The counter wraps around, so this assumes that a node has had fewer than 2^15 directories.
+pub fn succeeds/*>is_later_incarnation*/(incarnation: u64, other: u64) -> bool {
+    let distance = (incarnation >> RANDOM_BITS).wrapping_sub(other >> RANDOM_BITS);
+    // Serial number arithmetic on 16 bits: less than half of the range ahead means later.
+    (1..1 << 15).contains(&(distance & 0xffff))
 }
 
 #[cfg(test)]
@@ -24,18 +29,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_directory_is_told_from_an_earlier_one() {
+    fn a_later_directory_is_distinguished_from_an_earlier_one() {
         for first in [1, 0x7fff << 48, u64::MAX, 0x1234_5678_9abc_def0] {
             let second = successor(first, u64::MAX);
             let third = successor(second, 0);
             assert!(succeeds(second, first) && succeeds(third, second) && succeeds(third, first));
             assert!(!succeeds(first, second) && !succeeds(first, third));
             assert!(third != 0 && !succeeds(third, third));
-            // Two that took the same place: neither is later.
+            // Two directories that replaced the same one: neither is later.
             let other = successor(first, 7 << 48);
             assert!(other != second && !succeeds(other, second) && !succeeds(second, other));
         }
-        // Numbers that were drawn by chance, close to each other.
+        // Random incarnations that happen to be close have no order.
         assert!(!succeeds(8, 7) && !succeeds(7, 8));
     }
 }

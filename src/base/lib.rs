@@ -1,6 +1,8 @@
-//! Ground floor: identifiers, time, checksums, seeded randomness, and what people type.
+//! The lowest layer: identifiers, log entries, time, checksums, seeded randomness, the shared types
+//! of mirroring, and parsers for user input.
 //!
-//! Everything here is plain data without I/O. Every other room may use it; it uses none.
+//! Everything here is plain data without I/O. Any crate may use this one, which uses no other crate
+//! of the workspace.
 
 mod code_size;
 mod crc;
@@ -12,11 +14,11 @@ mod incarnation;
 mod mirror;
 mod mirror_cause;
 mod mirror_hold;
-mod pair;
-mod pauses;
+mod pair/*>mirror_pair*/;
+mod pauses/*>backoff*/;
 mod principal;
 mod random;
-mod slots;
+mod slots/*>group_table*/;
 mod spelling;
 mod text;
 mod time;

@@ -1,14 +1,16 @@
-//! Why the mirroring of a partition doesn't go on, and the remedy for each cause.
+//! The reasons for which the mirroring of a partition stalls or stops, and the remedy for each.
 
 use crate::{MirrorReport, Role};
 
-/// Version 0.3.0 sends no cause, and appends this remedy. It is wrong at a promoted topic.
+/// The start of the remedy that version 0.3.0 appends to its message instead of sending a cause.
+/// That remedy is wrong for a promoted topic, so it is replaced.
 const LEGACY_REMEDY: &str = ". The mirror keeps its records: use them";
 
-/// The kind of trouble that a report describes. The numbers are sent.
+/// The kind of problem that a mirror report describes. The numbers are sent, so they must not
+/// change.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum MirrorCause {
-    /// There is no trouble, or the report's message is all that is known.
+    /// There is no problem, or only the report's message describes it.
     #[default]
     Other = 0,
     /// The source's log ends before the mirror's.
@@ -19,25 +21,27 @@ pub enum MirrorCause {
     Tombstones = 3,
     /// A gap has too few offsets for the markers that abort the open transactions.
     OpenTransactions = 4,
+    /// A batch of the source can't be read.
     Unreadable = 5,
-    /// The source's topic is gone.
+    /// The source's topic was deleted.
     Deleted = 6,
-    /// The source's topic has another id.
+    /// The source's topic was deleted and created again, so it has a different id.
     Recreated = 7,
+    /// A batch exceeds the receiving cluster's maximum request size.
     BatchTooLarge = 8,
     /// An ACL is missing, which the message names.
     Forbidden = 9,
     /// The partition is behind, and receives no records.
     NoProgress = 10,
-    /// The way back to Kafka can no longer keep the offsets.
+    /// Reverse mirroring to Kafka can no longer preserve the offsets.
     UnequalOffsets = 11,
-    /// Kafka refuses the timestamp of a record on the way back.
+    /// Kafka refuses the timestamp of a record during reverse mirroring.
     TimestampRefused = 12,
 }
 
 impl MirrorCause {
-    /// Decodes a cause. One of a later version is `Other`.
-    pub fn of_number(number: u8) -> Self {
+    /// Decodes a received cause. An unknown number, as a later version may send, becomes `Other`.
+    pub fn of_number/*>from_number*/(number: u8) -> Self {
         match number {
             1 => Self::Truncated,
             2 => Self::Diverged,
@@ -55,12 +59,14 @@ impl MirrorCause {
         }
     }
 
+    /// Returns advice for the operator, if there is any. `role` is the topic's role in the cluster
+    /// `cluster_id`.
     fn remedy(self, role: Role, cluster_id: &str) -> Option<String> {
-        let here = format!("cluster {cluster_id}");
+        let local = format!("cluster {cluster_id}");
         let (sender, receiver) = if role == Role::Mirror {
-            ("the source", here.as_str())
+            ("the source", local.as_str())
         } else {
-            (here.as_str(), "the other cluster")
+            (local.as_str(), "the other cluster")
         };
         Some(match self {
             Self::Other => return None,
@@ -71,7 +77,7 @@ impl MirrorCause {
             | Self::Recreated => start_over(role, cluster_id),
             Self::Tombstones => format!(
                 "{}. Before that, raise delete.retention.ms at {sender} above the time that a \
-                 whole copy takes",
+                 full copy takes",
                 start_over(role, cluster_id)
             ),
             Self::Unreadable => format!(
@@ -79,7 +85,7 @@ impl MirrorCause {
                  topic out"
             ),
             Self::BatchTooLarge => format!("Raise socket.request.max.bytes at {receiver}"),
-            Self::Forbidden => "Mirroring goes on once the mirror's user has the ACL".to_owned(),
+            Self::Forbidden => "Mirroring resumes once the mirror's user has the ACL".to_owned(),
             Self::NoProgress => format!("Check that a consumer can read the partition at {sender}"),
             Self::UnequalOffsets => "To go back, use `corelog mirror failback --new-offsets`. \
                  To stay, use `corelog mirror end-reverse`"
@@ -93,7 +99,7 @@ impl MirrorCause {
 }
 
 impl MirrorReport {
-    /// The message with its remedy, for the cluster in which the topic has `role`.
+    /// Returns the message followed by its remedy, for the cluster in which the topic has `role`.
     pub fn explain(&self, role: Role, cluster_id: &str) -> String {
         let (message, remedy) = match self.message.split_once(LEGACY_REMEDY) {
             Some((message, _)) => (message, Some(start_over(role, cluster_id))),
@@ -106,7 +112,8 @@ impl MirrorReport {
     }
 }
 
-fn start_over(role: Role, cluster_id: &str) -> String {
+/// Returns the instructions for mirroring a topic again from the beginning.
+fn start_over/*>start_over_remedy*/(role: Role, cluster_id: &str) -> String {
     if role == Role::Mirror {
         format!(
             "The mirror keeps its records: use them with `corelog mirror failover`. To start over, \

@@ -1,30 +1,35 @@
-//! The records that a partition keeps for the other cluster of a mirror, as its leader reports them.
+//! The records that a partition keeps for the other cluster of a mirror, as its leader reports
+//! them.
 
 use crate::{Offset, Role};
 
-/// A limit on what a partition deletes.
+/// A hold that keeps a partition from deleting records that mirroring still needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MirrorHold {
-    /// The first offset to keep: the log start of a mirror's source, or the end of the way back.
+    /// The first offset to keep: the log start of a mirror's source, or the first offset that
+    /// reverse mirroring has yet to copy.
     pub from: Offset,
     pub state: HoldState,
 }
 
-/// Whether a hold still applies. The numbers are sent.
+/// Whether a mirror's hold on records still applies. The numbers are sent, so they must not change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HoldState {
+    /// The hold applies, and is not about to end.
     Holding = 0,
     /// Half of `mirror.hold.ms` has passed without progress.
     EndsSoonByTime = 1,
     /// The hold delays a deletion, and less than a quarter of the disk is free.
     EndsSoonByDisk = 2,
+    /// The hold has expired, because `mirror.hold.ms` has passed without progress.
     EndedByTime = 3,
     /// Held records were deleted, because less than a fifth of the disk was free.
     EndedByDisk = 4,
 }
 
 impl HoldState {
-    pub fn of_number(number: u8) -> Option<Self> {
+    /// Decodes a received state. Returns `None` for an unknown number.
+    pub fn of_number/*>from_number*/(number: u8) -> Option<Self> {
         Some(match number {
             0 => Self::Holding,
             1 => Self::EndsSoonByTime,
@@ -41,7 +46,8 @@ impl HoldState {
 }
 
 impl MirrorHold {
-    /// Describes the hold's end and the remedy, for a topic with this role. None if all is well.
+    /// Returns a warning with a remedy if the hold has ended or will end soon. `role` is the
+    /// topic's role.
     pub fn warning(&self, role: Role) -> Option<String> {
         let (records, stall) = if role == Role::Mirror {
             (
@@ -50,8 +56,8 @@ impl MirrorHold {
             )
         } else {
             (
-                "records that have not gone back",
-                "the way back has made no progress",
+                "records that have not been mirrored back",
+                "reverse mirroring has made no progress",
             )
         };
         let remedy = "Repair the mirror, or raise that broker setting";

@@ -1,19 +1,22 @@
-//! What a cluster stores about the topics that it shares with another cluster, beside their roles.
+//! The metadata of a *pair*, two clusters that mirror topics between them: patterns, exclusions and
+//! the source's settings. The topics' roles are stored separately.
 
 use std::collections::BTreeMap;
 
 use crate::TopicId;
 
-/// A change of these facts. It may be repeated.
+/// An idempotent change to the patterns, exclusions or followed settings of a pair of mirrored
+/// clusters.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PairChange {
-    /// Adds a pattern, or replaces its findings.
+    /// Adds a pattern, or replaces its list of unmirrored topics.
     SetPattern(PairPattern, Vec<UnmirroredTopic>),
     RemovePattern(PairPattern),
-    /// Keeps the topic with this name from getting a mirror.
+    /// Excludes the topic with this name from mirroring.
     Exclude(String, Exclusion),
     /// Removes the exclusion of the topic with this name.
     Include(String),
+    /// Updates the settings of a mirror to follow those of its source.
     FollowSettings(SettingsUpdate),
 }
 
@@ -29,33 +32,36 @@ pub struct PairPattern {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct UnmirroredTopic {
     pub topic: String,
-    /// A sentence without its full stop, which names the topic.
+    /// The reason, as a sentence that names the topic and has no full stop.
     pub message: String,
+    /// The action that an operator should take.
     pub remedy: String,
 }
 
-/// The reason why a topic gets no mirror. The ids are those of the topic in the other cluster.
+/// The reason why a topic is excluded from mirroring. Each id is the topic's id in the other
+/// cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Exclusion {
-    /// An operator has asked for it. It holds for any topic of that name.
+pub enum Exclusion/*>MirrorExclusion*/ {
+    /// An operator requested the exclusion. It applies to any topic of that name.
     Requested,
-    /// The topic was deleted here while the other cluster took its writes.
+    /// The topic was deleted in this cluster while producers wrote to the other cluster.
     MirrorDeleted(TopicId),
-    /// The topic was deleted here while it was writable.
+    /// The topic was deleted in this cluster while it was writable.
     PromotedDeleted(TopicId),
 }
 
 /// New settings for a mirror, together with those of its source.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct SettingsUpdate {
+pub struct SettingsUpdate/*>MirrorSettingsUpdate*/ {
     pub topic: String,
     /// The topic's id in the other cluster.
     pub source: TopicId,
-    /// The revision that the mirror's target must have. So a late request changes nothing.
+    /// The revision that the mirror's target must have, so that a stale request changes nothing.
     pub revision: u32,
     /// The values to set on the mirror, by key.
     pub values: BTreeMap<String, String>,
-    /// Replaces all that are stored. The controller decides [`SourceSetting::is_overridden`].
+    /// The source's settings, which replace all stored ones. The controller decides
+    /// [`SourceSetting::is_overridden`].
     pub source_settings: SourceSettings,
     /// Whether `values` also replace a retention that an operator has set on the mirror.
     pub replaces_overrides: bool,
@@ -67,10 +73,11 @@ pub type SourceSettings = BTreeMap<String, SourceSetting>;
 /// One setting of a mirror's source.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct SourceSetting {
+    /// The value at the source.
     pub value: String,
-    /// The mirror's value before it began to differ.
+    /// The mirror's value before it began to differ from the source's.
     pub last_followed: String,
-    /// An operator has set another value on the mirror.
+    /// Whether an operator has set a different value on the mirror.
     pub is_overridden: bool,
 }
 
@@ -80,7 +87,8 @@ impl SourceSetting {
 }
 
 impl Exclusion {
-    /// Its number and its topic id, as they are stored and sent. No exclusion has the number 0.
+    /// Returns the number and the topic id with which the exclusion is stored and sent. The number
+    /// is never 0.
     pub fn to_parts(self) -> (i8, TopicId) {
         match self {
             Self::Requested => (1, TopicId::ZERO),
@@ -89,6 +97,7 @@ impl Exclusion {
         }
     }
 
+    /// Decodes the result of [`Exclusion::to_parts`]. Returns `None` for an unknown number.
     pub fn from_parts(number: i8, source: TopicId) -> Option<Self> {
         match number {
             1 => Some(Self::Requested),

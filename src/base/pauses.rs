@@ -1,34 +1,37 @@
-//! How long to wait between tries.
+//! Exponential backoff between retries.
 
 use std::time::Duration;
 
 use crate::Random;
 
-/// Pauses that double up to a bound. Each is drawn between its half and itself, so that those who
-/// failed together do not come back together.
+/// Retry delays that double up to a maximum.
+///
+/// Each delay is random, between half of its nominal value and all of it, so that callers that
+/// failed together don't retry together.
 #[derive(Clone, Debug)]
-pub struct Pauses {
-    next: Duration,
-    max: Duration,
+pub struct Pauses/*>JitteredBackoff*/ {
+    /// The upper bound of the next delay.
+    next/*>nominal_delay*/: Duration,
+    max/*>delay_max*/: Duration,
     random: Random,
 }
 
 impl Pauses {
-    pub fn new(first: Duration, max: Duration, seed: u64) -> Self {
+    pub fn new(first_delay: Duration, delay_max: Duration, seed: u64) -> Self {
         Self {
-            next: first.min(max),
-            max,
+            next: first_delay.min(delay_max),
+            max: delay_max,
             random: Random::new(seed),
         }
     }
 
-    /// The next pause.
-    pub fn draw(&mut self) -> Duration {
+    /// Returns a random delay for the next retry, and doubles the nominal delay.
+    pub fn draw/*>next_delay*/(&mut self) -> Duration {
         let half = self.next / 2;
-        let more = u64::try_from(half.as_micros()).unwrap_or(u64::MAX).max(1);
-        let pause = half + Duration::from_micros(self.random.below(more));
+        let jitter_micros_max = u64::try_from(half.as_micros()).unwrap_or(u64::MAX).max(1);
+        let delay = half + Duration::from_micros(self.random.below(jitter_micros_max));
         self.next = (self.next * 2).min(self.max);
-        pause
+        delay
     }
 }
 
@@ -37,14 +40,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_bound() {
+    fn delays_double_up_to_the_bound() {
         let ms = Duration::from_millis;
-        let mut pauses = Pauses::new(ms(10), ms(50), 7);
-        for whole in [10, 20, 40, 50, 50] {
-            let pause = pauses.draw();
+        let mut backoff = Pauses::new(ms(10), ms(50), 7);
+        for nominal in [10, 20, 40, 50, 50] {
+            let delay = backoff.draw();
             assert!(
-                pause >= ms(whole) / 2 && pause <= ms(whole),
-                "{pause:?} {whole}"
+                delay >= ms(nominal) / 2 && delay <= ms(nominal),
+                "{delay:?} {nominal}"
             );
         }
     }

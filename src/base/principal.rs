@@ -1,4 +1,4 @@
-//! Who a client is.
+//! The authenticated identity of a client.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};
@@ -7,25 +7,26 @@ use std::sync::{Arc, LazyLock};
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Principal(Arc<str>);
 
-const USER: &str = "User:";
+const USER/*>USER_PREFIX*/: &str = "User:";
 
 impl Principal {
+    /// Returns the principal `User:<name>`.
     pub fn user(name: &str) -> Self {
         Self(format!("{USER}{name}").into())
     }
 
-    /// A client that has not authenticated: `User:ANONYMOUS`.
+    /// Returns `User:ANONYMOUS`, the principal of a client that has not authenticated.
     pub fn anonymous() -> Self {
         static ANONYMOUS: LazyLock<Principal> = LazyLock::new(|| Principal::user("ANONYMOUS"));
         ANONYMOUS.clone()
     }
 
-    /// Without `User:`.
+    /// Returns the name without the prefix `User:`.
     pub fn name(&self) -> &str {
         &self.0[USER.len()..]
     }
 
-    /// With `User:`.
+    /// Returns the principal with its prefix `User:`.
     pub fn as_str(&self) -> &str {
         &self.0
     }

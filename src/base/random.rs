@@ -1,6 +1,6 @@
 //! Seeded randomness (SplitMix64): a seed replays every choice.
 
-/// A generator that is fast and repeatable. Not for secrets.
+/// A fast, seeded pseudorandom number generator. It must not be used for secrets.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -9,8 +9,10 @@ impl Random {
         Self(seed)
     }
 
+    /// Returns 64 pseudorandom bits.
     #[inline]
     pub fn next_u64(&mut self) -> u64 {
+        // The constants and shifts are those of SplitMix64.
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -18,7 +20,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number in `0..bound`.
+    /// Returns a random number in `0..bound`.
     ///
     /// # Panics
     /// If `bound` is 0.
@@ -28,12 +30,13 @@ impl Random {
         self.next_u64() % bound
     }
 
-    /// True in `per_mille` of 1000 cases.
+    /// Returns true with a probability of `per_mille` in 1000.
     #[inline]
     pub fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }
 
+    /// Overwrites `bytes` with pseudorandom bytes.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         let (words, rest) = bytes.as_chunks_mut();
         words.fill_with(|| self.next_u64().to_le_bytes());
@@ -43,22 +46,22 @@ impl Random {
     }
 }
 
-/// A seed from the operating system, for identifiers that must be unique.
+/// Returns a random seed from the operating system, for identifiers that must be unique.
 ///
 /// # Panics
-/// If the kernel has no randomness, which it always has after boot.
+/// If the kernel provides no randomness, which doesn't happen after boot.
 pub fn entropy() -> u64 {
     let mut bytes = [0u8; 8];
     fill_with_entropy(&mut bytes);
     u64::from_le_bytes(bytes)
 }
 
-/// Bytes from the operating system that nobody can predict: for nonces, salts and tokens.
+/// Fills `bytes` with unpredictable bytes from the operating system, for nonces, salts and tokens.
 ///
 /// # Panics
-/// As [`entropy`].
+/// If the kernel provides no randomness, which doesn't happen after boot.
 pub fn fill_with_entropy(bytes: &mut [u8]) {
-    getrandom::fill(bytes).expect("the kernel gives randomness");
+    getrandom::fill(bytes).expect("the kernel provides randomness");
 }
 
 #[cfg(test)]
@@ -68,8 +71,8 @@ mod tests {
     #[test]
     fn a_seed_repeats() {
         let draw = |seed| {
-            let mut r = Random::new(seed);
-            (0..5).map(|_| r.below(100)).collect::<Vec<_>>()
+            let mut random = Random::new(seed);
+            (0..5).map(|_| random.below(100)).collect::<Vec<_>>()
         };
         assert_eq!(draw(1), draw(1));
         assert_ne!(draw(1), draw(2));

@@ -1,19 +1,23 @@
-//! A table of a core's groups: dense, and found without a hash by who keeps the slot.
+//! A dense table of a core's Raft groups. A caller that keeps a group's slot finds the group
+//! without hashing.
 
 use crate::{GroupId, IdMap};
 
-/// Where a group stands in one table. It is of no use in another one, and finds nothing once the group
-/// is gone, whoever stands there then.
+/// A generational index of a group in a [`Slots`].
+///
+/// It is valid only for the table that issued it. Once the group is removed, the slot finds
+/// nothing, even if another group reuses the row.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Slot {
+pub struct Slot/*>GroupSlot*/ {
+    /// The index into the table's rows.
     row: u32,
-    /// How many groups had the row before.
-    turn: u32,
+    /// The number of groups that occupied the row before this one.
+    turn/*>generation*/: u32,
 }
 
-/// How somebody names a group: by its id, which costs a look-up, or by its slot.
+/// A reference to a Raft group: its id, which costs a hash lookup, or its slot, which doesn't.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Key {
+pub enum Key/*>GroupTableKey*/ {
     Id(GroupId),
     Slot(Slot),
 }
@@ -30,18 +34,25 @@ impl From<Slot> for Key {
     }
 }
 
+/// A reusable row of the table, which holds at most one group.
 #[derive(Debug)]
-struct Row<T> {
-    turn: u32,
-    taken: Option<(GroupId, T)>,
+struct Row/*>GroupRow*/<T> {
+    /// A counter that each removal increments, which invalidates the removed group's slot.
+    turn/*>generation*/: u32,
+    /// The group and its value, or `None` if the row is free.
+    taken/*>occupant*/: Option<(GroupId, T)>,
 }
 
-/// As large as the most groups that there were at a time. Iteration repeats under simulation.
+/// A slab with one value per Raft group, which is found by group id or by [`Slot`].
+///
+/// The table never shrinks: it has as many rows as it had groups at its peak. The iteration order
+/// is deterministic, so that simulations repeat.
 #[derive(Debug)]
-pub struct Slots<T> {
+pub struct Slots/*>GroupTable*/<T> {
     rows: Vec<Row<T>>,
-    free: Vec<u32>,
-    ids: IdMap<GroupId, Slot>,
+    /// The indexes of the rows that can be reused.
+    free/*>free_rows*/: Vec<u32>,
+    ids/*>slots_by_id*/: IdMap<GroupId, Slot>,
 }
 
 impl<T> Default for Slots<T> {
@@ -55,27 +66,30 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
+    /// Adds a group, and returns its slot.
+    ///
     /// # Panics
-    /// If the group is there already.
+    /// If the table already contains the group.
     pub fn insert(&mut self, id: GroupId, value: T) -> Slot {
         let row = self.free.pop().unwrap_or_else(|| {
             self.rows.push(Row {
                 turn: 0,
                 taken: None,
             });
-            u32::try_from(self.rows.len() - 1).expect("a core has fewer groups")
+            u32::try_from(self.rows.len() - 1).expect("a core has fewer than 2^32 groups")
         });
-        let found = &mut self.rows[row as usize];
-        found.taken = Some((id, value));
+        let vacant = &mut self.rows[row as usize];
+        vacant.taken = Some((id, value));
         let slot = Slot {
             row,
-            turn: found.turn,
+            turn: vacant.turn,
         };
-        let before = self.ids.insert(id, slot);
-        assert!(before.is_none(), "group {id} stands in one row");
+        let previous = self.ids.insert(id, slot);
+        assert!(previous.is_none(), "group {id} was inserted twice");
         slot
     }
 
+    /// Removes a group, invalidates its slot, and returns its value.
     pub fn remove(&mut self, id: &GroupId) -> Option<T> {
         let slot = self.ids.remove(id)?;
         let row = &mut self.rows[slot.row as usize];
@@ -84,7 +98,7 @@ impl<T> Slots<T> {
         row.taken.take().map(|(_, value)| value)
     }
 
-    /// The slot of a group, if it is there.
+    /// Returns the slot of a group, or `None` if the table doesn't contain the group.
     pub fn slot(&self, key: impl Into<Key>) -> Option<Slot> {
         match key.into() {
             Key::Id(id) => self.ids.get(&id).copied(),
@@ -92,7 +106,7 @@ impl<T> Slots<T> {
         }
     }
 
-    /// A group by either of its names.
+    /// Looks up a group by id or by slot, and returns its id and value.
     pub fn find_mut(&mut self, key: impl Into<Key>) -> Option<(GroupId, &mut T)> {
         let slot = match key.into() {
             Key::Id(id) => *self.ids.get(&id)?,
@@ -101,16 +115,18 @@ impl<T> Slots<T> {
         self.at_mut(slot)
     }
 
-    pub fn at(&self, slot: Slot) -> Option<(GroupId, &T)> {
+    /// Returns the id and value of the group in `slot`, or `None` if it was removed.
+    pub fn at/*>by_slot*/(&self, slot: Slot) -> Option<(GroupId, &T)> {
         let row = self.rows.get(slot.row as usize)?;
-        let taken = row.taken.as_ref().filter(|_| row.turn == slot.turn);
-        taken.map(|(id, value)| (*id, value))
+        let occupant = row.taken.as_ref().filter(|_| row.turn == slot.turn);
+        occupant.map(|(id, value)| (*id, value))
     }
 
-    pub fn at_mut(&mut self, slot: Slot) -> Option<(GroupId, &mut T)> {
+    /// Returns the id and mutable value of the group in `slot`, or `None` if it was removed.
+    pub fn at_mut/*>by_slot_mut*/(&mut self, slot: Slot) -> Option<(GroupId, &mut T)> {
         let row = self.rows.get_mut(slot.row as usize)?;
-        let taken = row.taken.as_mut().filter(|_| row.turn == slot.turn);
-        taken.map(|(id, value)| (*id, value))
+        let occupant = row.taken.as_mut().filter(|_| row.turn == slot.turn);
+        occupant.map(|(id, value)| (*id, value))
     }
 
     pub fn get(&self, id: &GroupId) -> Option<&T> {
@@ -136,14 +152,14 @@ impl<T> Slots<T> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&GroupId, &T)> {
-        let taken = self.rows.iter().filter_map(|row| row.taken.as_ref());
-        taken.map(|(id, value)| (id, value))
+        let occupants = self.rows.iter().filter_map(|row| row.taken.as_ref());
+        occupants.map(|(id, value)| (id, value))
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&GroupId, &mut T)> {
         let rows = self.rows.iter_mut();
-        let taken = rows.filter_map(|row| row.taken.as_mut());
-        taken.map(|(id, value)| (&*id, value))
+        let occupants = rows.filter_map(|row| row.taken.as_mut());
+        occupants.map(|(id, value)| (&*id, value))
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &GroupId> {
@@ -165,16 +181,16 @@ mod tests {
 
     #[test]
     fn a_slot_finds_its_own_group_and_no_later_one() {
-        let mut slots = Slots::default();
-        let first = slots.insert(GroupId(7), 'a');
-        let second = slots.insert(GroupId(9), 'b');
-        assert_eq!(slots.at(first), Some((GroupId(7), &'a')));
-        assert_eq!(slots.remove(&GroupId(7)), Some('a'));
-        let third = slots.insert(GroupId(8), 'c');
-        assert_eq!((slots.at(first), slots.slot(first)), (None, None));
-        assert_eq!(slots.at(third), Some((GroupId(8), &'c')));
-        assert_eq!(slots.slot(GroupId(9)), Some(second));
-        let all: Vec<_> = slots.iter().map(|(id, value)| (id.0, *value)).collect();
-        assert_eq!((all, slots.len()), (vec![(8, 'c'), (9, 'b')], 2));
+        let mut table = Slots::default();
+        let first = table.insert(GroupId(7), 'a');
+        let second = table.insert(GroupId(9), 'b');
+        assert_eq!(table.at(first), Some((GroupId(7), &'a')));
+        assert_eq!(table.remove(&GroupId(7)), Some('a'));
+        let third = table.insert(GroupId(8), 'c');
+        assert_eq!((table.at(first), table.slot(first)), (None, None));
+        assert_eq!(table.at(third), Some((GroupId(8), &'c')));
+        assert_eq!(table.slot(GroupId(9)), Some(second));
+        let groups: Vec<_> = table.iter().map(|(id, value)| (id.0, *value)).collect();
+        assert_eq!((groups, table.len()), (vec![(8, 'c'), (9, 'b')], 2));
     }
 }

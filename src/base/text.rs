@@ -1,62 +1,71 @@
-//! Text as people save it: with a byte order mark, as UTF-16 or Latin-1, with the line ends of any system.
+//! Decoding of text files as editors save them: with a byte order mark, as UTF-16 or Latin-1, and
+//! with the line endings of any system.
 
 use std::fmt;
+use std::ops::Range;
 
-/// What editors on Windows put in front of UTF-8.
+/// The UTF-8 byte order mark, which editors on Windows put at the start of a file.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
-/// The characters that Windows-1252 has at 0x80 to 0x9F. Latin-1 has control codes there, which no text uses.
+/// The characters that Windows-1252 has at 0x80 to 0x9F. Latin-1 has control codes there, which no
+/// text uses.
 const WINDOWS_1252: [char; 32] = [
     '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8d}', 'Ž', '\u{8f}',
     '\u{90}', '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{9d}', 'ž', 'Ÿ',
 ];
-/// So many bytes at the start of a text are looked at to recognize UTF-16 without a mark.
+/// The number of leading bytes that are inspected to detect UTF-16 without a byte order mark.
 const SNIFFED_BYTES_MAX: usize = 256;
+/// The UTF-16 code units that begin a surrogate pair.
+const HIGH_SURROGATES: Range<u16> = 0xD800..0xDC00;
 
-/// How characters stand in bytes.
+/// The character encoding of a text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Encoding {
+pub enum Encoding/*>TextEncoding*/ {
     Utf8,
     Utf16Le,
     Utf16Be,
-    /// With the additions of Windows-1252, which Notepad calls ANSI.
+    /// ISO 8859-1 with the additions of Windows-1252, which Notepad calls ANSI.
     Latin1,
 }
 
-/// Why bytes are not read as text. It is shown as the end of a sentence about the file.
+/// The reason why bytes can't be decoded as text. It displays as the end of a sentence about the
+/// file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TextError {
+    /// The text starts with the byte order mark of UTF-32, which is not supported.
     Utf32,
-    /// It ends within a character, or has half of a surrogate pair.
-    BrokenUtf16,
-    /// It has zero bytes.
+    /// The text ends within a character, or has an unpaired surrogate.
+    BrokenUtf16/*>InvalidUtf16*/,
+    /// The decoded text contains NUL bytes.
     Binary,
 }
 
-/// Turns a stream into UTF-8, piece by piece. It doesn't check UTF-8, which passes unchanged.
+/// Converts a stream to UTF-8, chunk by chunk. UTF-8 input passes through without validation.
 #[derive(Debug)]
-pub struct Decoder {
+pub struct Decoder/*>TextDecoder*/ {
     encoding: Encoding,
-    /// The first bytes of a character that the next piece completes: at most three.
+    /// The first bytes, at most three, of a character that the next chunk completes.
     pending: Vec<u8>,
 }
 
-/// A whole file as text.
+/// The content of a text file, converted to UTF-8.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SavedText {
-    /// Without a byte order mark, and with `\n` as the only line end.
+pub struct SavedText/*>DecodedText*/ {
+    /// The text without byte order marks, and with `\n` as the only line ending.
     pub text: String,
-    /// The lines that are not UTF-8 and were read as Latin-1, which is a guess. The first line is 1.
+    /// The numbers, counted from 1, of the lines that are not UTF-8 and were assumed to be Latin-1.
     pub latin1_lines: Vec<usize>,
 }
 
 impl Encoding {
-    /// The encoding that a byte order mark at the start names, and the bytes of that mark.
+    /// Returns the encoding that a leading byte order mark indicates, and the length of that mark.
+    /// Returns `None` if there is no mark.
     ///
     /// # Errors
-    /// The mark of UTF-32.
-    pub fn of_mark(start: &[u8]) -> Result<Option<(Self, usize)>, TextError> {
+    /// If the mark is that of UTF-32.
+    pub fn of_mark/*>from_bom*/(start: &[u8]) -> Result<Option<(Self, usize)>, TextError> {
         match start {
+            // UTF-32 comes first, because its little-endian mark begins with that of UTF-16.
             [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Err(TextError::Utf32),
             [0xEF, 0xBB, 0xBF, ..] => Ok(Some((Self::Utf8, 3))),
             [0xFF, 0xFE, ..] => Ok(Some((Self::Utf16Le, 2))),
@@ -65,20 +74,24 @@ impl Encoding {
         }
     }
 
-    /// Whether more bytes must be read before [`Encoding::of_mark`] can tell.
-    pub fn is_part_of_mark(start: &[u8]) -> bool {
+    /// Returns whether `start` may be an incomplete byte order mark, so that [`Encoding::of_mark`]
+    /// needs more bytes.
+    pub fn is_part_of_mark/*>is_partial_bom*/(start: &[u8]) -> bool {
         let marks: [&[u8]; 4] = [
             BYTE_ORDER_MARK,
             b"\xFF\xFE\0\0",
             b"\xFE\xFF",
             b"\0\0\xFE\xFF",
         ];
-        let is_part = |mark: &&[u8]| mark.len() > start.len() && mark.starts_with(start);
-        marks.iter().any(is_part)
+        let is_prefix = |mark: &&[u8]| mark.len() > start.len() && mark.starts_with(start);
+        marks.iter().any(is_prefix)
     }
 
-    /// UTF-16 without a mark: at least two characters, of which three quarters are ASCII and none is zero.
-    pub fn of_unmarked_utf16(start: &[u8]) -> Option<Self> {
+    /// Guesses whether a text without a byte order mark is UTF-16, and returns its byte order.
+    ///
+    /// The text must have at least two characters, of which three quarters are ASCII and none is
+    /// NUL.
+    pub fn of_unmarked_utf16/*>detect_utf16_without_bom*/(start: &[u8]) -> Option<Self> {
         let (pairs, _) = start[..start.len().min(SNIFFED_BYTES_MAX)].as_chunks::<2>();
         [Self::Utf16Le, Self::Utf16Be].into_iter().find(|encoding| {
             let units = || pairs.iter().map(|pair| encoding.unit(*pair));
@@ -87,7 +100,8 @@ impl Encoding {
         })
     }
 
-    fn unit(self, pair: [u8; 2]) -> u16 {
+    /// Reads a UTF-16 code unit in this encoding's byte order.
+    fn unit/*>utf16_code_unit*/(self, pair: [u8; 2]) -> u16 {
         match self {
             Self::Utf16Be => u16::from_be_bytes(pair),
             _ => u16::from_le_bytes(pair),
@@ -101,23 +115,23 @@ impl Decoder {
         Self { encoding, pending }
     }
 
-    /// Appends the characters that are complete with this piece.
+    /// Decodes the next chunk, and appends its complete characters to `out`.
     ///
     /// # Errors
-    /// Broken UTF-16. The characters before the fault are in `out`.
-    pub fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), TextError> {
+    /// If the UTF-16 is invalid. `out` then has the characters before the invalid one.
+    pub fn push(&mut self, chunk: &[u8], out: &mut Vec<u8>) -> Result<(), TextError> {
         match self.encoding {
-            Encoding::Utf8 => out.extend_from_slice(piece),
-            Encoding::Latin1 => out.extend_from_slice(latin1(piece).as_bytes()),
-            Encoding::Utf16Le | Encoding::Utf16Be => return self.push_utf16(piece, out),
+            Encoding::Utf8 => out.extend_from_slice(chunk),
+            Encoding::Latin1 => out.extend_from_slice(latin1(chunk).as_bytes()),
+            Encoding::Utf16Le | Encoding::Utf16Be => return self.push_utf16(chunk, out),
         }
         Ok(())
     }
 
-    /// The stream has ended.
+    /// Checks that the stream has ended at a character boundary.
     ///
     /// # Errors
-    /// It ends within a character.
+    /// If the last character is incomplete.
     pub fn finish(&self) -> Result<(), TextError> {
         if self.pending.is_empty() {
             Ok(())
@@ -126,13 +140,15 @@ impl Decoder {
         }
     }
 
-    fn push_utf16(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), TextError> {
+    /// Decodes a chunk of UTF-16 into `out`, and keeps an incomplete last character for the next
+    /// call.
+    fn push_utf16(&mut self, chunk: &[u8], out: &mut Vec<u8>) -> Result<(), TextError> {
         let encoding = self.encoding;
-        self.pending.extend_from_slice(piece);
+        self.pending.extend_from_slice(chunk);
         let (mut pairs, _) = self.pending.as_chunks::<2>();
-        // The second half of a surrogate pair is in the next piece.
+        // Keep a trailing high surrogate: the rest of its pair is in the next chunk.
         if let Some((last, before)) = pairs.split_last()
-            && (0xD800..0xDC00).contains(&encoding.unit(*last))
+            && HIGH_SURROGATES.contains(&encoding.unit(*last))
         {
             pairs = before;
         }
@@ -140,26 +156,26 @@ impl Decoder {
             let character = decoded.map_err(|_| TextError::BrokenUtf16)?;
             out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         }
-        let taken = 2 * pairs.len();
-        self.pending.drain(..taken);
+        let consumed_bytes = 2 * pairs.len();
+        self.pending.drain(..consumed_bytes);
         Ok(())
     }
 }
 
 impl SavedText {
-    /// Reads a file that can only be text. Each line is UTF-8 or Latin-1 by itself, because people paste lines
-    /// from one file into another.
+    /// Detects the encoding of a text file, and decodes it. The choice between UTF-8 and Latin-1 is
+    /// made per line, because people paste lines from one file into another.
     ///
     /// # Errors
-    /// UTF-32, broken UTF-16, or no text at all.
+    /// If the file is UTF-32, invalid UTF-16, or binary.
     pub fn decode(bytes: &[u8]) -> Result<Self, TextError> {
-        let unmarked = || {
+        let guess_encoding = || {
             (
                 Encoding::of_unmarked_utf16(bytes).unwrap_or(Encoding::Utf8),
                 0,
             )
         };
-        let (encoding, mark_bytes) = Encoding::of_mark(bytes)?.unwrap_or_else(unmarked);
+        let (encoding, mark_bytes) = Encoding::of_mark(bytes)?.unwrap_or_else(guess_encoding);
         let mut decoder = Decoder::new(encoding);
         let mut decoded = Vec::new();
         decoder.push(&bytes[mark_bytes..], &mut decoded)?;
@@ -167,12 +183,13 @@ impl SavedText {
         if decoded.contains(&0) {
             return Err(TextError::Binary);
         }
-        let mut last = 0;
-        decoded.retain(|byte| (std::mem::replace(&mut last, *byte), *byte) != (b'\r', b'\n'));
+        // Drop the LF of each CRLF, so that every line ends in a single byte.
+        let mut previous = 0;
+        decoded.retain(|byte| (std::mem::replace(&mut previous, *byte), *byte) != (b'\r', b'\n'));
         let lines = decoded.split(|byte| matches!(byte, b'\n' | b'\r'));
         let mut latin1_lines = Vec::new();
         let lines = (1..).zip(lines).map(|(number, line)| {
-            // Each of several files that were joined may have its mark.
+            // Files that were concatenated may each have a byte order mark.
             let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
             String::from_utf8(line.to_vec()).unwrap_or_else(|_| {
                 latin1_lines.push(number);
@@ -194,7 +211,8 @@ impl fmt::Display for TextError {
     }
 }
 
-fn latin1(bytes: &[u8]) -> String {
+/// Decodes Latin-1 with the additions of Windows-1252.
+fn latin1/*>decode_latin1*/(bytes: &[u8]) -> String {
     let character = |byte: &u8| match byte {
         0x80..0xA0 => WINDOWS_1252[usize::from(byte - 0x80)],
         _ => char::from(*byte),
@@ -206,7 +224,7 @@ fn latin1(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    fn utf16/*>encode_utf16*/(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(bytes).collect()
     }
 
@@ -244,14 +262,14 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_may_end_within_a_character() {
+    fn a_chunk_may_end_within_a_character() {
         let text = "a😀ü\n";
         let bytes = utf16(text, u16::to_le_bytes);
-        for piece_bytes in 1..bytes.len() {
+        for chunk_bytes in 1..bytes.len() {
             let mut decoder = Decoder::new(Encoding::Utf16Le);
             let mut out = Vec::new();
-            for piece in bytes.chunks(piece_bytes) {
-                decoder.push(piece, &mut out).unwrap();
+            for chunk in bytes.chunks(chunk_bytes) {
+                decoder.push(chunk, &mut out).unwrap();
             }
             assert_eq!((decoder.finish(), &out[..]), (Ok(()), text.as_bytes()));
         }

@@ -1,15 +1,17 @@
-//! Two clocks that must not be mixed: monotonic for waiting, wall for what records say.
+//! Two clocks that must not be mixed: the monotonic clock for timeouts, and the wall clock for the
+//! timestamps of records.
 
 use std::fmt;
 use std::ops::Add;
 use std::time::Duration;
 
-/// Nanoseconds of the monotonic clock since an origin that only this process knows.
+/// An instant of the monotonic clock, in nanoseconds since an origin that is private to this
+/// process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Monotonic(pub u64);
 
 impl Monotonic {
-    /// Time from `earlier` to this, zero if `earlier` is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Monotonic) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -18,7 +20,7 @@ impl Monotonic {
 impl Add<Duration> for Monotonic {
     type Output = Monotonic;
 
-    /// Saturates: a wait of centuries is a wait for ever.
+    /// Adds a duration, saturating after about 584 years.
     fn add(self, duration: Duration) -> Monotonic {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Monotonic(self.0.saturating_add(nanos))
@@ -30,6 +32,7 @@ impl Add<Duration> for Monotonic {
 pub struct TimestampMs(pub i64);
 
 impl TimestampMs {
+    /// Kafka's value for a missing timestamp.
     pub const NONE: TimestampMs = TimestampMs(-1);
 }
 

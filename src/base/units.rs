@@ -1,10 +1,10 @@
-//! Times and sizes as people write them: `7d`, `10GiB`.
+//! Parsing of durations and sizes with a unit suffix, such as `7d` and `10GiB`.
 
 use std::fmt;
 
-/// What a number is counted in.
+/// The unit of a numeric setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unit {
+pub enum Unit/*>SettingUnit*/ {
     Bytes,
     Milliseconds,
     Seconds,
@@ -12,9 +12,9 @@ pub enum Unit {
     Hours,
 }
 
-/// In bytes. Short forms such as `G` are left out: some programs take them for 1000 MB, others for
-/// 1024.
-const SIZES: &[(&str, i64)] = &[
+/// The size suffixes, each with its number of bytes. Short forms such as `G` are omitted, because
+/// some programs read them as powers of 1000 and others as powers of 1024.
+const SIZES/*>SIZE_SUFFIXES*/: &[(&str, i64)] = &[
     ("b", 1),
     ("kb", 1000),
     ("mb", 1_000_000),
@@ -26,8 +26,8 @@ const SIZES: &[(&str, i64)] = &[
     ("tib", 1 << 40),
 ];
 
-/// In milliseconds, and in words.
-const TIMES: &[(&str, i64, &str)] = &[
+/// The duration suffixes, each with its number of milliseconds and its English name.
+const TIMES/*>TIME_SUFFIXES*/: &[(&str, i64, &str)] = &[
     ("ms", 1, "millisecond"),
     ("s", 1000, "second"),
     ("min", 60_000, "minute"),
@@ -37,30 +37,34 @@ const TIMES: &[(&str, i64, &str)] = &[
     ("w", 604_800_000, "week"),
 ];
 
-/// The two readings of a text such as `6M`. It is shown as the end of a sentence about that text.
+/// The length of a month in the spelling that is suggested for `6M`.
+const DAYS_PER_MONTH: i64 = 30;
+
+/// The two possible meanings of a value such as `6M`. It displays as the end of a sentence about
+/// that value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Ambiguity {
-    /// In words, such as `6 minutes`.
-    readings: [String; 2],
-    /// How to write each reading, such as `6min`.
+pub struct Ambiguity/*>UnitAmbiguity*/ {
+    /// Each meaning in words, such as `6 minutes`.
+    readings/*>meanings*/: [String; 2],
+    /// An unambiguous spelling of each meaning, such as `6min`.
     spellings: [String; 2],
 }
 
 impl fmt::Display for Ambiguity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [one, other] = &self.readings;
+        let [meaning, alternative] = &self.readings;
         let [first, second] = &self.spellings;
-        write!(f, "can mean {one} or {other}: write {first} or {second}")
+        write!(f, "can mean {meaning} or {alternative}: write {first} or {second}")
     }
 }
 
 impl Unit {
-    /// What the value of a setting is counted in, by the end of its name: `retention.ms`,
+    /// Derives a setting's unit from the end of its name, as in `retention.ms` or
     /// `log.journal_file_bytes`.
-    pub fn of_setting(name: &str) -> Option<Self> {
+    pub fn of_setting/*>from_setting_name*/(name: &str) -> Option<Self> {
         let name = name.strip_suffix("_per_second").unwrap_or(name);
-        let last = name.rsplit(['.', '_']).next()?;
-        Some(match last {
+        let last_word = name.rsplit(['.', '_']).next()?;
+        Some(match last_word {
             "bytes" => Self::Bytes,
             "ms" => Self::Milliseconds,
             "seconds" => Self::Seconds,
@@ -70,24 +74,26 @@ impl Unit {
         })
     }
 
-    /// A number with a unit, such as `7d`, in this unit. None if it has none, if that is another kind of
-    /// unit, or if no whole number of this unit is as much. Case is ignored, so `6M` is six minutes: ask
-    /// [`Unit::ambiguity`] first where a person can still be asked.
-    pub fn convert(self, text: &str) -> Option<i64> {
+    /// Parses a number with a suffix, such as `7d`, and converts it to this unit.
+    ///
+    /// Returns `None` if the suffix is missing or of the wrong kind, or if the result is not a
+    /// whole number. Case is ignored, so `6M` is six minutes. Call [`Unit::ambiguity`] first where
+    /// the user can still correct the input.
+    pub fn convert/*>parse_value*/(self, text: &str) -> Option<i64> {
         let (count, suffix) = split(text)?;
-        let (each, own) = match self {
+        let (suffix_scale, unit_scale) = match self {
             Self::Bytes => (size(suffix)?, 1),
             Self::Milliseconds => (time(suffix)?.0, 1),
             Self::Seconds => (time(suffix)?.0, 1000),
             Self::Minutes => (time(suffix)?.0, 60_000),
             Self::Hours => (time(suffix)?.0, 3_600_000),
         };
-        let all = count.checked_mul(each)?;
-        (all % own == 0).then_some(all / own)
+        let total = count.checked_mul(suffix_scale)?;
+        (total % unit_scale == 0).then_some(total / unit_scale)
     }
 
-    /// What [`Unit::convert`] makes of a text, in words: `6 minutes`, `1024 bytes`.
-    pub fn reading(self, text: &str) -> Option<String> {
+    /// Returns in words how [`Unit::convert`] interprets `text`: `6 minutes`, `1024 bytes`.
+    pub fn reading/*>describe_value*/(self, text: &str) -> Option<String> {
         let number = self.convert(text)?;
         let (count, suffix) = split(text)?;
         Some(match self {
@@ -96,8 +102,8 @@ impl Unit {
         })
     }
 
-    /// Both readings, if people mean different things by this text: minutes or months by `6M`, bytes or bits by
-    /// `10Gb`, powers of 1000 or of 1024 by `10G`.
+    /// Returns both meanings of `text` if it is ambiguous: minutes or months for `6M`, bytes or
+    /// bits for `10Gb`, powers of 1000 or of 1024 for `10G`.
     pub fn ambiguity(self, text: &str) -> Option<Ambiguity> {
         let (count, suffix) = split(text)?;
         if self != Self::Bytes {
@@ -105,7 +111,7 @@ impl Unit {
                 readings: [counted(count, "minute"), counted(count, "month")],
                 spellings: [
                     format!("{count}min"),
-                    format!("{}d", count.saturating_mul(30)),
+                    format!("{}d", count.saturating_mul(DAYS_PER_MONTH)),
                 ],
             });
         }
@@ -128,7 +134,7 @@ impl Unit {
         })
     }
 
-    /// How it may be written beside a bare number.
+    /// Returns a phrase for error messages that shows a value with a suffix.
     pub fn example(self) -> &'static str {
         match self {
             Self::Bytes => "a size such as 10GiB",
@@ -138,26 +144,29 @@ impl Unit {
     }
 }
 
-/// The number, and the unit behind it as it is written.
-fn split(text: &str) -> Option<(i64, &str)> {
+/// Splits a value such as `7d` into its number and its suffix. Returns `None` if either is missing.
+fn split/*>split_suffix*/(text: &str) -> Option<(i64, &str)> {
     let text = text.trim();
     let (count, suffix) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
     Some((count.parse().ok()?, suffix.trim_start()))
 }
 
-fn size(suffix: &str) -> Option<i64> {
+/// Returns the number of bytes that a suffix such as `MiB` stands for.
+fn size/*>size_suffix_bytes*/(suffix: &str) -> Option<i64> {
     let mut sizes = SIZES.iter();
     let (_, bytes) = sizes.find(|(name, _)| name.eq_ignore_ascii_case(suffix))?;
     Some(*bytes)
 }
 
-fn time(suffix: &str) -> Option<(i64, &'static str)> {
+/// Returns the milliseconds that a suffix such as `h` stands for, and its English name.
+fn time/*>find_time_suffix*/(suffix: &str) -> Option<(i64, &'static str)> {
     let mut times = TIMES.iter();
     let (_, millis, word) = times.find(|(name, ..)| name.eq_ignore_ascii_case(suffix))?;
     Some((*millis, word))
 }
 
-fn counted(count: i64, word: &str) -> String {
+/// Formats a count with its noun: `1 day`, `2 days`.
+fn counted/*>format_count*/(count: i64, word: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {word}{plural}")
 }
@@ -167,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_says_what_its_value_is_counted_in() {
+    fn the_name_of_a_setting_determines_its_unit() {
         let check = |name, unit| assert_eq!(Unit::of_setting(name), unit, "{name}");
         check("retention.ms", Some(Unit::Milliseconds));
         check("log.retention.hours", Some(Unit::Hours));
@@ -181,8 +190,8 @@ mod tests {
     #[test]
     fn both_readings_are_named() {
         let check = |unit: Unit, text, expected: &str| {
-            let found = unit.ambiguity(text).map(|both| both.to_string());
-            assert_eq!(found.unwrap_or_default(), expected, "{text}");
+            let message = unit.ambiguity(text).map(|both| both.to_string());
+            assert_eq!(message.unwrap_or_default(), expected, "{text}");
         };
         let months = "can mean 6 minutes or 6 months: write 6min or 180d";
         check(Unit::Milliseconds, "6M", months);
@@ -203,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_understood_is_said_in_words() {
+    fn a_parsed_value_is_described_in_words() {
         let check = |unit: Unit, text, words| assert_eq!(unit.reading(text).as_deref(), words);
         check(Unit::Milliseconds, "6M", Some("6 minutes"));
         check(Unit::Hours, "1w", Some("1 week"));
@@ -223,7 +232,7 @@ mod tests {
         check(Unit::Bytes, "10GiB", Some(10 << 30));
         check(Unit::Bytes, "10 gb", Some(10_000_000_000));
         check(Unit::Bytes, "9000000000GiB", None);
-        // Bare numbers are read by whoever knows their bounds.
+        // Bare numbers are left to the caller, which has their bounds.
         for other in ["7", "", "d", "-1d", "1.5h", "10G", "7 days"] {
             check(Unit::Milliseconds, other, None);
             check(Unit::Bytes, other, None);

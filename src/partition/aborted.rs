@@ -1,40 +1,42 @@
-//! Transactions that were aborted: what read committed consumers leave out.
+//! The index of aborted transactions, whose records `read_committed` consumers skip.
 //!
-//! The newest are in memory. Older ones are put aside into files, each of which tells of a range of
-//! markers; what is known of a file takes 16 bytes, whatever is in it.
+//! The newest transactions are in memory. Older ones are *spilled* to `.aside` files, each of which
+//! covers a range of marker offsets. A file takes 16 bytes of memory, whatever its size.
 
 use std::collections::VecDeque;
 
 use corelog_base::{Offset, ProducerId};
 
-/// So many are in memory at least; what is beyond them is put aside once it is as much again.
-const IN_MEMORY: usize = 10_000;
-/// Of one transaction in a file.
+/// The number of aborted transactions that a spill leaves in memory. It is also the smallest number
+/// that is spilled at once.
+const IN_MEMORY/*>IN_MEMORY_MIN*/: usize = 10_000;
+/// The size of one aborted transaction in a spill file.
 const ROW_BYTES: usize = 24;
 
-/// An aborted transaction, as far as it lies in this partition.
+/// The producer and the offset range of an aborted transaction in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Aborted {
+pub struct Aborted/*>AbortedTransaction*/ {
     pub producer: ProducerId,
-    /// Of its first record.
-    pub first: Offset,
-    /// Of its marker.
-    pub last: Offset,
+    /// The offset of the transaction's first record.
+    pub first/*>first_offset*/: Offset,
+    /// The offset of the abort marker.
+    pub last/*>marker_offset*/: Offset,
 }
 
 impl Aborted {
-    /// Whether it has records in `from..end`.
-    fn is_within(&self, from: Offset, end: Offset) -> bool {
+    /// Returns whether the transaction, including its marker, overlaps the offsets `from..end`.
+    fn is_within/*>overlaps*/(&self, from: Offset, end: Offset) -> bool {
         self.last >= from && self.first < end
     }
 
-    /// Reads a file of transactions that were put aside: for each producer id i64, first offset i64,
-    /// offset of its marker i64, little-endian. Gives those with records in `from..end`.
-    pub fn read(file: &[u8], from: Offset, end: Offset) -> Vec<Aborted> {
+    /// Decodes a spill file, and returns the transactions that overlap `from..end`.
+    ///
+    /// Each row has three little-endian i64: producer id, first offset and marker offset.
+    pub fn read/*>decode_overlapping*/(file: &[u8], from: Offset, end: Offset) -> Vec<Aborted> {
         let (rows, _) = file.as_chunks::<ROW_BYTES>();
         let rows = rows.iter().map(|row| {
             let (fields, _) = row.as_chunks::<8>();
-            let field = |at: usize| fields.get(at).map_or(0, |field| i64::from_le_bytes(*field));
+            let field = |index: usize| fields.get(index).map_or(0, |field| i64::from_le_bytes(*field));
             Aborted {
                 producer: ProducerId(field(0)),
                 first: Offset(field(1)),
@@ -45,44 +47,46 @@ impl Aborted {
     }
 }
 
-/// Aborted transactions in a file.
+/// The offset range of a file to which older aborted transactions were moved from memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Aside {
-    /// The lowest first offset among them.
-    pub first: Offset,
-    /// The last marker. It names the file.
-    pub last: Offset,
+pub struct Aside/*>AbortedSpillFile*/ {
+    /// The lowest first offset of the transactions in the file.
+    pub first/*>first_offset*/: Offset,
+    /// The offset of the last abort marker in the file. It is also the file's name.
+    pub last/*>last_marker*/: Offset,
 }
 
-/// The aborted transactions of a partition, from its log start on. In the order of their markers,
-/// which is how they come; their first offsets are in no order.
+/// The aborted transactions of a partition, from its log start on. They are sorted by marker
+/// offset, so their first offsets are in no particular order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AbortedIndex {
-    /// In the order of their markers, which come before those of `entries`.
-    aside: VecDeque<Aside>,
-    entries: VecDeque<Aborted>,
-    /// Files up to this name are of no use any more.
-    dropped: Option<Offset>,
+    /// The spill files, sorted by marker offset. Their markers precede all those in memory.
+    aside/*>spill_files*/: VecDeque<Aside>,
+    /// The newest transactions, sorted by marker offset.
+    entries/*>in_memory*/: VecDeque<Aborted>,
+    /// The name of the newest spill file that lies below the log start and awaits deletion.
+    dropped/*>obsolete_through*/: Option<Offset>,
 }
 
 impl AbortedIndex {
-    /// The marker of a transaction is committed. Called in log order. A copy whose log begins among the
-    /// transactions of a file is told of some of them again.
-    pub fn note(&mut self, aborted: Aborted) {
-        let newest = self.aside.back();
-        if newest.is_some_and(|file| aborted.last <= file.last) {
+    /// Adds a transaction whose abort marker has been committed. Must be called in log order.
+    pub fn note/*>push*/(&mut self, aborted: Aborted) {
+        // A replica whose log begins within the range of a spill file replays markers that the file
+        // already has.
+        let newest_file = self.aside.back();
+        if newest_file.is_some_and(|file| aborted.last <= file.last) {
             return;
         }
         debug_assert!(self.entries.back().is_none_or(|b| b.last < aborted.last));
         self.entries.push_back(aborted);
     }
 
-    /// What is to be put aside now, if anything: a file and its bytes. Only of markers below `settled`,
-    /// which no crash takes back.
-    pub fn surplus(&self, settled: Offset) -> Option<(Aside, Vec<u8>)> {
+    /// Returns the range and the content of the next spill file, if one is due. It contains only
+    /// markers below `settled`, which survive any crash.
+    pub fn surplus/*>prepare_spill*/(&self, settled: Offset) -> Option<(Aside, Vec<u8>)> {
         let surplus = self.entries.len().checked_sub(IN_MEMORY)?;
-        let settled = self.entries.partition_point(|entry| entry.last < settled);
-        let count = surplus.min(settled);
+        let settled_count = self.entries.partition_point(|entry| entry.last < settled);
+        let count = surplus.min(settled_count);
         if count < IN_MEMORY {
             return None;
         }
@@ -98,8 +102,8 @@ impl AbortedIndex {
         Some((Aside { first, last }, bytes))
     }
 
-    /// The file is there: what it holds leaves the memory.
-    pub fn put_aside(&mut self, file: Aside) {
+    /// Registers a spill file that has been written, and drops its transactions from memory.
+    pub fn put_aside/*>complete_spill*/(&mut self, file: Aside) {
         let count = self
             .entries
             .partition_point(|entry| entry.last <= file.last);
@@ -109,73 +113,76 @@ impl AbortedIndex {
         }
     }
 
-    /// Files that may tell of more transactions with records in `from..end`.
-    pub fn files_within(&self, from: Offset, end: Offset) -> impl Iterator<Item = Aside> + '_ {
-        let passed = self.aside.partition_point(|file| file.last < from);
-        let later = self.aside.range(passed..);
+    /// Returns the spill files that may contain transactions that overlap `from..end`.
+    pub fn files_within/*>overlapping_files*/(&self, from: Offset, end: Offset) -> impl Iterator<Item = Aside> + '_ {
+        let skipped = self.aside.partition_point(|file| file.last < from);
+        let later = self.aside.range(skipped..);
         later.filter(move |file| file.first < end).copied()
     }
 
-    /// The same by their names.
-    pub fn aside_within(&self, from: Offset, end: Offset) -> impl Iterator<Item = Offset> + '_ {
+    /// Returns the names of the spill files that may contain transactions that overlap `from..end`.
+    pub fn aside_within/*>overlapping_file_names*/(&self, from: Offset, end: Offset) -> impl Iterator<Item = Offset> + '_ {
         self.files_within(from, end).map(|file| file.last)
     }
 
-    /// In the order of their names.
-    pub(crate) fn aside(&self) -> impl ExactSizeIterator<Item = &Aside> {
+    /// Returns all spill files, oldest first.
+    pub(crate) fn aside/*>spill_files*/(&self) -> impl ExactSizeIterator<Item = &Aside> {
         self.aside.iter()
     }
 
-    /// As a checkpoint has it.
-    pub(crate) fn note_aside(&mut self, file: Aside) {
+    /// Registers a spill file that a checkpoint lists.
+    pub(crate) fn note_aside/*>restore_spill_file*/(&mut self, file: Aside) {
         self.aside.push_back(file);
     }
 
-    /// Files up to this name can be removed. Told once.
-    pub fn take_dropped(&mut self) -> Option<Offset> {
+    /// Returns the name up to which (inclusive) spill files can be deleted. Each name is returned
+    /// once.
+    pub fn take_dropped/*>take_obsolete_through*/(&mut self) -> Option<Offset> {
         self.dropped.take()
     }
 
-    /// Those in memory with records in `from..end`, in the order of their first offsets.
-    pub fn within(&self, from: Offset, end: Offset) -> Vec<Aborted> {
-        let skip = self.entries.partition_point(|entry| entry.last < from);
-        let later = self.entries.range(skip..);
-        let within = later.filter(|entry| entry.is_within(from, end));
-        let mut found: Vec<Aborted> = within.copied().collect();
-        found.sort_unstable_by_key(|entry| entry.first);
-        found
+    /// Returns the transactions in memory that overlap `from..end`, sorted by first offset.
+    pub fn within/*>overlapping*/(&self, from: Offset, end: Offset) -> Vec<Aborted> {
+        let skipped = self.entries.partition_point(|entry| entry.last < from);
+        let later = self.entries.range(skipped..);
+        let overlapping = later.filter(|entry| entry.is_within(from, end));
+        let mut transactions: Vec<Aborted> = overlapping.copied().collect();
+        transactions.sort_unstable_by_key(|entry| entry.first);
+        transactions
     }
 
-    /// Forgets what ended before `start`, the new log start.
+    /// Removes the transactions and spill files that ended before `start`, the new log start.
     pub fn trim(&mut self, start: Offset) {
-        let gone = self.entries.partition_point(|entry| entry.last < start);
-        self.entries.drain(..gone);
+        let count = self.entries.partition_point(|entry| entry.last < start);
+        self.entries.drain(..count);
         while let Some(file) = self.aside.pop_front_if(|file| file.last < start) {
             self.dropped = Some(file.last);
         }
     }
 
-    /// The files are not there, and what they tell is not needed.
-    pub(crate) fn lose_aside(&mut self) {
+    /// Drops all references to spill files, for a replica that neither has nor needs them.
+    pub(crate) fn lose_aside/*>clear_spill_files*/(&mut self) {
         self.aside.clear();
     }
 
-    /// The log ends at `end`: takes out those whose marker is lost.
-    pub(crate) fn cut(&mut self, end: Offset) -> Vec<Aborted> {
-        let left = self.entries.partition_point(|entry| entry.last < end);
-        self.entries.drain(left..).collect()
+    /// Removes and returns the transactions in memory whose markers are at or after `end`, the new
+    /// log end.
+    pub(crate) fn cut/*>truncate*/(&mut self, end: Offset) -> Vec<Aborted> {
+        let retained = self.entries.partition_point(|entry| entry.last < end);
+        self.entries.drain(retained..).collect()
     }
 
-    /// How many are in memory.
+    /// Returns the number of transactions in memory.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
+    /// Returns whether no transaction is in memory. There may still be spill files.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Those in memory, in the order of their markers.
+    /// Iterates over the transactions in memory, in the order of their markers.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Aborted> {
         self.entries.iter()
     }
@@ -190,7 +197,7 @@ mod tests {
     use super::*;
     use crate::Producers;
 
-    fn filled() -> AbortedIndex {
+    fn filled/*>sample_index*/() -> AbortedIndex {
         let mut index = AbortedIndex::default();
         for (producer, first, last) in [(1, 5, 9), (2, 2, 12), (1, 13, 20)] {
             index.note(Aborted {
@@ -202,9 +209,10 @@ mod tests {
         index
     }
 
+    /// Asserts the first offsets of the transactions that overlap `from..end`.
     fn check(index: &AbortedIndex, from: i64, end: i64, expected: &[i64]) {
-        let found = index.within(Offset(from), Offset(end));
-        let firsts: Vec<i64> = found.iter().map(|a| a.first.0).collect();
+        let actual = index.within(Offset(from), Offset(end));
+        let firsts: Vec<i64> = actual.iter().map(|a| a.first.0).collect();
         assert_eq!(firsts, expected, "{from}..{end}");
     }
 
@@ -221,20 +229,20 @@ mod tests {
     }
 
     #[test]
-    fn many_are_put_aside_and_none_is_missing() {
+    fn many_are_spilled_and_none_is_missing() {
         let mut index = AbortedIndex::default();
         let mut files: Vec<(Offset, Vec<u8>)> = Vec::new();
-        let all: Vec<Aborted> = (0..70_000)
-            .map(|at| Aborted {
-                producer: ProducerId(at % 7),
-                // Now and then a long one.
-                first: Offset(if at % 9_000 == 0 { at / 2 } else { 3 * at }),
-                last: Offset(3 * at + 2),
+        let transactions: Vec<Aborted> = (0..70_000)
+            .map(|n| Aborted {
+                producer: ProducerId(n % 7),
+                // Some transactions are long.
+                first: Offset(if n % 9_000 == 0 { n / 2 } else { 3 * n }),
+                last: Offset(3 * n + 2),
             })
             .collect();
-        for aborted in &all {
+        for aborted in &transactions {
             index.note(*aborted);
-            // What a crash may take stays.
+            // Markers that a crash could lose must stay in memory.
             let settled = Offset(aborted.last.0 - 600);
             if let Some((file, bytes)) = index.surplus(settled) {
                 assert!(file.last < settled);
@@ -245,15 +253,16 @@ mod tests {
         }
         assert!(files.len() >= 5);
         for from in (0..210_000).step_by(7_919) {
-            let (from, end) = (Offset(from), Offset(from + 3_000));
-            let mut found = index.within(from, end);
+            let from = Offset(from);
+            let end = from.plus(3_000);
+            let mut actual = index.within(from, end);
             for name in index.aside_within(from, end) {
-                let (_, bytes) = files.iter().find(|(known, _)| *known == name).unwrap();
-                found.extend(Aborted::read(bytes, from, end));
+                let (_, bytes) = files.iter().find(|(file_name, _)| *file_name == name).unwrap();
+                actual.extend(Aborted::read(bytes, from, end));
             }
-            found.sort_unstable_by_key(|aborted| aborted.last);
-            let within = all.iter().filter(|a| a.is_within(from, end));
-            assert!(found.iter().eq(within), "from {from}");
+            actual.sort_unstable_by_key(|aborted| aborted.last);
+            let within = transactions.iter().filter(|a| a.is_within(from, end));
+            assert!(actual.iter().eq(within), "from {from}");
         }
         index.trim(Offset(files[1].0.0 + 1));
         assert_eq!(index.take_dropped(), Some(files[1].0));
@@ -261,9 +270,9 @@ mod tests {
         assert_eq!(index.aside().len(), files.len() - 2);
     }
 
-    /// Notes what is told, and puts aside what may be.
-    fn learn(index: &mut AbortedIndex, told: &[Aborted], files: &mut BTreeMap<Offset, Vec<u8>>) {
-        for aborted in told {
+    /// Adds the transactions to the index, and spills to `files` whenever that is due.
+    fn learn/*>push_and_spill*/(index: &mut AbortedIndex, transactions: &[Aborted], files: &mut BTreeMap<Offset, Vec<u8>>) {
+        for aborted in transactions {
             index.note(*aborted);
             if let Some((file, bytes)) = index.surplus(aborted.last) {
                 index.put_aside(file);
@@ -272,40 +281,41 @@ mod tests {
         }
     }
 
-    /// Its log begins among the transactions of a file. It has the records before if they were copied.
+    /// The replica's log begins within the range of a spill file. It has the earlier records only
+    /// if their segments were copied.
     #[test]
-    fn a_copy_knows_of_each_once() {
-        let all: Vec<Aborted> = (0..50_000)
-            .map(|at| Aborted {
-                producer: ProducerId(at % 7),
-                first: Offset(3 * at),
-                last: Offset(3 * at + 2),
+    fn a_rebuilt_replica_has_each_transaction_once() {
+        let transactions: Vec<Aborted> = (0..50_000)
+            .map(|n| Aborted {
+                producer: ProducerId(n % 7),
+                first: Offset(3 * n),
+                last: Offset(3 * n + 2),
             })
             .collect();
         let mut leader = Producers::default();
         let mut files = BTreeMap::new();
-        learn(leader.aborted_mut(), &all, &mut files);
+        learn(leader.aborted_mut(), &transactions, &mut files);
         let end = Offset(45_000);
         assert!(!files.contains_key(&Offset(end.0 - 1)));
         for start in [Offset(0), end] {
             let state = leader.checkpoint_at(start, end);
-            let mut copy = Producers::restore(&state, TimestampMs(0)).unwrap();
+            let mut replica = Producers::restore(&state, TimestampMs(0)).unwrap();
             let mut files = if start < end {
                 files.clone()
             } else {
                 BTreeMap::new()
             };
-            let told = all.partition_point(|aborted| aborted.last < end);
-            learn(copy.aborted_mut(), &all[told..], &mut files);
+            let replay_from = transactions.partition_point(|aborted| aborted.last < end);
+            learn(replica.aborted_mut(), &transactions[replay_from..], &mut files);
             let from = start;
-            let upto = Offset(i64::MAX);
-            let mut found = Vec::new();
-            for name in copy.aborted().aside_within(from, upto) {
-                found.extend(Aborted::read(&files[&name], from, upto));
+            let log_end = Offset(i64::MAX);
+            let mut actual = Vec::new();
+            for name in replica.aborted().aside_within(from, log_end) {
+                actual.extend(Aborted::read(&files[&name], from, log_end));
             }
-            found.extend(copy.aborted().within(from, upto));
-            let expected = all.iter().filter(|aborted| aborted.last >= start);
-            assert!(found.iter().eq(expected), "from {start}");
+            actual.extend(replica.aborted().within(from, log_end));
+            let expected = transactions.iter().filter(|aborted| aborted.last >= start);
+            assert!(actual.iter().eq(expected), "from {start}");
         }
     }
 

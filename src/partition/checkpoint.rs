@@ -1,12 +1,13 @@
-//! The committed state of producers as bytes, kept beside the segments. *The checkpoint* in the formats
-//! has the table.
+//! The encoding of the committed producer state, which is stored beside the segments. "The
+//! checkpoint" in `docs/internals/formats.md` has the layout.
 //!
-//! Version 3 is written, or version 4 if tagged sections follow it. They are those of control entries.
-//!
-//! Version 2 does not say which producers were forgotten, what a crash has taken,
-//! how many records were written before the batches that it names, and when a producer wrote last: whatever it leaves
-//! open may have been forgotten, and producers age from the restart on. Version 1, of brokers without
-//! transactions, has neither the three fields of transactions nor what follows the producers.
+//! - Version 4 is version 3 followed by the tagged sections of control entries.
+//! - Version 3 is written if there are no such sections.
+//! - Version 2 lacks the forgotten ids, the torn offset, the counts of evicted records, and the
+//!   time of each producer's last append. Whatever it omits is assumed to be forgotten, and
+//!   producers age from the restart on.
+//! - Version 1 predates transactions. It also lacks each producer's three transaction fields, and
+//!   everything after the producers.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +19,20 @@ use crate::producer::{AHEAD_MAX, Appended, BATCHES_MAX, Producer};
 use crate::producers::Known;
 use crate::{Aborted, AbortedIndex, Aside, ControlSections, MirrorFacts, Producers};
 
+/// The checkpoint version that is written if there are no control sections.
 const VERSION: u8 = 3;
-/// Only for partitions that have had a control entry, so older brokers can read all others.
+/// The checkpoint version that ends with control sections. Only partitions that have had a control
+/// entry use it, so older brokers can read all others.
 const VERSION_WITH_SECTIONS: u8 = 4;
-/// From this version on, transactions are told.
+/// The first checkpoint version that stores transactions.
 const TRANSACTIONS_VERSION_MIN: u8 = 2;
 
-/// The checkpoint's bytes are not what `checkpoint` writes.
+/// The bytes of a producer checkpoint or of a control entry are malformed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RestoreError;
 
 impl Producers {
+    /// Encodes the committed state as a checkpoint, which [`Producers::restore`] decodes.
     pub fn checkpoint(&self) -> Bytes {
         let mut out = BytesMut::new();
         let sections = ControlSections {
@@ -49,9 +53,9 @@ impl Producers {
         }
         out.put_i64_le(self.torn.0);
         out.put_u32_le(self.committed.len() as u32);
-        for (id, known) in &self.committed {
+        for (id, producer) in &self.committed {
             out.put_i64_le(id.0);
-            put_producer(&mut out, known);
+            put_producer(&mut out, producer);
         }
         out.put_u32_le(self.aborted().len() as u32);
         for aborted in self.aborted().iter() {
@@ -68,16 +72,17 @@ impl Producers {
         out.freeze()
     }
 
-    /// The reverse of [`Producers::checkpoint`], of this version or an earlier one. `now` counts as the
-    /// time at which a producer wrote last, where that is not told.
+    /// Decodes a checkpoint of the current or an earlier version. Where it lacks the time of a
+    /// producer's last append, `now` is used.
     ///
     /// # Errors
-    /// If the bytes are something else.
+    /// If the checkpoint is malformed, or its version is unknown.
     pub fn restore(bytes: &[u8], now: TimestampMs) -> Result<Self, RestoreError> {
         let mut input = Input(bytes);
-        let written = input.u8()?;
-        let version = written.min(VERSION);
-        if !(1..=VERSION_WITH_SECTIONS).contains(&written) {
+        let stored_version = input.u8()?;
+        // Up to its sections, version 4 has the layout of version 3.
+        let version = stored_version.min(VERSION);
+        if !(1..=VERSION_WITH_SECTIONS).contains(&stored_version) {
             return Err(RestoreError);
         }
         let (forgotten, torn) = match version {
@@ -92,19 +97,20 @@ impl Producers {
         let mut aborted = AbortedIndex::default();
         if version >= TRANSACTIONS_VERSION_MIN {
             for _ in 0..input.u32()? {
-                let next = Aborted {
+                let transaction = Aborted {
                     producer: ProducerId(input.i64()?),
                     first: Offset(input.i64()?),
                     last: Offset(input.i64()?),
                 };
+                // The index requires ascending marker offsets.
                 if aborted
                     .iter()
                     .next_back()
-                    .is_some_and(|b| b.last >= next.last)
+                    .is_some_and(|previous| previous.last >= transaction.last)
                 {
                     return Err(RestoreError);
                 }
-                aborted.note(next);
+                aborted.note(transaction);
             }
         }
         if version == VERSION {
@@ -115,7 +121,7 @@ impl Producers {
                 });
             }
         }
-        let sections = match written {
+        let sections = match stored_version {
             VERSION_WITH_SECTIONS => ControlSections::parse(input.0)?,
             _ if input.0.is_empty() => ControlSections::default(),
             _ => return Err(RestoreError),
@@ -129,7 +135,8 @@ impl Producers {
     }
 }
 
-fn forgotten(input: &mut Input<'_>) -> Result<Forgotten, RestoreError> {
+/// Decodes the ranges of producer ids that the partition may have forgotten.
+fn forgotten/*>read_forgotten_ids*/(input: &mut Input<'_>) -> Result<Forgotten, RestoreError> {
     let mut forgotten = Forgotten::default();
     let count = input.u8()?;
     if usize::from(count) > RANGES_MAX {
@@ -141,11 +148,12 @@ fn forgotten(input: &mut Input<'_>) -> Result<Forgotten, RestoreError> {
     Ok(forgotten)
 }
 
-fn put_producer(out: &mut BytesMut, known: &Known) {
-    let producer = &known.state;
+/// Encodes the state of one producer, without its id.
+fn put_producer(out: &mut BytesMut, committed: &Known) {
+    let producer = &committed.state;
     out.put_i16_le(producer.epoch.0);
-    out.put_i64_le(known.last_timestamp.0);
-    out.put_i64_le(known.appended.0);
+    out.put_i64_le(committed.last_timestamp.0);
+    out.put_i64_le(committed.appended.0);
     out.put_i32_le(producer.coordinator_epoch);
     out.put_i64_le(producer.transaction.map_or(-1, |offset| offset.0));
     out.put_i64_le(producer.ended.map_or(-1, |offset| offset.0));
@@ -159,10 +167,11 @@ fn put_producer(out: &mut BytesMut, known: &Known) {
     }
 }
 
-fn producer(input: &mut Input<'_>, version: u8, now: TimestampMs) -> Result<Known, RestoreError> {
+/// Decodes the state of one producer, after its id. Fields that `version` lacks get defaults.
+fn producer/*>read_producer*/(input: &mut Input<'_>, version: u8, now: TimestampMs) -> Result<Known, RestoreError> {
     let mut producer = Producer::new(ProducerEpoch(input.i16()?));
     let last_timestamp = TimestampMs(input.i64()?);
-    let appended = match version {
+    let last_append_time = match version {
         VERSION => TimestampMs(input.i64()?),
         _ => now,
     };
@@ -174,14 +183,15 @@ fn producer(input: &mut Input<'_>, version: u8, now: TimestampMs) -> Result<Know
     if version == VERSION {
         producer.dropped = input.u32()?.min(AHEAD_MAX);
     }
-    let batches = usize::from(input.u8()?);
-    if batches > BATCHES_MAX {
+    let batch_count = usize::from(input.u8()?);
+    if batch_count > BATCHES_MAX {
         return Err(RestoreError);
     }
-    if version != VERSION && batches == BATCHES_MAX {
+    // Older versions don't count evicted records. Any number may precede a full window.
+    if version != VERSION && batch_count == BATCHES_MAX {
         producer.dropped = AHEAD_MAX;
     }
-    for _ in 0..batches {
+    for _ in 0..batch_count {
         producer.batches.push_back(Appended {
             base_sequence: input.i32()?,
             last_sequence: input.i32()?,
@@ -192,14 +202,15 @@ fn producer(input: &mut Input<'_>, version: u8, now: TimestampMs) -> Result<Know
     Ok(Known {
         state: producer,
         last_timestamp,
-        appended,
+        appended: last_append_time,
     })
 }
 
-/// Reads a checkpoint; every read is bounded by the bytes that remain.
-pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
+/// Reads little-endian integers from a checkpoint or a control entry. Every read is bounds-checked.
+pub(crate) struct Input/*>CheckpointReader*/<'a>(pub(crate) &'a [u8]);
 
 impl Input<'_> {
+    /// Consumes the next `N` bytes.
     fn take<const N: usize>(&mut self) -> Result<[u8; N], RestoreError> {
         let (head, rest) = self.0.split_first_chunk::<N>().ok_or(RestoreError)?;
         self.0 = rest;
@@ -226,8 +237,8 @@ impl Input<'_> {
         Ok(i64::from_le_bytes(self.take()?))
     }
 
-    /// -1 is none.
-    pub(crate) fn offset(&mut self) -> Result<Option<Offset>, RestoreError> {
+    /// Reads an offset. A negative value means `None`.
+    pub(crate) fn offset/*>optional_offset*/(&mut self) -> Result<Option<Offset>, RestoreError> {
         let offset = self.i64()?;
         Ok((offset >= 0).then_some(Offset(offset)))
     }

@@ -1,7 +1,7 @@
-//! Whole clients beside a partition: whatever happens on the way, each batch that was acknowledged is
-//! in the log exactly once and in its producer's order.
+//! A randomized test of model clients against one partition: despite disconnects, elections and
+//! restarts, each acknowledged batch is in the log exactly once and in its producer's order.
 //!
-//! Left out is the loss of what was committed: no client can make up for that.
+//! The loss of committed records is not modelled, because no client can recover from it.
 
 use std::collections::VecDeque;
 
@@ -16,48 +16,55 @@ use crate::{
 const DAY_MS: i64 = 86_400_000;
 const IN_FLIGHT_MAX: usize = 5;
 
-/// What a client knows of a batch that is not acknowledged.
+/// The state of an unacknowledged batch, as its client sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fate {
-    /// On its way, or its answer is.
+enum Fate/*>BatchStatus*/ {
+    /// The request or its response is in flight.
     Sent,
-    /// To be sent again.
+    /// The batch must be sent again.
     Refused,
 }
 
+/// A batch that has not been acknowledged yet.
 #[derive(Clone, Copy, Debug)]
-struct Batch {
+struct Batch/*>PendingBatch*/ {
     base_sequence: i32,
-    /// The number of its first record among all of this client.
-    first: u64,
+    /// The number of the batch's first record among all records of its client. It identifies the
+    /// batch.
+    first/*>first_record*/: u64,
     records: i32,
-    fate: Fate,
+    fate/*>status*/: Fate,
 }
 
 /// How a client uses transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Kind {
+enum Kind/*>ClientKind*/ {
     Idempotent,
-    /// Of the older protocol: an epoch and its sequences go on from one to the next.
+    /// The older transaction protocol: the epoch and its sequences continue across transactions.
     Classic,
-    /// With an epoch a transaction.
+    /// One epoch per transaction (KIP-890).
     Epochs,
 }
 
+/// A model of an idempotent or transactional producer.
 struct Client {
     id: ProducerId,
     kind: Kind,
     epoch: i16,
-    sequence: i32,
+    sequence/*>next_sequence*/: i32,
+    /// The number of records that the client has created.
     records: u64,
-    /// In their order; those in flight come first.
+    /// The unacknowledged batches in sequence order. Those in flight come first.
     batches: VecDeque<Batch>,
+    /// The first record and the record count of each acknowledged batch.
     acknowledged: Vec<(u64, i32)>,
     in_transaction: bool,
-    /// The partition forgot it once, so it may take a later batch before the first.
+    /// Whether the partition has ever forgotten this client, and so may accept its batches out of
+    /// order.
     was_forgotten: bool,
-    /// Its first batch met a gap: it goes on under the next epoch when nothing is in flight.
-    bumps: bool,
+    /// Whether the oldest batch was refused for a gap. The client bumps its epoch once nothing is
+    /// in flight.
+    bumps/*>needs_epoch_bump*/: bool,
 }
 
 impl Client {
@@ -76,7 +83,7 @@ impl Client {
         }
     }
 
-    fn is_at_rest(&self) -> bool {
+    fn is_at_rest/*>is_idle*/(&self) -> bool {
         self.batches.is_empty()
     }
 
@@ -97,8 +104,8 @@ impl Client {
         header
     }
 
-    /// The next batch to send: one that was refused, before any that is new.
-    fn next(&mut self, random: &mut Random) -> Option<Batch> {
+    /// Returns the next batch to send. Retries come before new batches.
+    fn next/*>next_batch*/(&mut self, random: &mut Random) -> Option<Batch> {
         if self.bumps {
             return None;
         }
@@ -123,27 +130,28 @@ impl Client {
         Some(batch)
     }
 
-    fn answered(&mut self, first: u64, outcome: Result<(), Refusal>, why: &str) {
-        let Some(at) = self.batches.iter().position(|batch| batch.first == first) else {
+    /// Applies the response to the batch that begins with record `first`.
+    fn answered/*>handle_response*/(&mut self, first: u64, outcome: Result<(), Refusal>, context: &str) {
+        let Some(index) = self.batches.iter().position(|batch| batch.first == first) else {
             return;
         };
         match outcome {
             Ok(()) => {
-                let batch = self.batches.remove(at).unwrap();
+                let batch = self.batches.remove(index).unwrap();
                 self.acknowledged.push((batch.first, batch.records));
             }
             Err(refusal) => {
-                self.batches[at].fate = Fate::Refused;
-                if refusal == Refusal::Gap && at == 0 {
-                    assert!(self.was_forgotten, "{why}: nothing is missing before it");
+                self.batches[index].fate = Fate::Refused;
+                if refusal == Refusal::Gap && index == 0 {
+                    assert!(self.was_forgotten, "{context}: nothing is missing before it");
                     self.bumps = true;
                 }
             }
         }
     }
 
-    /// Under the next epoch, from sequence 0, with whatever is not acknowledged.
-    fn renumber(&mut self) {
+    /// Starts the next epoch, and renumbers the unacknowledged batches from sequence 0.
+    fn renumber/*>bump_epoch*/(&mut self) {
         self.bumps = false;
         self.epoch += 1;
         self.sequence = 0;
@@ -154,34 +162,40 @@ impl Client {
     }
 }
 
-struct Written {
+/// A batch in the model's log.
+struct Written/*>LoggedBatch*/ {
     header: BatchHeader,
     marker: Option<EndMarker>,
-    /// Whose it is, and its first record.
+    /// The client's index and the batch's first record, or `None` for a marker.
     from: Option<(usize, u64)>,
 }
 
-/// A batch that waits for its commit, or an answer that is on its way.
-struct Answer {
+/// A response that waits for its batch to commit, or is in flight.
+struct Answer/*>PendingResponse*/ {
     client: usize,
-    first: u64,
-    /// The high watermark must be there.
-    after: Offset,
+    first/*>first_record*/: u64,
+    /// The high watermark at which the response may be delivered.
+    after/*>high_watermark_min*/: Offset,
     outcome: Result<(), Refusal>,
 }
 
+/// A partition with its log, its clients, and the network between them.
 struct World {
-    why: String,
+    /// The prefix of failure messages, which names the seed.
+    why/*>context*/: String,
     random: Random,
     partition: Partition,
     term: i32,
     now: i64,
     log: Vec<Written>,
+    /// The number of batches in `log` that are committed.
     committed: usize,
+    /// The latest checkpoint, and the number of batches that it covers.
     checkpoint: (Bytes, usize),
     clients: Vec<Client>,
-    wire: VecDeque<(usize, Batch)>,
-    answers: Vec<Answer>,
+    /// The batches in flight, each with the index of its client.
+    wire/*>requests*/: VecDeque<(usize, Batch)>,
+    answers/*>responses*/: Vec<Answer>,
 }
 
 impl World {
@@ -205,13 +219,13 @@ impl World {
         world
     }
 
-    fn end(&self) -> Offset {
+    fn end/*>log_end*/(&self) -> Offset {
         self.log
             .last()
-            .map_or(Offset(0), |w| w.header.next_offset())
+            .map_or(Offset(0), |logged| logged.header.next_offset())
     }
 
-    /// A new leadership: all of its log commits before it takes anything.
+    /// Starts a new leader epoch. The entire log commits before the leader accepts a batch.
     fn lead(&mut self) {
         self.term += 1;
         let epoch = LeaderEpoch(self.term);
@@ -222,7 +236,7 @@ impl World {
         self.partition.opened();
     }
 
-    fn commit(&mut self) {
+    fn commit/*>commit_next*/(&mut self) {
         if let Some(next) = self.log.get(self.committed) {
             self.committed += 1;
             let now = TimestampMs(self.now);
@@ -245,8 +259,8 @@ impl World {
         });
     }
 
-    /// As the front does it: what is not open is asked of the coordinator, which says yes.
-    fn verified(&self, client: &Client) -> Verified {
+    /// Verifies a transaction as `front` does, with a coordinator that always confirms it.
+    fn verified/*>verify*/(&self, client: &Client) -> Verified {
         let epoch = ProducerEpoch(client.epoch);
         match (client.kind, self.partition.standing(client.id, epoch)) {
             (Kind::Classic, Standing::Closed { ended }) => Verified::After(ended),
@@ -255,60 +269,60 @@ impl World {
         }
     }
 
-    /// The broker takes the next batch of the connection.
-    fn take(&mut self) {
-        let Some((at, batch)) = self.wire.pop_front() else {
+    /// Lets the broker handle the next batch in flight.
+    fn take/*>handle_request*/(&mut self) {
+        let Some((client_index, batch)) = self.wire.pop_front() else {
             return;
         };
-        let client = &self.clients[at];
+        let client = &self.clients[client_index];
         let header = client.header(&batch);
         let origin = Origin::Client(self.verified(client));
-        let mut answer = Answer {
-            client: at,
+        let mut response = Answer {
+            client: client_index,
             first: batch.first,
             after: Offset(0),
             outcome: Ok(()),
         };
-        // No memory, no space, too large for a moment.
+        // A transient refusal: no memory, no disk space, or a temporary size limit.
         if self.random.chance(150) {
-            answer.outcome = Err(Refusal::NotReady);
-            return self.answers.push(answer);
+            response.outcome = Err(Refusal::NotReady);
+            return self.answers.push(response);
         }
         match self.partition.admit(&header, origin) {
             Ok(Admission::Append { base }) => {
-                answer.after = base.plus(i64::from(batch.records));
-                self.append(header, origin, Some((at, batch.first)));
+                response.after = base.plus(i64::from(batch.records));
+                self.append(header, origin, Some((client_index, batch.first)));
             }
             Ok(Admission::Duplicate { base, last }) => {
-                let of = |w: &&Written| w.from == Some((at, batch.first));
-                let found = self.log.iter().find(of).map(|w| w.header.base_offset);
-                assert_eq!(found, Some(base), "{}: {batch:?}", self.why);
-                answer.after = last.plus(1);
+                let is_original = |logged: &&Written| logged.from == Some((client_index, batch.first));
+                let original_base = self.log.iter().find(is_original).map(|logged| logged.header.base_offset);
+                assert_eq!(original_base, Some(base), "{}: {batch:?}", self.why);
+                response.after = last.plus(1);
             }
-            // Clients take it for written.
+            // Clients treat this refusal as a success.
             Err(Refusal::Forgotten) => {}
             Err(refusal) => {
                 assert_eq!(refusal, Refusal::Gap, "{}: {batch:?}", self.why);
-                answer.outcome = Err(refusal);
+                response.outcome = Err(refusal);
             }
         }
-        self.answers.push(answer);
+        self.answers.push(response);
     }
 
-    /// Answers that nothing holds up reach their clients.
-    fn answer(&mut self) {
-        let high = self.partition.high_watermark();
-        for answer in std::mem::take(&mut self.answers) {
-            if answer.after > high {
-                self.answers.push(answer);
+    /// Delivers the responses that no longer wait for a commit.
+    fn answer/*>deliver_responses*/(&mut self) {
+        let high_watermark = self.partition.high_watermark();
+        for response in std::mem::take(&mut self.answers) {
+            if response.after > high_watermark {
+                self.answers.push(response);
                 continue;
             }
-            let client = &mut self.clients[answer.client];
-            client.answered(answer.first, answer.outcome, &self.why);
+            let client = &mut self.clients[response.client];
+            client.answered(response.first, response.outcome, &self.why);
         }
     }
 
-    /// Whatever was under way has to be sent again.
+    /// Drops everything in flight, so that the clients must send it again.
     fn disconnect(&mut self) {
         self.wire.clear();
         self.answers.clear();
@@ -317,30 +331,31 @@ impl World {
         }
     }
 
-    /// Another leader, which may not have what was not committed.
+    /// Elects a new leader, which may lack uncommitted batches.
     fn elect(&mut self) {
         self.disconnect();
         self.partition.follow();
-        let left = self
+        let surviving = self
             .random
             .below((self.log.len() - self.committed) as u64 + 1);
-        self.log.truncate(self.committed + left as usize);
+        self.log.truncate(self.committed + surviving as usize);
         self.lead();
     }
 
+    /// Restarts the broker from the latest checkpoint, without the uncommitted batches.
     fn restart(&mut self) {
         self.disconnect();
         self.log.truncate(self.committed);
-        let (checkpoint, at) = &self.checkpoint;
+        let (checkpoint, covered) = &self.checkpoint;
         let producers = Producers::restore(checkpoint, TimestampMs(self.now)).unwrap();
-        self.committed = *at;
-        let before = at.checked_sub(1).and_then(|at| self.log.get(at));
-        let end = before.map_or(Offset(0), |w| w.header.next_offset());
+        self.committed = *covered;
+        let before = covered.checked_sub(1).and_then(|last| self.log.get(last));
+        let end = before.map_or(Offset(0), |logged| logged.header.next_offset());
         self.partition = Partition::restore(Offset(0), end, Epochs::default(), producers);
         self.lead();
     }
 
-    /// Producers that have nothing to say for two days are forgotten.
+    /// Advances the clock by two days if all clients are idle, so that producers expire.
     fn pass_days(&mut self) {
         if !self.clients.iter().all(Client::is_at_rest) {
             return;
@@ -353,9 +368,9 @@ impl World {
         }
     }
 
-    /// A client that is at rest ends its transaction, or begins an epoch.
-    fn end_transaction(&mut self, at: usize) {
-        let client = &mut self.clients[at];
+    /// Lets an idle client end its transaction, or begin a new epoch.
+    fn end_transaction(&mut self, client_index: usize) {
+        let client = &mut self.clients[client_index];
         let in_flight = client.batches.iter().any(|b| b.fate == Fate::Sent);
         if client.bumps && !in_flight {
             client.renumber();
@@ -378,7 +393,7 @@ impl World {
             committed: self.random.chance(500),
             coordinator_epoch: 1,
         };
-        let client = &self.clients[at];
+        let client = &self.clients[client_index];
         let batch = marker.batch(
             client.id,
             ProducerEpoch(client.epoch),
@@ -390,25 +405,26 @@ impl World {
         let is_new = matches!(admitted, Ok(Admission::Append { .. }));
         assert!(is_new, "{}: {admitted:?}", self.why);
         self.append(header, origin, None);
-        // Its end is known only once the marker is there for good.
+        // The client continues only once the marker is committed.
         while self.committed < self.log.len() {
             self.commit();
         }
     }
 
+    /// Performs one random action.
     fn step(&mut self) {
-        let at = self.random.below(self.clients.len() as u64) as usize;
+        let client_index = self.random.below(self.clients.len() as u64) as usize;
         match self.random.below(1000) {
             0..400 => {
-                if let Some(batch) = self.clients[at].next(&mut self.random) {
-                    self.clients[at].in_transaction = true;
-                    self.wire.push_back((at, batch));
+                if let Some(batch) = self.clients[client_index].next(&mut self.random) {
+                    self.clients[client_index].in_transaction = true;
+                    self.wire.push_back((client_index, batch));
                 }
             }
             400..700 => self.take(),
             700..850 => self.commit(),
             850..930 => self.answer(),
-            930..960 => self.end_transaction(at),
+            930..960 => self.end_transaction(client_index),
             960..970 => self.disconnect(),
             970..975 => self.elect(),
             975..980 => self.restart(),
@@ -420,34 +436,35 @@ impl World {
         }
     }
 
-    /// Everything is acknowledged in the end.
+    /// Runs until every batch is acknowledged.
     fn finish(&mut self) {
         for _ in 0..10_000 {
             if self.clients.iter().all(Client::is_at_rest) {
                 return;
             }
-            for at in 0..self.clients.len() {
-                let client = &mut self.clients[at];
+            for client_index in 0..self.clients.len() {
+                let client = &mut self.clients[client_index];
                 if client.bumps && client.batches.iter().all(|b| b.fate == Fate::Refused) {
                     client.renumber();
                 }
                 if client.batches.iter().any(|b| b.fate == Fate::Refused)
                     && let Some(batch) = client.next(&mut self.random)
                 {
-                    self.wire.push_back((at, batch));
+                    self.wire.push_back((client_index, batch));
                 }
                 self.take();
             }
             self.commit();
             self.answer();
         }
-        panic!("{}: a client never gets its answers", self.why);
+        panic!("{}: a client never receives its responses", self.why);
     }
 
+    /// Asserts that the log has exactly the acknowledged batches of each client, in order.
     fn check(&self) {
-        for (at, client) in self.clients.iter().enumerate() {
-            let mine = self.log.iter().filter_map(|w| w.from);
-            let mut written: Vec<u64> = mine.filter(|(c, _)| *c == at).map(|(_, v)| v).collect();
+        for (client_index, client) in self.clients.iter().enumerate() {
+            let origins = self.log.iter().filter_map(|logged| logged.from);
+            let mut written: Vec<u64> = origins.filter(|(c, _)| *c == client_index).map(|(_, v)| v).collect();
             if client.was_forgotten {
                 written.sort_unstable();
             }

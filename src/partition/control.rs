@@ -1,4 +1,5 @@
-//! Control entries as bytes: sections of a tag, a length and fields. A checkpoint ends with the same.
+//! The encoding of control entries: sections that each have a tag, a length and fields. A
+//! checkpoint ends with the same sections.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use corelog_base::{Offset, Role, TimestampMs};
@@ -6,53 +7,62 @@ use corelog_base::{Offset, Role, TimestampMs};
 use crate::checkpoint::Input;
 use crate::{LevelTime, MirrorFacts, RestoreError, RoleState};
 
-// The tag of each section, and the bytes of its fields.
-const ROLE: (u8, u32) = (1, 29);
-const FACTS: (u8, u32) = (2, 56);
-const HIDDEN_BELOW: (u8, u32) = (3, 8);
+/// The tag that identifies a control section, and the length of its fields in bytes.
+type SectionHeader = (u8, u32);
 
+const ROLE_SECTION: SectionHeader = (1, 29);
+const FACTS_SECTION: SectionHeader = (2, 56);
+const HIDDEN_BELOW_SECTION: SectionHeader = (3, 8);
+
+/// The encoding of a missing offset or time.
 const UNKNOWN: i64 = -1;
-const NEVER_LEVEL: i64 = -2;
+/// The encoding of [`LevelTime::Never`].
+const NEVER_LEVEL/*>NEVER_CAUGHT_UP*/: i64 = -2;
 
-/// The content of a control entry. All sections but the role need feature level 7.
+/// The changes to a partition's mirroring state that one control entry carries. All sections except
+/// the role need feature level 7.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct ControlSections {
+    /// The partition's new role. An entry with this section is a *role entry*.
     pub role: Option<RoleState>,
+    /// The progress of mirroring, which replaces the stored progress.
     pub facts: Option<MirrorFacts>,
-    /// DeleteRecords has moved the clients' log start here. The records stay for the way back.
+    /// The log start that DeleteRecords has set for clients. The records below it are kept for
+    /// reverse mirroring.
     pub hidden_below: Option<Offset>,
 }
 
 impl ControlSections {
+    /// Encodes the sections that are present. The result is empty if there are none.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         if let Some(role) = &self.role {
-            put_head(&mut out, ROLE);
+            put_head(&mut out, ROLE_SECTION);
             put_role(&mut out, role);
         }
         if let Some(facts) = &self.facts {
-            put_head(&mut out, FACTS);
+            put_head(&mut out, FACTS_SECTION);
             put_facts(&mut out, facts);
         }
         if let Some(offset) = self.hidden_below {
-            put_head(&mut out, HIDDEN_BELOW);
+            put_head(&mut out, HIDDEN_BELOW_SECTION);
             out.put_i64_le(offset.0);
         }
         out.freeze()
     }
 
-    /// Decodes one section or more.
+    /// Decodes one or more sections.
     ///
     /// # Errors
-    /// If the bytes are something else.
+    /// If the input is empty or malformed, or has an unknown section.
     pub fn parse(bytes: &[u8]) -> Result<Self, RestoreError> {
         let mut input = Input(bytes);
         let mut sections = Self::default();
         loop {
             match (input.u8()?, input.u32()?) {
-                ROLE => sections.role = Some(read_role(&mut input)?),
-                FACTS => sections.facts = Some(read_facts(&mut input)?),
-                HIDDEN_BELOW => sections.hidden_below = input.offset()?,
+                ROLE_SECTION => sections.role = Some(read_role(&mut input)?),
+                FACTS_SECTION => sections.facts = Some(read_facts(&mut input)?),
+                HIDDEN_BELOW_SECTION => sections.hidden_below = input.offset()?,
                 _ => return Err(RestoreError),
             }
             if input.0.is_empty() {
@@ -62,11 +72,13 @@ impl ControlSections {
     }
 }
 
-fn put_head(out: &mut BytesMut, (tag, bytes): (u8, u32)) {
+fn put_head/*>put_section_header*/(out: &mut BytesMut, header: SectionHeader) {
+    let (tag, bytes) = header;
     out.put_u8(tag);
     out.put_u32_le(bytes);
 }
 
+/// Encodes the fields of a role section.
 fn put_role(out: &mut BytesMut, role: &RoleState) {
     out.put_u8(role.role as u8);
     out.put_u32_le(role.generation);
@@ -79,6 +91,7 @@ fn put_role(out: &mut BytesMut, role: &RoleState) {
     }
 }
 
+/// Decodes the fields of a role section.
 fn read_role(input: &mut Input<'_>) -> Result<RoleState, RestoreError> {
     Ok(RoleState {
         role: Role::of_number(input.u8()?).ok_or(RestoreError)?,
@@ -89,6 +102,7 @@ fn read_role(input: &mut Input<'_>) -> Result<RoleState, RestoreError> {
     })
 }
 
+/// Encodes the fields of the section with the progress of mirroring.
 fn put_facts(out: &mut BytesMut, facts: &MirrorFacts) {
     out.put_i64_le(facts.end.0);
     out.put_i64_le(match facts.level {
@@ -104,6 +118,7 @@ fn put_facts(out: &mut BytesMut, facts: &MirrorFacts) {
     }
 }
 
+/// Decodes the fields of the section with the progress of mirroring.
 fn read_facts(input: &mut Input<'_>) -> Result<MirrorFacts, RestoreError> {
     let time = |millis: i64| (millis >= 0).then_some(TimestampMs(millis));
     Ok(MirrorFacts {

@@ -1,79 +1,85 @@
-//! Where each leader epoch began: the answer to OffsetForLeaderEpoch (KIP-101, KIP-320).
+//! The start offset of each leader epoch, from which OffsetForLeaderEpoch is served (KIP-101,
+//! KIP-320).
 
 use corelog_base::{LeaderEpoch, Offset};
 
 /// The end of an epoch as OffsetForLeaderEpoch reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EpochEnd {
-    /// The largest epoch at or below the one asked.
+    /// The largest epoch at or below the requested one.
     pub epoch: LeaderEpoch,
-    /// The first offset after it (exclusive end).
+    /// The first offset after the epoch.
     pub end: Offset,
 }
 
-/// Start offsets of leader epochs, ascending in both. Only epochs that hold records are kept, so
-/// the list is as long as there were leaders that wrote since the log's start.
+/// The start offsets of a partition's leader epochs. Only epochs with records are kept, so there is
+/// one entry per leader that has written since the log start.
 #[derive(Clone, Debug, Default)]
-pub struct Epochs {
+pub struct Epochs/*>LeaderEpochCache*/ {
+    /// Each epoch with its first offset, ascending in both.
     starts: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl Epochs {
-    /// Notes a batch of `epoch` at `base`. Called in log order.
-    pub fn note(&mut self, epoch: LeaderEpoch, base: Offset) {
+    /// Records `base` as the start of `epoch`, if this is the epoch's first batch. Must be called
+    /// in log order.
+    pub fn note/*>record_batch*/(&mut self, epoch: LeaderEpoch, base: Offset) {
         match self.starts.last() {
             Some((last, _)) if *last >= epoch => {}
             _ => self.starts.push((epoch, base)),
         }
     }
 
-    /// Forgets what begins at or after `end`: those entries were cut off.
+    /// Removes the epochs that begin at or after `end`, the new log end.
     pub fn truncate(&mut self, end: Offset) {
         self.starts.retain(|(_, start)| *start < end);
     }
 
-    /// Forgets epochs that end at or before `start`, the new log start.
+    /// Removes the epochs that end at or before `start`, the new log start.
     pub fn trim(&mut self, start: Offset) {
-        let keep = self.starts.iter().rposition(|(_, s)| *s <= start);
-        if let Some(keep) = keep {
-            self.starts.drain(..keep);
+        let first_kept = self.starts.iter().rposition(|(_, s)| *s <= start);
+        if let Some(first_kept) = first_kept {
+            self.starts.drain(..first_kept);
             self.starts[0].1 = self.starts[0].1.max(start);
         }
     }
 
-    /// The largest known epoch at or below `asked` and where it ends. `current` is the leader's
-    /// epoch, whose end is `end`. An epoch whose records are all gone ends where the first known one
-    /// begins: a consumer that had read them goes on there. None if `asked` is above the current one.
-    pub fn end_of(
+    /// Returns the largest known epoch at or below `requested`, and its end offset. `current` is
+    /// the leader's epoch, which ends at `end`.
+    ///
+    /// An epoch whose records were all deleted ends where the first known epoch begins, so a
+    /// consumer that had read them continues there. Returns `None` if `requested` is negative or
+    /// above `current`.
+    pub fn end_of/*>end_offset_for*/(
         &self,
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
         current: LeaderEpoch,
         end: Offset,
     ) -> Option<EpochEnd> {
-        if asked == current {
+        if requested == current {
             return Some(EpochEnd {
                 epoch: current,
                 end,
             });
         }
-        if asked > current || asked.0 < 0 {
+        if requested > current || requested.0 < 0 {
             return None;
         }
-        let after = self.starts.partition_point(|(epoch, _)| *epoch <= asked);
-        let floor = after.checked_sub(1).and_then(|at| self.starts.get(at));
-        let epoch = floor.map_or(asked, |(epoch, _)| *epoch);
+        let after = self.starts.partition_point(|(epoch, _)| *epoch <= requested);
+        let preceding = after.checked_sub(1).and_then(|index| self.starts.get(index));
+        let epoch = preceding.map_or(requested, |(epoch, _)| *epoch);
         let end = self.starts.get(after).map_or(end, |(_, start)| *start);
         Some(EpochEnd { epoch, end })
     }
 
-    /// The epoch of the record at `offset`, if any is known.
-    pub fn at(&self, offset: Offset) -> Option<LeaderEpoch> {
+    /// Returns the epoch of the record at `offset`, if it is known.
+    pub fn at/*>epoch_at*/(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.starts.partition_point(|(_, start)| *start <= offset);
         Some(self.starts.get(after.checked_sub(1)?)?.0)
     }
 
-    /// The epoch of the last record.
-    pub fn last(&self) -> Option<LeaderEpoch> {
+    /// Returns the epoch of the last record.
+    pub fn last/*>latest_epoch*/(&self) -> Option<LeaderEpoch> {
         self.starts.last().map(|(epoch, _)| *epoch)
     }
 }
@@ -82,7 +88,7 @@ impl Epochs {
 mod tests {
     use super::*;
 
-    fn filled() -> Epochs {
+    fn filled/*>sample_epochs*/() -> Epochs {
         let mut epochs = Epochs::default();
         for (epoch, base) in [(1, 0), (1, 5), (3, 10), (3, 12), (6, 20)] {
             epochs.note(LeaderEpoch(epoch), Offset(base));
@@ -90,9 +96,9 @@ mod tests {
         epochs
     }
 
-    fn ask(epochs: &Epochs, asked: i32) -> Option<(i32, i64)> {
+    fn ask/*>epoch_end*/(epochs: &Epochs, requested: i32) -> Option<(i32, i64)> {
         epochs
-            .end_of(LeaderEpoch(asked), LeaderEpoch(7), Offset(30))
+            .end_of(LeaderEpoch(requested), LeaderEpoch(7), Offset(30))
             .map(|e| (e.epoch.0, e.end.0))
     }
 

@@ -1,45 +1,49 @@
-//! Which producers a partition may have forgotten.
+//! The ids of the producers whose state a partition may have dropped.
 //!
-//! A producer that the partition has never seen begins at sequence 0. One that it has forgotten goes
-//! on where it was. Ids are never given twice, so a producer that is new has none of the ids here.
+//! A producer that the partition has never seen must begin at sequence 0. A forgotten producer
+//! continues with any sequence. Ids are never reused, so the id distinguishes the two cases.
 
 use std::ops::Range;
 
 use corelog_base::ProducerId;
 
-/// How many ranges of ids are told apart. Each core gives out ids of its own blocks, which ascend:
-/// ids that lie next to each other are forgotten at about the same time.
+/// The maximum number of id ranges that are stored.
+///
+/// Few ranges are enough: each core assigns ascending ids from its own blocks, so adjacent ids
+/// expire at about the same time.
 pub(crate) const RANGES_MAX: usize = 64;
 
-/// A superset of the ids that were forgotten, as ranges that neither touch nor overlap, ascending.
+/// A superset of the ids of the producers whose state the partition has dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Forgotten {
+pub(crate) struct Forgotten/*>ForgottenProducerIds*/ {
+    /// Ascending ranges of producer ids that neither touch nor overlap.
     ranges: Vec<Range<i64>>,
 }
 
 impl Forgotten {
-    /// Nothing is known: any producer may have been here.
-    pub(crate) fn all() -> Self {
-        let all = 0..i64::MAX;
-        Self { ranges: vec![all] }
+    /// Returns the set of all ids, for a partition that may have forgotten any producer.
+    pub(crate) fn all/*>all_ids*/() -> Self {
+        let every_id = 0..i64::MAX;
+        Self { ranges: vec![every_id] }
     }
 
     pub(crate) fn contains(&self, id: ProducerId) -> bool {
         let after = self.ranges.partition_point(|range| range.start <= id.0);
-        let before = after.checked_sub(1).and_then(|at| self.ranges.get(at));
+        let before = after.checked_sub(1).and_then(|index| self.ranges.get(index));
         before.is_some_and(|range| id.0 < range.end)
     }
 
+    /// Adds a range of ids. If that makes too many ranges, the two closest are merged.
     pub(crate) fn add(&mut self, ids: Range<i64>) {
         if ids.is_empty() {
             return;
         }
-        // Those that touch it become one with it.
+        // The ranges at `from..to` touch or overlap the new one, and are merged with it.
         let from = self.ranges.partition_point(|range| range.end < ids.start);
         let to = self.ranges.partition_point(|range| range.start <= ids.end);
         let first = self.ranges.get(from).filter(|_| from < to);
         let start = first.map_or(ids.start, |range| range.start.min(ids.start));
-        let last = to.checked_sub(1).and_then(|at| self.ranges.get(at));
+        let last = to.checked_sub(1).and_then(|index| self.ranges.get(index));
         let last = last.filter(|_| from < to);
         let end = last.map_or(ids.end, |range| range.end.max(ids.end));
         self.ranges.drain(from..to);
@@ -49,17 +53,18 @@ impl Forgotten {
         }
     }
 
-    fn join_closest(&mut self) {
+    /// Merges the two ranges with the smallest gap. The ids in the gap then count as forgotten.
+    fn join_closest/*>merge_closest*/(&mut self) {
         let pairs = self.ranges.windows(2).enumerate();
-        let gaps = pairs.map(|(at, pair)| (pair[1].start - pair[0].end, at));
-        if let Some((_, at)) = gaps.min() {
-            let next = self.ranges.remove(at + 1);
-            self.ranges[at].end = next.end;
+        let gaps = pairs.map(|(index, pair)| (pair[1].start - pair[0].end, index));
+        if let Some((_, index)) = gaps.min() {
+            let next = self.ranges.remove(index + 1);
+            self.ranges[index].end = next.end;
         }
     }
 
-    /// Ids from `next` on were never given out: nobody has forgotten them.
-    pub(crate) fn bound(&mut self, next: ProducerId) {
+    /// Removes the ids from `next` on, which were never assigned and so can't have been forgotten.
+    pub(crate) fn bound/*>truncate*/(&mut self, next: ProducerId) {
         while let Some(last) = self.ranges.last_mut()
             && last.end > next.0
         {
@@ -84,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    fn is_sound(forgotten: &Forgotten) {
+    fn is_sound/*>assert_invariants*/(forgotten: &Forgotten) {
         let ranges = forgotten.ranges();
         assert!(ranges.len() <= RANGES_MAX);
         assert!(ranges.iter().all(|range| !range.is_empty()), "{ranges:?}");
@@ -97,17 +102,17 @@ mod tests {
         for seed in 0..200 {
             let mut random = Random::new(seed);
             let mut forgotten = Forgotten::default();
-            let mut gone = BTreeSet::new();
-            // Ten cores give ids of their own blocks.
+            let mut expired = BTreeSet::new();
+            // Ten cores assign ids from their own blocks.
             let ids = 1 + random.below(900);
             for _ in 0..random.below(400) {
                 let id = random.below(10) * 1000 + random.below(ids);
                 let id = i64::try_from(id).unwrap();
-                gone.insert(id);
+                expired.insert(id);
                 forgotten.add(id..id + 1);
                 is_sound(&forgotten);
             }
-            assert!(gone.iter().all(|id| forgotten.contains(ProducerId(*id))));
+            assert!(expired.iter().all(|id| forgotten.contains(ProducerId(*id))));
             for block in 0..10 {
                 let new = ProducerId(block * 1000 + 999);
                 assert!(!forgotten.contains(new), "seed {seed}: {forgotten:?}");

@@ -1,8 +1,8 @@
-//! What a Kafka partition is on top of a Raft log: offsets, leader epochs, producers,
-//! transactions, waiters.
+//! The state that makes a Raft log a Kafka partition: offsets, leader epochs, producers,
+//! transactions and waiting requests.
 //!
-//! One [`Partition`] lives on the core that owns its group. It decides and remembers; it does no
-//! I/O, knows no clock, and never sees a socket. The broker's shard drives it.
+//! A [`Partition`] lives on the core that owns its Raft group, and the broker's shard drives it. It
+//! is a pure state machine, which does no I/O and reads no clock.
 
 mod aborted;
 mod checkpoint;

@@ -1,39 +1,45 @@
-//! What a partition's log stores about the other cluster of a mirror, from feature level 7 on.
+//! The progress of mirroring that a partition stores in its log, from feature level 7 on.
 
 use corelog_base::{Offset, Role, TimestampMs};
 
 use crate::RoleState;
 
-/// The progress of mirroring in either direction. A control entry replaces all of it.
+/// The replicated progress of a partition's mirroring, in either direction. A control entry
+/// replaces all fields at once.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct MirrorFacts {
-    /// The log's end at the control entry.
+    /// The log end offset at the control entry that stored these facts.
     pub end: Offset,
-    pub level: LevelTime,
-    /// When the promotion offset was set.
+    /// The latest time up to which the mirror has all records of its source.
+    pub level/*>caught_up*/: LevelTime,
+    /// The time at which the promotion offset was set.
     pub promoted_at: Option<TimestampMs>,
-    /// The log start that the source last reported. It outlasts a promotion.
+    /// The log start that the source last reported. It is kept after a promotion.
     pub source_start: Option<Offset>,
-    /// The first offset that has not gone back.
-    pub way_back_end: Option<Offset>,
-    /// Since when the other cluster has made no progress. None while it does, so that a healthy
-    /// partition needs no entries for it.
+    /// The first offset that reverse mirroring has not yet copied to the other cluster.
+    pub way_back_end/*>reverse_end*/: Option<Offset>,
+    /// The time since which the other cluster has made no progress. It is `None` while there is
+    /// progress, so a healthy partition writes no entries for it.
     pub stalled_since: Option<TimestampMs>,
-    /// Held records below this offset were given up for lack of disk space.
-    pub released_upto: Option<Offset>,
+    /// The offset below which held records were released for deletion, for lack of disk space.
+    pub released_upto/*>released_below*/: Option<Offset>,
 }
 
-/// The stored form of [`corelog_base::LastLevel`]. Later is greater.
+/// The latest time up to which a mirror has all records of its source: the stored form of
+/// [`corelog_base::LastLevel`]. Later times compare greater.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum LevelTime {
+pub enum LevelTime/*>CaughtUpTime*/ {
+    /// No time has been recorded.
     #[default]
     Unknown,
+    /// The log has not caught up since it changed its role or lost its end.
     Never,
+    /// The mirror has all records that its source had at this time.
     At(TimestampMs),
 }
 
 impl MirrorFacts {
-    /// The facts with which a log enters the role `next`.
+    /// Returns the facts with which the log enters the role `next`.
     #[must_use]
     pub fn for_role(self, next: &RoleState, now: TimestampMs) -> Self {
         let end = next.offset;
@@ -56,8 +62,8 @@ impl MirrorFacts {
         }
     }
 
-    /// The facts that still hold if the log is cut back to `end`.
-    pub(crate) fn cut(mut self, end: Offset) -> Self {
+    /// Returns the facts that still hold after the log is truncated to `end`.
+    pub(crate) fn cut/*>truncated*/(mut self, end: Offset) -> Self {
         if self.end > end {
             self.end = end;
             self.level = self.level.min(LevelTime::Never);

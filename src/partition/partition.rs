@@ -1,4 +1,4 @@
-//! One partition at one replica.
+//! The state of a partition at one replica, and the leader's decision whether to append a batch.
 
 use corelog_base::{
     LeaderEpoch, MirrorTarget, Offset, ProducerEpoch, ProducerId, Role, TimestampMs,
@@ -10,92 +10,99 @@ use crate::{
     Sequenced, Standing, Verdict, Verified,
 };
 
-/// Who gives a batch to the leader.
+/// The writer of a batch, which determines the checks that the leader applies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Origin {
-    /// A client's producer.
+pub enum Origin/*>AppendOrigin*/ {
+    /// A client's producer, with the result of verifying its transaction.
     Client(Verified),
-    /// The coordinator that lives in this partition. Its batches carry no sequences.
+    /// The coordinator that stores its state in this partition. Its batches have no sequences.
     Coordinator,
-    /// The coordinator of transactions: the batch is a marker.
+    /// The transaction coordinator, which writes a commit or abort marker.
     Marker(EndMarker, MarkerEpoch),
-    /// The partition itself, for a transaction that no coordinator will end.
+    /// The partition itself, which aborts a transaction that no coordinator will end.
     Abort(EndMarker),
     /// The mirror process. The batch has its offsets already.
     Mirror { generation: u32 },
 }
 
-/// A batch may go on.
+/// The result for a batch that has passed the leader's checks: it is new, or a duplicate.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Admission {
-    /// To be appended at this offset.
+pub enum Admission/*>BatchAdmission*/ {
+    /// The batch is new, and is to be appended at offset `base`.
     Append { base: Offset },
-    /// The same batch is there or on its way: success once the high watermark is past `last`.
+    /// The batch was already proposed at `base..=last`. The request succeeds once the high
+    /// watermark is past `last`.
     Duplicate { base: Offset, last: Offset },
 }
 
-/// A batch may not go on.
+/// The reason why a partition refuses to append a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Refusal {
-    /// This replica does not lead.
+pub enum Refusal/*>BatchRefusal*/ {
+    /// This replica is not the leader.
     NotLeader,
-    /// It leads, but no entry of its own term has committed yet, or a role entry is under way. Ask again.
+    /// The leader has not yet committed an entry of its term, or a role entry is uncommitted. The
+    /// caller should retry.
     NotReady,
-    /// A newer incarnation of the producer has written.
-    Fenced,
-    /// A sequence is missing before this batch.
-    Gap,
-    /// Appended so long ago that its offset is forgotten.
-    Forgotten,
-    /// It is in no transaction of which the coordinator says that it is open here.
+    /// The producer has already written with a newer epoch.
+    Fenced/*>ProducerFenced*/,
+    /// Sequence numbers are missing before this batch.
+    Gap/*>SequenceGap*/,
+    /// The batch was appended so long ago that its offset is no longer known.
+    Forgotten/*>OldDuplicate*/,
+    /// The coordinator has not confirmed that the batch's transaction includes this partition.
     Unverified,
-    /// It is in no transaction, but its producer has one open.
+    /// The batch is not transactional, but its producer has an open transaction.
     OutsideTransaction,
-    /// Too many transactions are open here.
+    /// The partition has the maximum number of open transactions.
     TransactionsFull,
-    /// A newer leader of the coordinator has written.
+    /// The marker's coordinator epoch is older than that of the producer's last marker.
     CoordinatorFenced,
-    /// The partition's role takes nothing of this origin.
-    Role,
+    /// The partition's mirroring role accepts no batches of this origin.
+    Role/*>WrongRole*/,
     /// A mirrored batch does not start at the log's end.
-    Misplaced,
+    Misplaced/*>OffsetMismatch*/,
 }
 
-/// An accepted batch.
+/// The offsets and the leader epoch that the leader has assigned to a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Accepted {
+pub struct Accepted/*>AcceptedBatch*/ {
+    /// The offset of the batch's first record.
     pub base: Offset,
-    /// The first offset after it.
+    /// The first offset after the batch.
     pub next: Offset,
     pub epoch: LeaderEpoch,
 }
 
-/// Offsets, epochs and producers of one partition. The ladder that every move checks:
-/// `log_start <= last_stable <= high_watermark <= next_offset`.
+/// The offsets, leader epochs and producers of one partition at one replica.
+///
+/// Every change preserves `log_start <= last_stable <= high_watermark <= next_offset`.
 #[derive(Clone, Debug, Default)]
 pub struct Partition {
     log_start: Offset,
-    /// The next offset at Raft's commit index: what consumers may read ends here (exclusive).
+    /// The end (exclusive) of the records that consumers may read: the next offset at Raft's commit
+    /// index.
     high_watermark: Offset,
     /// The offset of the next record that the leader accepts.
     next_offset: Offset,
     epochs: Epochs,
     producers: Producers,
-    /// While this replica leads: its epoch, and whether its opening entry has committed.
-    leading: Option<Leading>,
+    /// The leader's state, or `None` if this replica is not the leader.
+    leading/*>leadership*/: Option<Leading>,
 }
 
+/// The state that a replica has only while it leads the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Leading {
+struct Leading/*>PartitionLeadership*/ {
     epoch: LeaderEpoch,
-    ready: bool,
-    /// It has proposed a role entry that is not committed yet.
-    changes_role: bool,
+    /// Whether the leader's opening entry has been committed.
+    ready/*>is_ready*/: bool,
+    /// Whether the leader has proposed a role entry that is not committed yet.
+    changes_role/*>is_changing_role*/: bool,
 }
 
 impl Partition {
-    /// A partition whose committed log is `log_start..committed_end`, before it is elected.
+    /// Creates a follower whose committed log is `log_start..committed_end`.
     pub fn restore(
         log_start: Offset,
         committed_end: Offset,
@@ -114,12 +121,13 @@ impl Partition {
         }
     }
 
-    /// The first offset that is stored.
+    /// Returns the first offset that is stored.
     pub fn log_start(&self) -> Offset {
         self.log_start
     }
 
-    /// The log start for clients. Records below it stay only for a mirror's way back.
+    /// Returns the log start that clients see. Records below it are kept only for reverse
+    /// mirroring.
     pub fn visible_start(&self) -> Offset {
         self.producers
             .hidden_below
@@ -132,28 +140,31 @@ impl Partition {
         self.high_watermark
     }
 
-    /// Where readers of committed transactions stop (exclusive): at the first record of one that is
-    /// open, or at the high watermark. Records before the log start hold nobody up.
+    /// Returns the last stable offset, at which `read_committed` consumers stop (exclusive).
+    ///
+    /// It is the first offset of the oldest open transaction, or the high watermark if none is
+    /// open. It is never below the log start.
     pub fn last_stable(&self) -> Offset {
         let unstable = self.producers.first_unstable();
-        let unstable = unstable.map_or(self.high_watermark, |at| at.max(self.log_start));
+        let unstable = unstable.map_or(self.high_watermark, |first| first.max(self.log_start));
         unstable.min(self.high_watermark)
     }
 
-    /// The aborted transactions with records in `from..end`, in the order of their first offsets, as
-    /// far as they are in memory.
-    pub fn aborted(&self, from: Offset, end: Offset) -> Vec<Aborted> {
+    /// Returns the aborted transactions that overlap `from..end`, sorted by first offset.
+    /// Transactions in spill files are not included.
+    pub fn aborted/*>aborted_transactions*/(&self, from: Offset, end: Offset) -> Vec<Aborted> {
         self.producers
             .aborted()
             .within(from.max(self.log_start), end)
     }
 
-    /// Where a producer's transaction stands at this leader.
-    pub fn standing(&self, producer: ProducerId, epoch: ProducerEpoch) -> Standing {
+    /// Returns the status of a producer's transaction at this leader, including uncommitted
+    /// batches.
+    pub fn standing/*>transaction_status*/(&self, producer: ProducerId, epoch: ProducerEpoch) -> Standing {
         self.producers.standing(producer, epoch)
     }
 
-    /// The end of the leader's log, uncommitted records included (exclusive).
+    /// Returns the end (exclusive) of the leader's log, including uncommitted records.
     pub fn next_offset(&self) -> Offset {
         self.next_offset
     }
@@ -170,24 +181,27 @@ impl Partition {
         &mut self.producers
     }
 
-    /// The epoch in which this replica leads, if it does.
-    pub fn leading(&self) -> Option<LeaderEpoch> {
-        self.leading.map(|l| l.epoch)
+    /// Returns the leader epoch if this replica is the leader.
+    pub fn leading/*>leading_epoch*/(&self) -> Option<LeaderEpoch> {
+        self.leading.map(|leader| leader.epoch)
     }
 
-    /// Leads, and an entry of its own epoch has committed: what is committed is known.
+    /// Returns whether this replica leads and has committed an entry of its epoch, so that its
+    /// committed state is current.
     pub fn is_ready(&self) -> bool {
-        self.leading.is_some_and(|l| l.ready)
+        self.leading.is_some_and(|leader| leader.ready)
     }
 
-    /// What was written right before `end` may be lost in all copies: see [`Producers::assume_torn`].
-    pub fn lose_end(&mut self, end: Offset) {
+    /// Records that all replicas may have lost the writes just before `end`, so that producers may
+    /// skip sequences. See [`Producers::assume_torn`].
+    pub fn lose_end/*>record_lost_tail*/(&mut self, end: Offset) {
         self.producers.assume_torn();
         self.producers.bound_torn(end);
     }
 
-    /// Elected: the log ends at `log_end`. Proposals of an earlier leadership are gone.
-    pub fn lead(&mut self, epoch: LeaderEpoch, log_end: Offset) {
+    /// Makes this replica the leader of a log that ends at `log_end`, and discards the proposals of
+    /// an earlier leadership.
+    pub fn lead/*>become_leader*/(&mut self, epoch: LeaderEpoch, log_end: Offset) {
         assert!(log_end >= self.high_watermark);
         self.producers.discard_proposed();
         self.producers.bound_torn(log_end);
@@ -199,27 +213,29 @@ impl Partition {
         });
     }
 
-    /// The opening entry of this leadership has committed.
-    pub fn opened(&mut self) {
+    /// Records that the leader's opening entry has been committed, so that it can admit batches.
+    pub fn opened/*>mark_ready*/(&mut self) {
         if let Some(leading) = &mut self.leading {
             leading.ready = true;
         }
     }
 
-    /// No longer leads.
-    pub fn follow(&mut self) {
+    /// Ends this replica's leadership, and discards its uncommitted state.
+    pub fn follow/*>become_follower*/(&mut self) {
         self.producers.discard_proposed();
         self.leading = None;
         self.next_offset = self.high_watermark;
     }
 
-    /// As far as committed.
+    /// Returns the committed mirroring role.
     pub fn role(&self) -> &RoleState {
         &self.producers.role
     }
 
-    /// The role entry that this leader must propose now, if any. No batch is admitted until it commits.
+    /// Returns the role entry that the leader must now propose to approach `target`, if any. No
+    /// batch is admitted until that entry commits.
     pub fn propose_role(&mut self, target: &MirrorTarget) -> Option<RoleState> {
+        // A promotion ends only after all open transactions have been aborted.
         if self.role().role == Role::Promoting && self.producers.first_unstable().is_some() {
             return None;
         }
@@ -227,7 +243,7 @@ impl Partition {
         let leading = self
             .leading
             .as_mut()
-            .filter(|l| l.ready && !l.changes_role)?;
+            .filter(|leader| leader.ready && !leader.changes_role)?;
         leading.changes_role = true;
         Some(next)
     }
@@ -237,7 +253,7 @@ impl Partition {
         self.leading.is_some_and(|leading| leading.changes_role)
     }
 
-    /// The committed facts.
+    /// Returns the committed progress of mirroring.
     pub fn mirror_facts(&self) -> &MirrorFacts {
         &self.producers.facts
     }
@@ -256,32 +272,39 @@ impl Partition {
         self.producers.hidden_below = self.producers.hidden_below.max(sections.hidden_below);
     }
 
-    /// Whether a batch may be appended, and where.
+    /// Checks whether a batch may be appended, and at which offset. It changes nothing.
+    ///
+    /// # Errors
+    /// If this replica is not a ready leader, or if the role or the producer's state forbids the
+    /// batch.
     pub fn admit(&self, header: &BatchHeader, origin: Origin) -> Result<Admission, Refusal> {
         match self.leading {
             None => return Err(Refusal::NotLeader),
-            Some(l) if !l.ready || l.changes_role => return Err(Refusal::NotReady),
+            Some(leader) if !leader.ready || leader.changes_role => return Err(Refusal::NotReady),
             Some(_) => {}
         }
-        let judged = self.judge(header, origin);
-        let is_taken = match (self.role().role, origin) {
+        let admission = self.judge(header, origin);
+        let role_permits = match (self.role().role, origin) {
             (role, Origin::Mirror { generation }) => {
                 role == Role::Mirror && generation == self.role().generation
             }
             (Role::Writable, _) | (Role::Fenced | Role::Promoting, Origin::Abort(_)) => true,
-            // Without an open transaction the end is final: the other cluster goes on from there.
+            // Only a marker that ends an open transaction may be appended. Otherwise the log end is
+            // final, because the other cluster continues from it.
             (Role::Fenced, Origin::Marker(..)) => {
-                let known = self.producers.get(header.producer_id);
-                known.is_some_and(|known| known.transaction.is_some())
+                let producer = self.producers.get(header.producer_id);
+                producer.is_some_and(|producer| producer.transaction.is_some())
             }
-            // A producer that repeats a batch from before the fence must hear that it is stored.
-            (Role::Fenced, _) => matches!(judged, Ok(Admission::Duplicate { .. })),
+            // A producer that retries a batch from before the fence must still receive its offset.
+            (Role::Fenced, _) => matches!(admission, Ok(Admission::Duplicate { .. })),
             (Role::Mirror | Role::Promoting, _) => false,
         };
-        if is_taken { judged } else { Err(Refusal::Role) }
+        if role_permits { admission } else { Err(Refusal::Role) }
     }
 
-    fn judge(&self, header: &BatchHeader, origin: Origin) -> Result<Admission, Refusal> {
+    /// Checks a batch against its producer's state, or a mirrored batch against the log end. It
+    /// ignores leadership and role.
+    fn judge/*>check_batch*/(&self, header: &BatchHeader, origin: Origin) -> Result<Admission, Refusal> {
         let verdict = match (origin, sequenced(header)) {
             (Origin::Mirror { .. }, _) if header.base_offset != self.next_offset => {
                 return Err(Refusal::Misplaced);
@@ -311,19 +334,19 @@ impl Partition {
         }
     }
 
-    /// Takes an admitted batch as proposed.
+    /// Assigns offsets to an admitted batch, and adds it to the proposed state of its producer.
     ///
     /// # Panics
-    /// If this replica does not lead: `admit` was not asked.
+    /// If this replica is not the leader, which [`Partition::admit`] rules out.
     pub fn accept(&mut self, header: &BatchHeader, origin: Origin) -> Accepted {
-        let leading = self.leading.expect("admitted only while leading");
+        let leading = self.leading.expect("only a leader admits batches");
         let base = self.next_offset;
         if let Origin::Marker(marker, _) | Origin::Abort(marker) = origin {
             self.producers.propose_end(&end(header, marker), base);
-        } else if let Some(sequenced) = sequenced(header)
+        } else if let Some(batch) = sequenced(header)
             && !matches!(origin, Origin::Mirror { .. })
         {
-            self.producers.propose(&sequenced, base);
+            self.producers.propose(&batch, base);
         }
         self.next_offset = base.plus(i64::from(header.last_offset_delta) + 1);
         Accepted {
@@ -333,18 +356,21 @@ impl Partition {
         }
     }
 
-    /// A batch is committed, and if it ends a transaction, how. Called once for each, in log order,
-    /// at every replica. Its producer's age counts from `now`, whatever its records say.
+    /// Applies a committed batch, and advances the high watermark. Every replica calls this once
+    /// per batch, in log order.
+    ///
+    /// `marker` is set if the batch ends a transaction. The producer's age counts from `now`, not
+    /// from the timestamps of its records.
     ///
     /// # Panics
-    /// If it does not follow the high watermark: the log has a hole.
+    /// If the batch does not start at the high watermark.
     pub fn commit(&mut self, header: &BatchHeader, marker: Option<EndMarker>, now: TimestampMs) {
         if self.is_trimmed(header) {
             return self.remember(header, marker, now);
         }
         self.assert_follows(header);
         if self.leading.is_none() {
-            // The leader has lost nothing of what it gives.
+            // The batch comes from the leader's log, so any loss lies before it.
             self.producers.bound_torn(header.base_offset);
         }
         self.epochs.note(header.leader_epoch, header.base_offset);
@@ -352,8 +378,9 @@ impl Partition {
         self.advance(header.next_offset());
     }
 
-    /// As [`Partition::commit`], for a batch that the restored producer state already holds.
-    pub fn recommit(&mut self, header: &BatchHeader) {
+    /// Advances the high watermark and the leader epochs past a committed batch that the restored
+    /// producer state already includes.
+    pub fn recommit/*>commit_checkpointed*/(&mut self, header: &BatchHeader) {
         if self.is_trimmed(header) {
             return;
         }
@@ -362,43 +389,50 @@ impl Partition {
         self.advance(header.next_offset());
     }
 
-    /// What a committed batch says of its producer. By itself after a restart, for batches that will
-    /// not be committed again: in log order, before the first commit.
-    pub fn remember(&mut self, header: &BatchHeader, marker: Option<EndMarker>, now: TimestampMs) {
+    /// Updates the producer state with a committed batch, without moving any offset.
+    ///
+    /// Recovery calls this directly for batches that will not be committed again: in log order,
+    /// before the first commit.
+    pub fn remember/*>apply_to_producer*/(&mut self, header: &BatchHeader, marker: Option<EndMarker>, now: TimestampMs) {
         let base = header.base_offset;
         if let Some(marker) = marker {
             self.producers.commit_end(&end(header, marker), base, now);
-        } else if let Some(sequenced) = sequenced(header) {
-            self.producers.commit(&sequenced, base, now);
+        } else if let Some(batch) = sequenced(header) {
+            self.producers.commit(&batch, base, now);
         }
     }
 
-    /// The log may hold batches below the log start, because other replicas need them. After a restart
-    /// they are committed again, and only tell of their producers.
-    fn is_trimmed(&self, header: &BatchHeader) -> bool {
+    /// Returns whether a replayed batch lies entirely below the log start.
+    ///
+    /// The log may keep such batches for other replicas. After a restart they are committed again,
+    /// and update only their producers.
+    fn is_trimmed/*>is_below_log_start*/(&self, header: &BatchHeader) -> bool {
         self.high_watermark == self.log_start && header.next_offset() <= self.log_start
     }
 
-    /// After a restart everything below the log start counts as committed, but the start may lie
-    /// inside of a batch that is committed again: that one begins below.
-    fn assert_follows(&self, header: &BatchHeader) {
+    /// Asserts that a committed batch starts at the high watermark.
+    fn assert_follows/*>assert_contiguous*/(&self, header: &BatchHeader) {
         let base = header.base_offset;
         let end = self.high_watermark;
-        let holds_start = end == self.log_start && base < end && header.next_offset() > end;
-        assert!(base == end || holds_start, "a batch at {base} after {end}");
+        // After a restart, everything below the log start counts as committed. The log start may
+        // lie inside the first replayed batch, which then begins below the high watermark.
+        let spans_log_start = end == self.log_start && base < end && header.next_offset() > end;
+        assert!(base == end || spans_log_start, "a batch at {base} after {end}");
     }
 
-    /// Moves the high watermark.
-    fn advance(&mut self, to: Offset) {
-        assert!(to >= self.high_watermark);
-        self.high_watermark = to;
-        self.next_offset = self.next_offset.max(to);
+    /// Moves the high watermark forward, and the log end with it if that is behind.
+    fn advance/*>advance_high_watermark*/(&mut self, offset: Offset) {
+        assert!(offset >= self.high_watermark);
+        self.high_watermark = offset;
+        self.next_offset = self.next_offset.max(offset);
     }
 
-    /// The log start moves forward by a committed entry; a move backwards is ignored.
-    /// Returns whether it moved. A crash may take it back, so aborted transactions below stay known:
-    /// see [`Producers::trim`].
-    pub fn trim(&mut self, start: Offset) -> bool {
+    /// Applies a committed log start, and returns whether the log start moved. An offset that is
+    /// not ahead of it, or is above the high watermark, is ignored.
+    ///
+    /// A crash may undo the move, so the aborted transactions below it are kept until
+    /// [`Producers::trim`].
+    pub fn trim/*>advance_log_start*/(&mut self, start: Offset) -> bool {
         if start <= self.log_start || start > self.high_watermark {
             return false;
         }
@@ -408,12 +442,12 @@ impl Partition {
     }
 }
 
-/// The producer's part of a header; None for a producer that is not idempotent, and for control
-/// batches, which take no sequence.
-fn sequenced(header: &BatchHeader) -> Option<Sequenced> {
-    let known = header.producer_id != ProducerId::NONE && !header.attributes.is_control();
+/// Extracts the producer's fields from a batch header. Returns `None` for a producer that is not
+/// idempotent, and for control batches, which have no sequence.
+fn sequenced/*>producer_batch*/(header: &BatchHeader) -> Option<Sequenced> {
+    let has_producer = header.producer_id != ProducerId::NONE && !header.attributes.is_control();
     let transactional = header.attributes.is_transactional();
-    (known && (header.base_sequence >= 0 || transactional)).then_some(Sequenced {
+    (has_producer && (header.base_sequence >= 0 || transactional)).then_some(Sequenced {
         producer: header.producer_id,
         epoch: header.producer_epoch,
         base_sequence: header.base_sequence,
@@ -423,7 +457,8 @@ fn sequenced(header: &BatchHeader) -> Option<Sequenced> {
     })
 }
 
-fn end(header: &BatchHeader, marker: EndMarker) -> End {
+/// Combines a marker with the producer and the timestamp from its batch header.
+fn end/*>transaction_end*/(header: &BatchHeader, marker: EndMarker) -> End {
     End {
         producer: header.producer_id,
         epoch: header.producer_epoch,
@@ -452,7 +487,7 @@ mod tests {
         BatchHeader::parse(&bytes).unwrap()
     }
 
-    fn restored(start: i64) -> Partition {
+    fn restored/*>empty_partition_at*/(start: i64) -> Partition {
         let epochs = Epochs::default();
         let producers = Producers::default();
         Partition::restore(Offset(start), Offset(start), epochs, producers)

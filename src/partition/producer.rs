@@ -4,170 +4,186 @@ use std::collections::VecDeque;
 
 use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-/// How many batches of a producer are remembered; Kafka's clients have at most 5 in flight.
-pub(crate) const BATCHES_MAX: usize = 5;
-/// Half of the ring of sequences: less than that ahead of a sequence is ahead of it, as in serial
-/// number arithmetic.
-pub(crate) const AHEAD_MAX: u32 = 1 << 30;
+/// The number of batches that are kept per producer to detect duplicates. Kafka's clients have at
+/// most 5 in flight.
+pub(crate) const BATCHES_MAX/*>RECENT_BATCHES_MAX*/: usize = 5;
+/// Half of the range of sequence numbers. As in serial number arithmetic, a sequence is later than
+/// another if it is less than this far ahead.
+pub(crate) const AHEAD_MAX/*>SEQUENCE_DISTANCE_MAX*/: u32 = 1 << 30;
 
-/// What a batch says of its producer.
+/// The header fields of a batch that the checks for idempotence and transactions use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Sequenced {
+pub struct Sequenced/*>ProducerBatch*/ {
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
-    /// The first sequence; -1 for a coordinator's own batches, which are not counted.
+    /// The sequence of the first record, or -1 for a coordinator's batches, which have no
+    /// sequences.
     pub base_sequence: i32,
-    /// The number of records less one.
+    /// The number of records minus one.
     pub last_offset_delta: i32,
     pub max_timestamp: TimestampMs,
     pub transactional: bool,
 }
 
 impl Sequenced {
-    /// Sequences wrap from `i32::MAX` to 0.
+    /// Returns the sequence of the batch's last record.
     fn last_sequence(&self) -> i32 {
         advance(self.base_sequence, self.last_offset_delta)
     }
 
-    pub(crate) fn is_counted(&self) -> bool {
+    pub(crate) fn is_counted/*>has_sequence*/(&self) -> bool {
         self.base_sequence >= 0
     }
 }
 
-fn advance(sequence: i32, by: i32) -> i32 {
-    let sum = i64::from(sequence) + i64::from(by);
+/// Adds `count` to a sequence, wrapping from `i32::MAX` to 0.
+fn advance/*>advance_sequence*/(sequence: i32, count: i32) -> i32 {
+    let sum = i64::from(sequence) + i64::from(count);
     (sum & i64::from(i32::MAX)) as i32
 }
 
-/// How far `to` lies ahead of `from` on the ring.
-fn distance(from: i32, to: i32) -> u32 {
+/// Returns how far the sequence `to` is ahead of `from`, modulo 2^31.
+fn distance/*>sequence_distance*/(from: i32, to: i32) -> u32 {
     (to.wrapping_sub(from) & i32::MAX).unsigned_abs()
 }
 
-/// What is known of the transaction that a client's batch says it is in, before the partition is
-/// asked. The coordinator of transactions knows which partitions a transaction has; a batch that
-/// begins one elsewhere would never be ended.
+/// Whether the coordinator has confirmed that a batch's transaction includes this partition.
+///
+/// The coordinator sends markers only to the partitions of a transaction. If a batch opened the
+/// transaction in any other partition, it would never end there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verified {
-    /// Nothing: the batch is in no transaction, or in one that is open here.
-    No,
-    /// The coordinator said that the partition is in the producer's open transaction. It was asked
-    /// when the last marker of the producer here was this one: if another has come since, the answer
-    /// was about a transaction that has ended.
-    After(Option<Offset>),
-    /// As above, and the epoch names one transaction only (KIP-890): a marker fences it.
+pub enum Verified/*>TransactionVerification*/ {
+    /// Nothing was verified: the batch is not transactional, or its transaction is already open in
+    /// this partition.
+    No/*>Unverified*/,
+    /// The coordinator confirmed the transaction while the producer's last marker was at this
+    /// offset. If another marker has arrived since, the confirmed transaction has ended.
+    After/*>AfterMarker*/(Option<Offset>),
+    /// The coordinator confirmed the transaction, which has its own epoch (KIP-890). So its marker
+    /// fences late batches.
     ByEpoch,
 }
 
 impl Verified {
-    /// Whether a transaction may start in a partition where `ended` is its producer's last marker.
-    pub fn may_open(self, ended: Option<Offset>) -> bool {
-        self == Self::ByEpoch || self == Self::After(ended)
+    /// Returns whether a batch may open a transaction, given the offset of its producer's last
+    /// marker.
+    pub fn may_open(self, last_marker: Option<Offset>) -> bool {
+        self == Self::ByEpoch || self == Self::After(last_marker)
     }
 }
 
-/// How the epoch of a marker follows on the epoch of the transaction that it ends.
+/// How the producer epoch of a marker must compare to that of the transaction that it ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum MarkerEpoch {
-    /// It is the transaction's own, or a higher one that fences it.
+pub enum MarkerEpoch/*>MarkerEpochRule*/ {
+    /// The marker has the transaction's epoch, or a higher one that fences the producer.
     AtLeast,
-    /// It is higher: each transaction has an epoch of its own (KIP-890).
+    /// The marker has a higher epoch, because each transaction has its own (KIP-890).
     Above,
 }
 
-/// The end of a transaction, as a marker's batch says it.
+/// A commit or abort marker, together with its producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct End {
+pub struct End/*>TransactionEnd*/ {
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
+    /// True for a commit, false for an abort.
     pub committed: bool,
     pub coordinator_epoch: i32,
     pub timestamp: TimestampMs,
 }
 
-/// Where a producer's transaction stands in this partition, uncommitted batches included.
+/// The status of a producer's transaction in one partition, including uncommitted batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
-    /// Open in this epoch: batches need no verification.
+pub enum Standing/*>ProducerTransactionStatus*/ {
+    /// A transaction is open in this epoch, so its batches need no verification.
     Open,
-    /// A newer epoch has written: batches will be refused.
+    /// The producer has written with a newer epoch, so batches will be refused.
     Fenced,
-    /// None is open. The producer's last marker, if there was one.
-    Closed { ended: Option<Offset> },
+    /// No transaction is open in this epoch. The field is the offset of the producer's last marker,
+    /// if any.
+    Closed { ended/*>last_marker*/: Option<Offset> },
 }
 
-/// Whether a batch may be appended.
+/// The result of checking a batch or a marker against its producer's state.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum Verdict/*>ProducerVerdict*/ {
+    /// The batch may be appended.
     Append,
     /// The same batch was appended before at `base`; its last record is at `last`.
     Duplicate {
         base: Offset,
         last: Offset,
     },
-    /// Appended so long ago that its offset is forgotten. Clients take this for a success, so it is
-    /// said only of records that were written.
-    Forgotten,
-    /// A newer incarnation of the producer has written.
+    /// The batch was appended so long ago that its offset is no longer known. Clients treat this as
+    /// a success, so it is returned only for records that were certainly written.
+    Forgotten/*>OldDuplicate*/,
+    /// The producer has already written with a newer epoch.
     Fenced,
-    /// Records before it are missing.
-    Gap,
-    /// It would begin a transaction of which the coordinator has not said that it is open here.
+    /// Sequence numbers are missing before the batch.
+    Gap/*>SequenceGap*/,
+    /// The batch would open a transaction that the coordinator has not confirmed for this
+    /// partition.
     Unverified,
-    /// It is in no transaction, but its producer has one open.
+    /// The batch is not transactional, but its producer has an open transaction.
     OutsideTransaction,
-    /// Too many transactions are open here.
-    Full,
-    /// A newer leader of the coordinator has written.
+    /// The partition has the maximum number of open transactions.
+    Full/*>TransactionsFull*/,
+    /// The marker's coordinator epoch is older than that of the producer's last marker.
     CoordinatorFenced,
 }
 
-/// A batch that was appended.
+/// The sequences and offsets of an appended batch, which are kept to detect retries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Appended {
+pub(crate) struct Appended/*>RecentBatch*/ {
     pub(crate) base_sequence: i32,
     pub(crate) last_sequence: i32,
-    pub(crate) base: Offset,
-    pub(crate) last: Offset,
+    pub(crate) base/*>base_offset*/: Offset,
+    pub(crate) last/*>last_offset*/: Offset,
 }
 
 impl Appended {
-    /// Where the records of `batch` are, if all of them are in this one. A client splits a batch that
-    /// became too large for the topic, and may not know that it was written.
-    fn find(&self, batch: &Sequenced) -> Option<Verdict> {
-        let skipped = distance(self.base_sequence, batch.base_sequence);
-        let last = skipped + batch.last_offset_delta.unsigned_abs();
-        let is_here = last <= distance(self.base_sequence, self.last_sequence);
-        is_here.then(|| Verdict::Duplicate {
-            base: self.base.plus(i64::from(skipped)),
-            last: self.base.plus(i64::from(last)),
+    /// Returns [`Verdict::Duplicate`] with the offsets of `batch` if this batch contains all of its
+    /// sequences.
+    ///
+    /// A part counts too: a client splits a batch that has become too large for the topic, even if
+    /// an earlier attempt was written.
+    fn find/*>find_duplicate*/(&self, batch: &Sequenced) -> Option<Verdict> {
+        let first_delta = distance(self.base_sequence, batch.base_sequence);
+        let last_delta = first_delta + batch.last_offset_delta.unsigned_abs();
+        let is_contained = last_delta <= distance(self.base_sequence, self.last_sequence);
+        is_contained.then(|| Verdict::Duplicate {
+            base: self.base.plus(i64::from(first_delta)),
+            last: self.base.plus(i64::from(last_delta)),
         })
     }
 }
 
+/// The state of one producer in a partition: its epoch, recent batches and open transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Producer {
+pub(crate) struct Producer/*>ProducerEntry*/ {
     pub(crate) epoch: ProducerEpoch,
-    /// Of the last marker; -1 before the first.
+    /// The coordinator epoch of the last marker, or -1 before the first.
     pub(crate) coordinator_epoch: i32,
     /// The first offset of the open transaction.
-    pub(crate) transaction: Option<Offset>,
-    /// The last marker.
-    pub(crate) ended: Option<Offset>,
-    /// In the order of their offsets, at most [`BATCHES_MAX`], all of this epoch.
-    pub(crate) batches: VecDeque<Appended>,
-    /// How many records of this epoch were written right before the first of `batches`, without a
-    /// gap; at most [`AHEAD_MAX`].
-    pub(crate) dropped: u32,
+    pub(crate) transaction/*>transaction_start*/: Option<Offset>,
+    /// The offset of the producer's last transaction marker.
+    pub(crate) ended/*>last_marker*/: Option<Offset>,
+    /// The last batches of the current epoch in offset order, at most [`BATCHES_MAX`].
+    pub(crate) batches/*>recent_batches*/: VecDeque<Appended>,
+    /// The number of records of this epoch that directly precede the oldest recent batch, without a
+    /// sequence gap. It saturates at [`AHEAD_MAX`].
+    pub(crate) dropped/*>evicted_records*/: u32,
 }
 
-/// What a partition may not know of a producer any more.
-pub(crate) struct Lost<F> {
-    /// What was written right before this offset may be lost: a producer that has written nothing since
-    /// goes on further ahead.
-    pub(crate) torn: Offset,
-    /// Whether the partition may have forgotten earlier batches of this producer.
+/// The ways in which a partition may have lost a producer's batches, and so must tolerate a
+/// sequence gap.
+pub(crate) struct Lost/*>LostHistory*/<F> {
+    /// The offset just before which writes may have been lost. A producer that has written nothing
+    /// since may skip sequences.
+    pub(crate) torn/*>torn_offset*/: Offset,
+    /// A closure that returns whether the partition may have forgotten earlier batches of this
+    /// producer.
     pub(crate) was_forgotten: F,
 }
 
@@ -183,47 +199,55 @@ impl Producer {
         }
     }
 
+    /// Returns the sequence of the last record written in the current epoch, if any.
     pub(crate) fn last_sequence(&self) -> Option<i32> {
         self.batches.back().map(|b| b.last_sequence)
     }
 
-    /// The epoch comes first, then the sequence, then the transaction: a producer that was fenced
-    /// must learn that and nothing else (KAFKA-19690).
-    pub(crate) fn judge(
+    /// Checks whether this producer may append `batch`.
+    ///
+    /// The epoch is checked first, then the sequence, then the transaction, because a fenced
+    /// producer must receive that error and no other (KAFKA-19690).
+    pub(crate) fn judge/*>check_batch*/(
         &self,
         batch: &Sequenced,
-        verified: Verified,
+        verification: Verified,
         lost: Lost<impl FnOnce() -> bool>,
     ) -> Verdict {
         match self.judge_sequence(batch, lost) {
-            Verdict::Append => self.judge_transaction(batch, verified),
+            Verdict::Append => self.judge_transaction(batch, verification),
             other => other,
         }
     }
 
-    fn judge_transaction(&self, batch: &Sequenced, verified: Verified) -> Verdict {
-        let open = self.transaction.is_some();
-        match batch.transactional {
-            false if open => Verdict::OutsideTransaction,
-            // The open one has lost its marker. If this batch joined it, the next commit would show records that may
-            // be aborted. The refused producer aborts, and that marker ends the older transaction too.
-            true if open && self.epoch != batch.epoch => Verdict::Unverified,
-            true if !open && !verified.may_open(self.ended) => Verdict::Unverified,
+    /// Checks that the batch fits the producer's open transaction, or is allowed to open one.
+    fn judge_transaction/*>check_transaction*/(&self, batch: &Sequenced, verification: Verified) -> Verdict {
+        let is_open = self.transaction.is_some();
+        match (batch.transactional, is_open) {
+            (false, true) => Verdict::OutsideTransaction,
+            // The open transaction has lost its marker. If this batch joined it, the next commit
+            // would expose records that may have been aborted. The refused producer aborts, and
+            // that marker ends the older transaction too.
+            (true, true) if self.epoch != batch.epoch => Verdict::Unverified,
+            (true, false) if !verification.may_open(self.ended) => Verdict::Unverified,
             _ => Verdict::Append,
         }
     }
 
-    pub(crate) fn judge_end(&self, end: &End, rule: MarkerEpoch) -> Verdict {
-        if end.coordinator_epoch < self.coordinator_epoch {
+    /// Checks the coordinator epoch and the producer epoch of a marker, and detects a repeated
+    /// marker.
+    pub(crate) fn judge_end/*>check_marker*/(&self, marker: &End, rule: MarkerEpoch) -> Verdict {
+        if marker.coordinator_epoch < self.coordinator_epoch {
             return Verdict::CoordinatorFenced;
         }
-        if end.epoch < self.epoch {
+        if marker.epoch < self.epoch {
             return Verdict::Fenced;
         }
-        if rule == MarkerEpoch::Above && end.epoch == self.epoch {
-            // The answer to the first one got lost, and it comes again.
+        if rule == MarkerEpoch::Above && marker.epoch == self.epoch {
+            // If an earlier marker raised the epoch, its response was lost and this is a retry.
+            // A transaction that is open in this epoch needs a marker with a higher one.
             return match (self.transaction, self.ended) {
-                (None, Some(at)) => Verdict::Duplicate { base: at, last: at },
+                (None, Some(offset)) => Verdict::Duplicate { base: offset, last: offset },
                 (None, None) => Verdict::Append,
                 (Some(_), _) => Verdict::Fenced,
             };
@@ -231,13 +255,15 @@ impl Producer {
         Verdict::Append
     }
 
-    /// Whether all that it wrote lies below this offset, as far as is known.
-    fn is_below(&self, offset: Offset) -> bool {
+    /// Returns whether the producer's last known batch, or else its last marker, lies below
+    /// `offset`.
+    fn is_below/*>wrote_only_below*/(&self, offset: Offset) -> bool {
         let last = self.batches.back().map(|batch| batch.last);
         last.or(self.ended).unwrap_or(Offset(0)) < offset
     }
 
-    fn judge_sequence(&self, batch: &Sequenced, lost: Lost<impl FnOnce() -> bool>) -> Verdict {
+    /// Checks the epoch and the sequence of a batch, and detects duplicates.
+    fn judge_sequence/*>check_sequence*/(&self, batch: &Sequenced, lost: Lost<impl FnOnce() -> bool>) -> Verdict {
         if batch.epoch < self.epoch {
             return Verdict::Fenced;
         }
@@ -249,34 +275,39 @@ impl Producer {
             self.batches.back(),
             batch.epoch > self.epoch,
         ) else {
-            // An epoch begins at 0. A marker may have told of this one before its first batch, or
-            // after the partition had forgotten the batches of it.
-            let is_known = batch.epoch == self.epoch;
-            let begins = batch.base_sequence == 0
+            // No batch of this epoch is known, and an epoch begins at sequence 0. But a marker may
+            // have introduced the epoch after the partition forgot its batches, or a crash may have
+            // lost them.
+            let is_same_epoch = batch.epoch == self.epoch;
+            let may_start = batch.base_sequence == 0
                 || self.is_below(lost.torn)
-                || is_known && (lost.was_forgotten)();
-            return if begins {
+                || is_same_epoch && (lost.was_forgotten)();
+            return if may_start {
                 Verdict::Append
             } else {
                 Verdict::Gap
             };
         };
-        if let Some(found) = self.batches.iter().find_map(|known| known.find(batch)) {
-            return found;
+        if let Some(duplicate) = self.batches.iter().find_map(|recent| recent.find(batch)) {
+            return duplicate;
         }
+        // A gap is allowed only if a crash may have lost the batches in it.
         let skipped = distance(advance(last.last_sequence, 1), batch.base_sequence);
         if skipped == 0 || skipped < AHEAD_MAX && self.is_below(lost.torn) {
             return Verdict::Append;
         }
-        let before = distance(batch.base_sequence, first.base_sequence);
-        let is_whole = batch.last_offset_delta.unsigned_abs() < before;
-        if is_whole && before <= self.dropped {
+        // An older batch is a duplicate only if all of its records are among the evicted ones.
+        let distance_back = distance(batch.base_sequence, first.base_sequence);
+        let ends_before_first = batch.last_offset_delta.unsigned_abs() < distance_back;
+        if ends_before_first && distance_back <= self.dropped {
             Verdict::Forgotten
         } else {
             Verdict::Gap
         }
     }
 
+    /// Records a batch that was appended at `base`. The batch may start an epoch or open a
+    /// transaction.
     pub(crate) fn append(&mut self, batch: &Sequenced, base: Offset) {
         if batch.epoch != self.epoch {
             self.begin(batch.epoch);
@@ -298,43 +329,47 @@ impl Producer {
         });
     }
 
-    fn begin(&mut self, epoch: ProducerEpoch) {
+    /// Switches to `epoch`, and drops the batches of the previous one.
+    fn begin/*>start_epoch*/(&mut self, epoch: ProducerEpoch) {
         self.epoch = epoch;
         self.batches.clear();
         self.dropped = 0;
     }
 
-    fn drop_first(&mut self) {
-        let Some(gone) = self.batches.pop_front() else {
+    /// Removes the oldest recent batch, and counts its records as evicted. A sequence gap after it
+    /// resets the count.
+    fn drop_first/*>evict_oldest_batch*/(&mut self) {
+        let Some(evicted) = self.batches.pop_front() else {
             return;
         };
-        let next = advance(gone.last_sequence, 1);
+        let next = advance(evicted.last_sequence, 1);
         let follows = |first: &Appended| first.base_sequence == next;
         self.dropped = if self.batches.front().is_some_and(follows) {
-            (self.dropped + distance(gone.base_sequence, next)).min(AHEAD_MAX)
+            (self.dropped + distance(evicted.base_sequence, next)).min(AHEAD_MAX)
         } else {
             0
         };
     }
 
-    /// Gives the first offset of the transaction that ended, if one was open.
-    pub(crate) fn end(&mut self, end: &End, at: Offset) -> Option<Offset> {
-        if end.epoch > self.epoch {
-            self.begin(end.epoch);
+    /// Records a marker at `offset`. Returns the first offset of the transaction that it ends, if
+    /// one was open.
+    pub(crate) fn end/*>end_transaction*/(&mut self, marker: &End, offset: Offset) -> Option<Offset> {
+        if marker.epoch > self.epoch {
+            self.begin(marker.epoch);
         }
-        self.coordinator_epoch = end.coordinator_epoch;
-        self.ended = Some(at);
+        self.coordinator_epoch = marker.coordinator_epoch;
+        self.ended = Some(offset);
         self.transaction.take()
     }
 
-    /// The log ends at `end`: what was written behind it is lost.
-    pub(crate) fn cut(&mut self, end: Offset) {
-        let is_left = |at: &Offset| *at < end;
-        self.transaction = self.transaction.filter(is_left);
-        self.ended = self.ended.filter(is_left);
+    /// Drops everything that the producer wrote at or after `end`, the new log end.
+    pub(crate) fn cut/*>truncate*/(&mut self, end: Offset) {
+        let is_retained = |offset: &Offset| *offset < end;
+        self.transaction = self.transaction.filter(is_retained);
+        self.ended = self.ended.filter(is_retained);
         self.batches.retain(|batch| batch.base < end);
         if self.batches.is_empty() {
-            // What comes next need not follow on what was dropped.
+            // The next batch need not be contiguous with the evicted records.
             self.dropped = 0;
         }
     }

@@ -1,9 +1,9 @@
-//! The producers of one partition, at two levels.
+//! The state of all producers of one partition, in two layers.
 //!
-//! *Committed* state is what every replica agrees on; *proposed* state lies on top of it at the
-//! leader and holds what is on its way to commit. Truncation and a change of leader discard the
-//! proposed level. Committed state is written beside the segments as a checkpoint, so that a
-//! restart replays only what follows.
+//! All replicas agree on the *committed* state. The leader overlays it with *proposed* state, which
+//! includes the batches that are not committed yet. Truncation and a change of leader discard the
+//! proposed state. The committed state is checkpointed beside the segments, so that a restart
+//! replays only later batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,60 +16,67 @@ use crate::{
     Aborted, AbortedIndex, End, MarkerEpoch, MirrorFacts, RoleState, Standing, Verdict, Verified,
 };
 
-/// How many producers a partition remembers. Above it the one that wrote longest ago is
-/// forgotten, as if it had expired.
+/// The maximum number of producers per partition. Beyond it, the producer that has been idle
+/// longest is forgotten, as if it had expired.
 pub(crate) const PRODUCERS_MAX: usize = 100_000;
-/// How many producers expire at a time.
-const EXPIRED_MAX: usize = 10_000;
-/// How many transactions may be open in a partition at a time.
-pub(crate) const OPEN_MAX: usize = 100_000;
-/// Two batches of a producer within so many milliseconds count as one for its age.
-const AGE_STEP_MS: i64 = 1000;
+/// The maximum number of producers that one call of [`Producers::expire`] removes.
+const EXPIRED_MAX/*>EXPIRED_PER_CALL_MAX*/: usize = 10_000;
+/// The maximum number of transactions that are open in a partition at once.
+pub(crate) const OPEN_MAX/*>OPEN_TRANSACTIONS_MAX*/: usize = 100_000;
+/// The granularity of a producer's last append time.
+const AGE_STEP_MS/*>APPEND_TIME_STEP_MS*/: i64 = 1000;
 /// The generation at which a topic that was created as a mirror gets its first local producers.
-const FIRST_PROMOTION: u32 = 2;
+const FIRST_PROMOTION/*>FIRST_PROMOTION_GENERATION*/: u32 = 2;
 
-/// What DescribeProducers tells of one.
+/// The state of one producer, as DescribeProducers reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProducerInfo {
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
+    /// The sequence of the last record in this epoch, or -1 if there is none.
     pub last_sequence: i32,
+    /// The maximum timestamp of the last batch or marker.
     pub last_timestamp: TimestampMs,
-    /// Of the last marker; -1 before the first.
+    /// The coordinator epoch of the last marker, or -1 before the first.
     pub coordinator_epoch: i32,
     /// The first offset of the open transaction.
-    pub transaction: Option<Offset>,
+    pub transaction/*>transaction_start*/: Option<Offset>,
 }
 
-/// A producer of which something is committed.
+/// The committed state of a producer, with the times of its last write.
 #[derive(Clone, Debug)]
-pub(crate) struct Known {
+pub(crate) struct Known/*>CommittedProducer*/ {
     pub(crate) state: Producer,
-    /// Of its last batch. The broker may set it after the batch was proposed.
+    /// The maximum timestamp of the last batch. It is not part of `state`, because the broker may
+    /// set it after the batch was proposed.
     pub(crate) last_timestamp: TimestampMs,
-    /// When it wrote last, by the broker's clock, rounded up to [`AGE_STEP_MS`].
-    pub(crate) appended: TimestampMs,
+    /// The broker's time at the producer's last write, rounded up to [`AGE_STEP_MS`].
+    pub(crate) appended/*>last_append_time*/: TimestampMs,
 }
 
-/// Every producer of one partition.
+/// The producers and transactions of one partition, and the mirroring state that is checkpointed
+/// with them.
 #[derive(Clone, Debug, Default)]
-pub struct Producers {
+pub struct Producers/*>ProducerStates*/ {
     pub(crate) committed: BTreeMap<ProducerId, Known>,
-    /// Whole states after the proposals on their way; looked at before `committed`.
+    /// The complete states of the producers with uncommitted batches. They take precedence over
+    /// `committed`.
     proposed: BTreeMap<ProducerId, Producer>,
-    /// Those of `committed` without an open transaction, by when they wrote last.
+    /// The committed producers without an open transaction, ordered by last append time.
     idle: BTreeSet<(TimestampMs, ProducerId)>,
-    /// Open transactions of `committed`, by their first offsets.
-    open: BTreeMap<Offset, ProducerId>,
+    /// The committed producers with an open transaction, by its first offset.
+    open/*>open_transactions*/: BTreeMap<Offset, ProducerId>,
     aborted: AbortedIndex,
     pub(crate) forgotten: Forgotten,
-    /// A crash may have taken what was written right before this offset; 0 if none has. Who has written
-    /// nothing since may have written more than is known.
-    pub(crate) torn: Offset,
-    /// Says which cluster's producers these are. It goes wherever their checkpoint goes.
+    /// The offset just before which a crash may have lost writes, or 0 if none has. A producer that
+    /// has written nothing since may skip sequences.
+    pub(crate) torn/*>torn_offset*/: Offset,
+    /// The mirroring role, which determines the cluster that the producer ids belong to. It is
+    /// therefore checkpointed with them.
     pub(crate) role: RoleState,
     pub(crate) facts: MirrorFacts,
-    /// See [`crate::ControlSections::hidden_below`].
+    /// The log start that DeleteRecords has set for clients. See
+    /// [`crate::ControlSections::hidden_below`].
     pub(crate) hidden_below: Option<Offset>,
 }
 
@@ -84,8 +91,8 @@ impl Known {
 }
 
 impl Producers {
-    /// Committed state, as a checkpoint has it.
-    pub(crate) fn of(
+    /// Builds the state and its indexes from the committed parts that a checkpoint stores.
+    pub(crate) fn of/*>from_committed*/(
         committed: BTreeMap<ProducerId, Known>,
         aborted: AbortedIndex,
         forgotten: Forgotten,
@@ -95,145 +102,161 @@ impl Producers {
             forgotten,
             ..Self::default()
         };
-        for (id, known) in &committed {
-            producers.place(*id, known.state.transaction, known.appended);
+        for (id, producer) in &committed {
+            producers.place(*id, producer.state.transaction, producer.appended);
         }
         producers.committed = committed;
         producers
     }
 
-    fn known(&self, id: ProducerId) -> Option<&Producer> {
-        let committed = || self.committed.get(&id).map(|known| &known.state);
+    /// Returns a producer's proposed state, or else its committed state.
+    fn known/*>latest_state*/(&self, id: ProducerId) -> Option<&Producer> {
+        let committed = || self.committed.get(&id).map(|entry| &entry.state);
         self.proposed.get(&id).or_else(committed)
     }
 
-    pub fn judge(&self, batch: &Sequenced, verified: Verified) -> Verdict {
-        let known = self.known(batch.producer);
-        // With an epoch a transaction, a producer that was forgotten begins anew, too.
+    /// Checks the epoch, the sequence and the transaction of a client's batch against its
+    /// producer's latest state.
+    pub fn judge/*>check_batch*/(&self, batch: &Sequenced, verification: Verified) -> Verdict {
+        let state = self.known(batch.producer);
+        // With one epoch per transaction, even a forgotten producer restarts at sequence 0.
         let was_forgotten =
-            || verified != Verified::ByEpoch && self.forgotten.contains(batch.producer);
-        let verdict = match known {
+            || verification != Verified::ByEpoch && self.forgotten.contains(batch.producer);
+        let verdict = match state {
             Some(producer) => {
                 let torn = self.torn;
                 let lost = Lost {
                     torn,
                     was_forgotten,
                 };
-                producer.judge(batch, verified, lost)
+                producer.judge(batch, verification, lost)
             }
-            None if batch.transactional && !verified.may_open(None) => Verdict::Unverified,
+            None if batch.transactional && !verification.may_open(None) => Verdict::Unverified,
             None if batch.base_sequence <= 0 || was_forgotten() => Verdict::Append,
-            // Its first batch was refused, and comes again before this one.
+            // The new producer's first batch was refused, and must be retried before this one.
             None => Verdict::Gap,
         };
-        let begins = batch.transactional && known.is_none_or(|p| p.transaction.is_none());
-        let full = self.open.len() >= OPEN_MAX;
+        let opens_transaction = batch.transactional && state.is_none_or(|p| p.transaction.is_none());
+        let is_full = self.open.len() >= OPEN_MAX;
         match verdict {
-            Verdict::Append if begins && full => Verdict::Full,
+            Verdict::Append if opens_transaction && is_full => Verdict::Full,
             verdict => verdict,
         }
     }
 
-    /// A batch of the coordinator that lives in this partition; it has verified it itself.
-    pub fn judge_coordinated(&self, batch: &Sequenced) -> Verdict {
+    /// Checks a batch of the coordinator that stores its state in this partition. Only the epoch is
+    /// checked, because the coordinator has verified the transaction.
+    pub fn judge_coordinated/*>check_coordinator_batch*/(&self, batch: &Sequenced) -> Verdict {
         match self.known(batch.producer) {
             Some(producer) if batch.epoch < producer.epoch => Verdict::Fenced,
             _ => Verdict::Append,
         }
     }
 
-    pub fn judge_end(&self, end: &End, rule: MarkerEpoch) -> Verdict {
-        let known = self.known(end.producer);
-        known.map_or(Verdict::Append, |producer| producer.judge_end(end, rule))
+    /// Checks the epochs of a transaction marker. A marker for an unknown producer is accepted.
+    pub fn judge_end/*>check_marker*/(&self, marker: &End, rule: MarkerEpoch) -> Verdict {
+        let state = self.known(marker.producer);
+        state.map_or(Verdict::Append, |producer| producer.judge_end(marker, rule))
     }
 
-    /// Where the transaction of `producer` in `epoch` stands.
-    pub fn standing(&self, producer: ProducerId, epoch: ProducerEpoch) -> Standing {
+    /// Returns the status of the transaction of `producer` in `epoch`, including uncommitted
+    /// batches.
+    pub fn standing/*>transaction_status*/(&self, producer: ProducerId, epoch: ProducerEpoch) -> Standing {
         match self.known(producer) {
             None => Standing::Closed { ended: None },
-            Some(known) if epoch < known.epoch => Standing::Fenced,
-            Some(known) if epoch == known.epoch && known.transaction.is_some() => Standing::Open,
-            Some(known) => Standing::Closed { ended: known.ended },
+            Some(state) if epoch < state.epoch => Standing::Fenced,
+            Some(state) if epoch == state.epoch && state.transaction.is_some() => Standing::Open,
+            Some(state) => Standing::Closed { ended: state.ended },
         }
     }
 
-    fn proposed(&mut self, id: ProducerId, epoch: ProducerEpoch) -> &mut Producer {
+    /// Returns a producer's proposed state. On first use it is a copy of the committed state, or
+    /// empty.
+    fn proposed/*>proposed_state_mut*/(&mut self, id: ProducerId, epoch: ProducerEpoch) -> &mut Producer {
         let committed = &self.committed;
         self.proposed.entry(id).or_insert_with(|| {
-            let known = committed.get(&id).map(|known| known.state.clone());
-            known.unwrap_or_else(|| Producer::new(epoch))
+            let state = committed.get(&id).map(|entry| entry.state.clone());
+            state.unwrap_or_else(|| Producer::new(epoch))
         })
     }
 
-    /// The leader proposes a batch that `judge` allowed.
+    /// Adds a batch that [`Producers::judge`] has allowed to the leader's proposed state.
     pub fn propose(&mut self, batch: &Sequenced, base: Offset) {
         self.proposed(batch.producer, batch.epoch)
             .append(batch, base);
     }
 
-    /// The leader proposes a marker that `judge_end` allowed.
-    pub fn propose_end(&mut self, end: &End, at: Offset) {
-        self.proposed(end.producer, end.epoch).end(end, at);
+    /// Adds a marker that [`Producers::judge_end`] has allowed to the leader's proposed state.
+    pub fn propose_end/*>propose_marker*/(&mut self, marker: &End, offset: Offset) {
+        self.proposed(marker.producer, marker.epoch).end(marker, offset);
     }
 
-    /// A batch is committed, here or as a follower. In log order, each once.
+    /// Applies a committed batch, on the leader or a follower. Must be called once per batch, in
+    /// log order.
     pub fn commit(&mut self, batch: &Sequenced, base: Offset, now: TimestampMs) {
-        self.change(batch.producer, batch.epoch, now, |known| {
-            known.last_timestamp = batch.max_timestamp;
-            known.state.append(batch, base);
+        self.change(batch.producer, batch.epoch, now, |entry| {
+            entry.last_timestamp = batch.max_timestamp;
+            entry.state.append(batch, base);
         });
     }
 
-    /// A marker is committed. In log order, each once.
-    pub fn commit_end(&mut self, end: &End, at: Offset, now: TimestampMs) {
-        let ended = self.change(end.producer, end.epoch, now, |known| {
-            known.last_timestamp = end.timestamp;
-            known.state.end(end, at)
+    /// Applies a committed marker, and indexes its transaction if that was aborted. Must be called
+    /// once per marker, in log order.
+    pub fn commit_end/*>commit_marker*/(&mut self, marker: &End, offset: Offset, now: TimestampMs) {
+        let transaction_start = self.change(marker.producer, marker.epoch, now, |entry| {
+            entry.last_timestamp = marker.timestamp;
+            entry.state.end(marker, offset)
         });
-        if let Some(first) = ended
-            && !end.committed
+        if let Some(first) = transaction_start
+            && !marker.committed
         {
             self.aborted.note(Aborted {
-                producer: end.producer,
+                producer: marker.producer,
                 first,
-                last: at,
+                last: offset,
             });
         }
     }
 
-    /// A role entry is committed. The end of a promotion forgets all producers, because both clusters count ids from 0: a
-    /// local producer's first batch would pass for a duplicate.
+    /// Applies a committed role entry.
     ///
-    /// Only this cluster's producers count as forgotten, so that one which was idle meanwhile goes on
-    /// with its sequence. Any other must begin at 0, or its retries could overtake each other.
+    /// The end of a promotion drops all producers, because both clusters assign ids from 0: a local
+    /// producer's first batch could be mistaken for a duplicate.
+    ///
+    /// Only this cluster's producers count as forgotten, so that one that was idle meanwhile can
+    /// continue its sequence. Any other must begin at 0, or its retries could overtake each other.
     pub(crate) fn commit_role(&mut self, role: RoleState) {
         if role.is_foreign() && !self.role.is_foreign() {
             for id in self.committed.keys() {
                 self.forgotten.add(id.0..id.0.saturating_add(1));
             }
         }
+        // These two offsets are equal in the entry that completes a promotion.
         if role.producers_from == Some(role.offset) {
-            let before = std::mem::take(self);
-            self.aborted = before.aborted;
-            self.facts = before.facts;
-            self.hidden_below = before.hidden_below;
-            // A restart may know already of a loss behind this entry.
-            if before.torn >= role.offset {
-                (self.forgotten, self.torn) = (before.forgotten, before.torn);
+            let previous = std::mem::take(self);
+            self.aborted = previous.aborted;
+            self.facts = previous.facts;
+            self.hidden_below = previous.hidden_below;
+            // A restart may already have detected a loss after this entry.
+            if previous.torn >= role.offset {
+                self.forgotten = previous.forgotten;
+                self.torn = previous.torn;
             } else if role.generation > FIRST_PROMOTION {
-                self.forgotten = before.forgotten;
+                self.forgotten = previous.forgotten;
             }
         }
         self.role = role;
     }
 
-    /// The producers with an open transaction, among what is committed.
-    pub fn in_transaction(&self) -> impl Iterator<Item = ProducerInfo> + '_ {
+    /// Returns the producers that have an open transaction in the committed state, oldest
+    /// transaction first.
+    pub fn in_transaction/*>with_open_transaction*/(&self) -> impl Iterator<Item = ProducerInfo> + '_ {
         self.open.values().filter_map(|id| self.get(*id))
     }
 
-    /// Changes a committed state, which is new if the producer is not known.
-    fn change<O>(
+    /// Applies `change` to a producer's committed state, which is created if necessary. Also
+    /// updates the last append time and the indexes.
+    fn change/*>update_committed*/<O>(
         &mut self,
         id: ProducerId,
         epoch: ProducerEpoch,
@@ -243,34 +266,35 @@ impl Producers {
         if !self.committed.contains_key(&id) && self.committed.len() >= PRODUCERS_MAX {
             self.forget_oldest();
         }
-        let known = self.committed.entry(id);
-        let known = known.or_insert_with(|| Known::new(epoch));
-        let before = (known.state.transaction, known.appended);
-        let done = change(known);
-        known.appended = round_up(now);
-        let after = (known.state.transaction, known.appended);
-        // What was proposed is committed: one state is enough.
-        if self.proposed.get(&id) == Some(&known.state) {
+        let entry = self.committed.entry(id);
+        let entry = entry.or_insert_with(|| Known::new(epoch));
+        let before = (entry.state.transaction, entry.appended);
+        let result = change(entry);
+        entry.appended = round_up(now);
+        let after = (entry.state.transaction, entry.appended);
+        // All of the producer's proposals are committed, so its proposed state is redundant.
+        if self.proposed.get(&id) == Some(&entry.state) {
             self.proposed.remove(&id);
         }
         if before != after {
             match before {
                 (Some(first), _) => _ = self.open.remove(&first),
-                (None, appended) => _ = self.idle.remove(&(appended, id)),
+                (None, append_time) => _ = self.idle.remove(&(append_time, id)),
             }
             self.place(id, after.0, after.1);
         }
-        done
+        result
     }
 
-    fn place(&mut self, id: ProducerId, transaction: Option<Offset>, appended: TimestampMs) {
+    /// Indexes a producer by the start of its open transaction, or else by its last append time.
+    fn place/*>add_to_index*/(&mut self, id: ProducerId, transaction: Option<Offset>, append_time: TimestampMs) {
         match transaction {
             Some(first) => _ = self.open.insert(first, id),
-            None => _ = self.idle.insert((appended, id)),
+            None => _ = self.idle.insert((append_time, id)),
         }
     }
 
-    /// The first record of a transaction that is open, among what is committed.
+    /// Returns the first offset of the oldest open transaction in the committed state.
     pub fn first_unstable(&self) -> Option<Offset> {
         self.open.first_key_value().map(|(first, _)| *first)
     }
@@ -283,11 +307,12 @@ impl Producers {
         &mut self.aborted
     }
 
-    /// The log starts there also after a crash: what ended before that is of no use to anybody.
+    /// Drops the aborted transactions that ended before `start`. That log start must be durable.
     pub fn trim(&mut self, start: Offset) {
         self.aborted.trim(start);
     }
 
+    /// Forgets the producer that has been idle longest, among those without uncommitted batches.
     fn forget_oldest(&mut self) {
         let proposed = &self.proposed;
         let mut idle = self.idle.iter();
@@ -296,69 +321,74 @@ impl Producers {
         }
     }
 
+    /// Removes an idle producer, and adds its id to the forgotten ones.
     fn forget(&mut self, id: ProducerId) {
-        if let Some(known) = self.committed.remove(&id) {
-            self.idle.remove(&(known.appended, id));
+        if let Some(entry) = self.committed.remove(&id) {
+            self.idle.remove(&(entry.appended, id));
         }
+        // In a mirror, the id belongs to the other cluster.
         if !self.role.is_foreign() {
             self.forgotten.add(id.0..id.0.saturating_add(1));
         }
     }
 
-    /// Proposals were dropped or cut off: what is committed is all that is known.
+    /// Reverts to the committed state, after proposals were dropped or truncated.
     pub fn discard_proposed(&mut self) {
         self.proposed.clear();
     }
 
-    /// Forgets producers that wrote last before `before`, but for those that have a transaction open
-    /// or something proposed. Not all at once if they are many.
+    /// Forgets the producers that last wrote before `before`, unless they have an open transaction
+    /// or uncommitted batches. One call removes only a bounded number.
     pub fn expire(&mut self, before: TimestampMs) {
-        let old = self.idle.range(..(before, ProducerId(i64::MIN)));
-        let old = old.filter(|(_, id)| !self.proposed.contains_key(id));
-        let old: Vec<ProducerId> = old.take(EXPIRED_MAX).map(|(_, id)| *id).collect();
-        for id in old {
+        let expired = self.idle.range(..(before, ProducerId(i64::MIN)));
+        let expired = expired.filter(|(_, id)| !self.proposed.contains_key(id));
+        let expired: Vec<ProducerId> = expired.take(EXPIRED_MAX).map(|(_, id)| *id).collect();
+        for id in expired {
             self.forget(id);
         }
     }
 
-    /// The partition may have known producers with these ids and forgotten them: each may go on with
-    /// any sequence, if it is unknown here.
+    /// Marks these ids as possibly forgotten. An unknown producer with such an id may continue with
+    /// any sequence.
     pub fn assume_forgotten(&mut self, ids: Range<ProducerId>) {
         self.forgotten.add(ids.start.0..ids.end.0);
     }
 
-    /// Ids from `next` on were never given out.
-    pub fn bound_forgotten(&mut self, next: ProducerId) {
+    /// Stops treating the ids from `next` on as forgotten, because they were never assigned.
+    pub fn bound_forgotten/*>limit_forgotten_ids*/(&mut self, next: ProducerId) {
         self.forgotten.bound(next);
     }
 
-    /// The end of the log may be lost, as a crash may take what is not flushed: any producer may have
-    /// written more than is known of it, also those of which the rest of the log will tell.
+    /// Records that a crash may have lost the unflushed end of the log, so that every producer may
+    /// skip sequences. This includes producers that appear only in the part of the log that is yet
+    /// to be replayed.
     pub fn assume_torn(&mut self) {
         self.forgotten = Forgotten::all();
         self.torn = Offset(i64::MAX);
     }
 
-    /// Whatever a crash has taken was written before `end`.
-    pub(crate) fn bound_torn(&mut self, end: Offset) {
+    /// Records that any writes that a crash has lost were made before `end`.
+    pub(crate) fn bound_torn/*>limit_torn_offset*/(&mut self, end: Offset) {
         self.torn = self.torn.min(end);
     }
 
-    /// Forgets what was written from `end` on: the log will tell of it, or has lost it (see
-    /// [`Producers::assume_torn`]). Gives the transactions that were aborted there. Those that began
-    /// before `end` are open, because their markers are missing. One that was committed there stays ended, since readers need no
-    /// marker for its records.
-    pub fn cut(&mut self, end: Offset) -> Vec<Aborted> {
+    /// Drops the state of everything written from `end` on, and returns the transactions that were
+    /// aborted there. The log either replays that part or has lost it: see
+    /// [`Producers::assume_torn`].
+    ///
+    /// An aborted transaction that began before `end` is reopened, because its marker is missing. A
+    /// committed one stays ended, because readers need no marker for its records.
+    pub fn cut/*>truncate*/(&mut self, end: Offset) -> Vec<Aborted> {
         let mut committed = std::mem::take(&mut self.committed);
-        for known in committed.values_mut() {
-            known.state.cut(end);
+        for entry in committed.values_mut() {
+            entry.state.cut(end);
         }
         let mut aborted = std::mem::take(&mut self.aborted);
         let lost_aborts = aborted.cut(end);
         for lost in lost_aborts.iter().filter(|lost| lost.first < end) {
-            let known = committed.entry(lost.producer);
-            let known = known.or_insert_with(|| Known::new(ProducerEpoch(0)));
-            known.state.transaction = Some(lost.first);
+            let entry = committed.entry(lost.producer);
+            let entry = entry.or_insert_with(|| Known::new(ProducerEpoch(0)));
+            entry.state.transaction = Some(lost.first);
         }
         let forgotten = std::mem::take(&mut self.forgotten);
         let torn = self.torn;
@@ -372,25 +402,29 @@ impl Producers {
         lost_aborts
     }
 
-    /// What was known before `end`, for a copy of which the log begins there, as a checkpoint: what came behind
-    /// will be told by the log. If the copy has records from `start` on, below `end`, it gets the files that were
-    /// put aside.
+    /// Encodes the state before `end` as a checkpoint, for a replica that replays the log from
+    /// there.
+    ///
+    /// The checkpoint lists the spill files only if the replica also has earlier records, from
+    /// `start` on.
     pub fn checkpoint_at(&self, start: Offset, end: Offset) -> bytes::Bytes {
-        let known = Self::restore(&self.checkpoint(), TimestampMs(0));
-        let mut known = known.expect("a checkpoint can be restored");
-        known.cut(end);
+        let producers = Self::restore(&self.checkpoint(), TimestampMs(0));
+        let mut producers = producers.expect("a checkpoint can be restored");
+        producers.cut(end);
         if start >= end {
-            known.aborted_mut().lose_aside();
+            producers.aborted_mut().lose_aside();
         }
-        known.checkpoint()
+        producers.checkpoint()
     }
 
-    /// The epoch of a producer and the offset of its last record of that epoch, as far as committed.
-    pub fn last_of(&self, id: ProducerId) -> Option<(ProducerEpoch, Option<Offset>)> {
+    /// Returns a producer's committed epoch, and the offset of its last committed record in that
+    /// epoch.
+    pub fn last_of/*>last_write*/(&self, id: ProducerId) -> Option<(ProducerEpoch, Option<Offset>)> {
         let producer = &self.committed.get(&id)?.state;
         Some((producer.epoch, producer.batches.back().map(|b| b.last)))
     }
 
+    /// Returns the number of producers in the committed state.
     pub fn len(&self) -> usize {
         self.committed.len()
     }
@@ -399,31 +433,33 @@ impl Producers {
         self.committed.is_empty()
     }
 
-    /// What is committed of a producer.
+    /// Returns the committed state of a producer.
     pub fn get(&self, id: ProducerId) -> Option<ProducerInfo> {
-        self.committed.get(&id).map(|known| info(id, known))
+        self.committed.get(&id).map(|entry| info(id, entry))
     }
 
-    /// Committed producers in the order of their ids.
+    /// Returns the committed state of all producers, ordered by id.
     pub fn list(&self) -> impl Iterator<Item = ProducerInfo> + '_ {
-        self.committed.iter().map(|(id, known)| info(*id, known))
+        self.committed.iter().map(|(id, entry)| info(*id, entry))
     }
 }
 
-fn info(producer: ProducerId, known: &Known) -> ProducerInfo {
-    let state = &known.state;
+/// Summarizes a committed producer for DescribeProducers.
+fn info/*>producer_info*/(producer: ProducerId, entry: &Known) -> ProducerInfo {
+    let state = &entry.state;
     ProducerInfo {
         producer,
         epoch: state.epoch,
         last_sequence: state.last_sequence().unwrap_or(-1),
-        last_timestamp: known.last_timestamp,
+        last_timestamp: entry.last_timestamp,
         coordinator_epoch: state.coordinator_epoch,
         transaction: state.transaction,
     }
 }
 
-/// A producer that writes all the time moves among the others once in [`AGE_STEP_MS`].
-fn round_up(now: TimestampMs) -> TimestampMs {
+/// Rounds up to the next multiple of [`AGE_STEP_MS`], so that a busy producer moves in the index of
+/// idle producers only once per step.
+fn round_up/*>round_up_append_time*/(now: TimestampMs) -> TimestampMs {
     let steps = now.0.div_euclid(AGE_STEP_MS);
     TimestampMs(steps.saturating_add(1).saturating_mul(AGE_STEP_MS))
 }

@@ -1,3 +1,5 @@
+//! Tests of sequence checks, producer expiry and checkpoints.
+
 use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::producers::PRODUCERS_MAX;
@@ -17,13 +19,13 @@ fn batch(epoch: i16, base_sequence: i32, records: i32) -> Sequenced {
 }
 
 /// Proposes and commits batches of one record each with sequences `0..count` at those offsets.
-fn written(count: i32) -> Producers {
+fn written/*>producers_with_batches*/(count: i32) -> Producers {
     let mut producers = Producers::default();
     for sequence in 0..count {
-        let b = batch(0, sequence, 1);
-        assert_eq!(producers.judge(&b, Verified::No), Verdict::Append);
-        producers.propose(&b, Offset(i64::from(sequence)));
-        producers.commit(&b, Offset(i64::from(sequence)), NOW);
+        let next = batch(0, sequence, 1);
+        assert_eq!(producers.judge(&next, Verified::No), Verdict::Append);
+        producers.propose(&next, Offset(i64::from(sequence)));
+        producers.commit(&next, Offset(i64::from(sequence)), NOW);
     }
     producers
 }
@@ -32,8 +34,8 @@ fn written(count: i32) -> Producers {
 fn the_window_of_five() {
     let producers = written(8);
     for sequence in 3..8 {
-        let at = Offset(i64::from(sequence));
-        let expected = Verdict::Duplicate { base: at, last: at };
+        let offset = Offset(i64::from(sequence));
+        let expected = Verdict::Duplicate { base: offset, last: offset };
         assert_eq!(
             producers.judge(&batch(0, sequence, 1), Verified::No),
             expected
@@ -71,8 +73,8 @@ fn epochs_fence_and_start_at_zero() {
 fn proposed_state_is_discarded() {
     let mut producers = written(1);
     producers.propose(&batch(0, 1, 1), Offset(1));
-    let at = Offset(1);
-    let joined = Verdict::Duplicate { base: at, last: at };
+    let offset = Offset(1);
+    let joined = Verdict::Duplicate { base: offset, last: offset };
     assert_eq!(producers.judge(&batch(0, 1, 1), Verified::No), joined);
     producers.discard_proposed();
     assert_eq!(
@@ -102,41 +104,41 @@ fn sequences_wrap() {
 
 #[test]
 fn a_new_producer_begins_at_0() {
-    // Its first batch was refused, and the next one was on its way.
+    // The producer's first batch was refused while the next one was in flight.
     let mut producers = Producers::default();
-    let judge = |producers: &Producers, batch| producers.judge(&batch, Verified::No);
-    assert_eq!(judge(&producers, batch(3, 10, 1)), Verdict::Gap);
-    assert_eq!(judge(&producers, batch(3, 0, 10)), Verdict::Append);
-    // One that was forgotten goes on. What it skips was never written.
+    let check = |producers: &Producers, batch| producers.judge(&batch, Verified::No);
+    assert_eq!(check(&producers, batch(3, 10, 1)), Verdict::Gap);
+    assert_eq!(check(&producers, batch(3, 0, 10)), Verdict::Append);
+    // A forgotten producer may continue. The sequences that it skips don't count as written.
     producers.assume_forgotten(ProducerId(7)..ProducerId(8));
-    assert_eq!(judge(&producers, batch(3, 10, 1)), Verdict::Append);
+    assert_eq!(check(&producers, batch(3, 10, 1)), Verdict::Append);
     producers.commit(&batch(3, 10, 1), Offset(0), NOW);
     for sequence in 11..20 {
-        let at = Offset(i64::from(sequence));
-        producers.commit(&batch(3, sequence, 1), at, NOW);
-        assert_eq!(judge(&producers, batch(3, 0, 10)), Verdict::Gap);
+        let offset = Offset(i64::from(sequence));
+        producers.commit(&batch(3, sequence, 1), offset, NOW);
+        assert_eq!(check(&producers, batch(3, 0, 10)), Verdict::Gap);
     }
-    assert_eq!(judge(&producers, batch(3, 10, 1)), Verdict::Forgotten);
-    assert_eq!(judge(&producers, batch(3, 9, 2)), Verdict::Gap);
+    assert_eq!(check(&producers, batch(3, 10, 1)), Verdict::Forgotten);
+    assert_eq!(check(&producers, batch(3, 9, 2)), Verdict::Gap);
 }
 
 #[test]
 fn a_part_of_a_batch_is_where_the_batch_is() {
     let mut producers = Producers::default();
     producers.commit(&batch(0, 0, 10), Offset(20), NOW);
-    let found = |base, last| Verdict::Duplicate {
+    let duplicate = |base, last| Verdict::Duplicate {
         base: Offset(base),
         last: Offset(last),
     };
     for (base_sequence, records, expected) in [
-        (0, 10, found(20, 29)),
-        (0, 4, found(20, 23)),
-        (4, 6, found(24, 29)),
+        (0, 10, duplicate(20, 29)),
+        (0, 4, duplicate(20, 23)),
+        (4, 6, duplicate(24, 29)),
         (4, 7, Verdict::Gap),
         (10, 1, Verdict::Append),
     ] {
-        let judged = producers.judge(&batch(0, base_sequence, records), Verified::No);
-        assert_eq!(judged, expected, "{records} from {base_sequence}");
+        let verdict = producers.judge(&batch(0, base_sequence, records), Verified::No);
+        assert_eq!(verdict, expected, "{records} from {base_sequence}");
     }
 }
 
@@ -145,27 +147,27 @@ fn a_torn_log_lets_producers_go_on() {
     let mut producers = written(2);
     assert_eq!(producers.judge(&batch(0, 9, 1), Verified::No), Verdict::Gap);
     producers.assume_torn();
-    // The journal still has this one, and what came behind it is lost.
+    // The journal still has this batch, and later ones are lost.
     producers.commit(&batch(0, 2, 1), Offset(2), NOW);
     producers.bound_torn(Offset(3));
-    let judge =
+    let check =
         |producers: &Producers, sequence| producers.judge(&batch(0, sequence, 1), Verified::No);
-    // Also for a next start, whatever crash that comes after.
+    // The permission to skip survives another restart.
     let restored = Producers::restore(&producers.checkpoint(), NOW).unwrap();
-    assert_eq!(judge(&restored, 9), Verdict::Append);
-    assert!(matches!(judge(&producers, 1), Verdict::Duplicate { .. }));
-    assert_eq!(judge(&producers, 9), Verdict::Append);
+    assert_eq!(check(&restored, 9), Verdict::Append);
+    assert!(matches!(check(&producers, 1), Verdict::Duplicate { .. }));
+    assert_eq!(check(&producers, 9), Verdict::Append);
     producers.commit(&batch(0, 9, 1), Offset(3), NOW);
-    // Those in between are lost, and nobody is told otherwise.
+    // The skipped sequences are lost, and must never be reported as written.
     for sequence in 10..17 {
         producers.commit(&batch(0, sequence, 1), Offset(i64::from(sequence)), NOW);
-        assert_eq!(judge(&producers, 8), Verdict::Gap);
+        assert_eq!(check(&producers, 8), Verdict::Gap);
     }
-    assert_eq!(judge(&producers, 18), Verdict::Gap);
+    assert_eq!(check(&producers, 18), Verdict::Gap);
 }
 
 #[test]
-fn age_counts_from_the_append_whatever_the_records_say() {
+fn age_counts_from_the_append_not_from_record_timestamps() {
     let mut producers = written(1);
     producers.expire(NOW);
     assert_eq!(producers.len(), 1);
@@ -177,28 +179,28 @@ fn age_counts_from_the_append_whatever_the_records_say() {
 #[test]
 fn of_too_many_the_one_that_wrote_longest_ago_is_forgotten() {
     let mut producers = Producers::default();
-    let one = |id| Sequenced {
+    let first_batch = |id| Sequenced {
         producer: ProducerId(id),
         ..batch(0, 0, 1)
     };
-    let most = i64::try_from(PRODUCERS_MAX).unwrap();
-    for id in 0..most {
-        producers.commit(&one(id), Offset(id), TimestampMs(id * 1000));
+    let limit = i64::try_from(PRODUCERS_MAX).unwrap();
+    for id in 0..limit {
+        producers.commit(&first_batch(id), Offset(id), TimestampMs(id * 1000));
     }
-    producers.propose(&batch(0, 1, 1), Offset(most));
+    producers.propose(&batch(0, 1, 1), Offset(limit));
     for id in [0, 1, 2, 3] {
-        let now = TimestampMs((most + id) * 1000);
-        producers.commit(&batch_of(id, 1), Offset(most + id), now);
+        let now = TimestampMs((limit + id) * 1000);
+        producers.commit(&batch_of(id, 1), Offset(limit + id), now);
     }
-    // Each costs the same, however many there are.
-    for id in most..3 * most {
-        producers.commit(&one(id), Offset(2 * id), TimestampMs((id + 10) * 1000));
+    // This loop finishes quickly only if an eviction doesn't scan all producers.
+    for id in limit..3 * limit {
+        producers.commit(&first_batch(id), Offset(2 * id), TimestampMs((id + 10) * 1000));
         assert_eq!(producers.len(), PRODUCERS_MAX);
     }
-    let left = producers.list().map(|p| p.producer.0).next();
-    assert_eq!(left, Some(7), "something of it is on its way");
+    let lowest_id = producers.list().map(|p| p.producer.0).next();
+    assert_eq!(lowest_id, Some(7), "it has an uncommitted batch");
     let later = |id| producers.judge(&batch_of(id, 5), Verified::No);
-    assert_eq!((later(4), later(3 * most)), (Verdict::Append, Verdict::Gap));
+    assert_eq!((later(4), later(3 * limit)), (Verdict::Append, Verdict::Gap));
 }
 
 fn batch_of(id: i64, base_sequence: i32) -> Sequenced {
@@ -240,7 +242,7 @@ fn expiry_spares_what_is_on_its_way() {
     producers.discard_proposed();
     producers.expire(later);
     assert!(producers.is_empty());
-    // It goes on, also after a restart.
+    // The expired producer may continue its sequence, even after a restart.
     let restored = Producers::restore(&producers.checkpoint(), NOW).unwrap();
     let next = batch(0, 1, 1);
     assert_eq!(restored.judge(&next, Verified::No), Verdict::Append);

@@ -1,29 +1,34 @@
-//! A partition's role in mirroring, as its own log has it, and the steps towards the topic's target.
+//! A partition's mirroring role as its log records it, and the transitions towards the topic's
+//! target.
 
 use corelog_base::{MirrorTarget, Offset, Role};
 
-/// A role entry has all of this, so its meaning doesn't depend on what a replica knew before.
+/// A partition's mirroring role, and the offsets at which it changed.
+///
+/// A role entry stores all fields, so its meaning doesn't depend on a replica's earlier state.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct RoleState {
     pub role: Role,
-    /// Of the target that led here. 0 until the first role entry.
+    /// The generation of the target that led to this role. It is 0 until the first role entry.
     pub generation: u32,
-    /// The log's end when it took this role.
+    /// The log end offset at which the partition entered this role.
     pub offset: Offset,
-    /// The log's end when it last ceased to be a mirror.
+    /// The log end offset at which the partition last ceased to be a mirror.
     pub promotion_offset: Option<Offset>,
-    /// The log's end when its last promotion was complete. Producers that wrote below are forgotten.
+    /// The log end offset at which the last promotion completed. Producers that wrote below it are
+    /// forgotten.
     pub producers_from: Option<Offset>,
 }
 
 impl RoleState {
-    /// Whether producer ids and leader epochs of another cluster are in use.
-    pub fn is_foreign(&self) -> bool {
+    /// Returns whether the producer ids and leader epochs of another cluster are in use.
+    pub fn is_foreign/*>uses_source_ids*/(&self) -> bool {
         matches!(self.role, Role::Mirror | Role::Promoting)
     }
 
-    /// The next entry of a log that ends at `end`. None if the target is reached, or older than the log.
-    pub(crate) fn towards(&self, target: &MirrorTarget, end: Offset) -> Option<Self> {
+    /// Returns the next role entry that brings a log that ends at `end` closer to `target`. Returns
+    /// `None` if the target is reached, or is older than the log's role.
+    pub(crate) fn towards/*>next_towards*/(&self, target: &MirrorTarget, end: Offset) -> Option<Self> {
         let steps = target.generation.checked_sub(self.generation)?;
         let mut next = Self {
             role: target.role,
@@ -31,7 +36,7 @@ impl RoleState {
             offset: end,
             ..*self
         };
-        let is_promoted = match (self.role, target.role) {
+        let needs_promotion = match (self.role, target.role) {
             (Role::Promoting, _) => {
                 next.producers_from = Some(end);
                 false
@@ -41,18 +46,21 @@ impl RoleState {
             (_, Role::Mirror) => false,
             (Role::Mirror, _) => true,
             // The partition had no leader while the topic was a mirror, or did not exist yet.
-            (Role::Fenced, wanted) => wanted == Role::Writable && steps == 2,
+            (Role::Fenced, target_role) => target_role == Role::Writable && steps == 2,
             (Role::Writable, _) => self.generation == 0 && steps > 1 && end == Offset(0),
         };
-        if is_promoted {
-            (next.role, next.promotion_offset) = (Role::Promoting, Some(end));
+        if needs_promotion {
+            next.role = Role::Promoting;
+            next.promotion_offset = Some(end);
         }
         Some(next)
     }
 
-    /// For a log that ends at `end`. Later role entries usually come again. If they are lost, the generation must still
-    /// not go back, and the source's producers must be forgotten once more.
-    pub(crate) fn cut(mut self, end: Offset) -> Self {
+    /// Returns the state after the log is truncated to `end`.
+    ///
+    /// Later role entries are usually replayed. If they are lost, the generation must still not
+    /// decrease, and the source's producers must be forgotten again.
+    pub(crate) fn cut/*>truncated*/(mut self, end: Offset) -> Self {
         self.offset = self.offset.min(end);
         self.promotion_offset = self.promotion_offset.map(|offset| offset.min(end));
         if self.producers_from.take_if(|from| *from > end).is_some() && self.role != Role::Mirror {
@@ -69,8 +77,11 @@ mod tests {
 
     use super::*;
 
+    /// Asserts the roles through which a log passes. `from` and `to` are a role with its
+    /// generation.
     #[track_caller]
-    fn check((role, generation): (Role, u32), to: (Role, u32), end: i64, expected: &[Role]) {
+    fn check(from: (Role, u32), to: (Role, u32), end: i64, expected: &[Role]) {
+        let (role, generation) = from;
         let target = MirrorTarget {
             revision: 1,
             role: to.0,

@@ -1,4 +1,4 @@
-//! Transactions in one partition: batches, markers, what is stable, what was aborted.
+//! Tests of transactions in one partition: markers, the last stable offset and the aborted index.
 
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, EndMarker, ProducerState};
@@ -9,7 +9,7 @@ use crate::{
 
 const NOW: TimestampMs = TimestampMs(1_000);
 
-fn leader() -> Partition {
+fn leader/*>ready_leader*/() -> Partition {
     let epochs = Epochs::default();
     let producers = Producers::default();
     let mut partition = Partition::restore(Offset(0), Offset(0), epochs, producers);
@@ -39,13 +39,13 @@ fn marker(committed: bool) -> EndMarker {
     }
 }
 
-fn end(id: i64, epoch: i16) -> BatchHeader {
+fn end/*>marker_header*/(id: i64, epoch: i16) -> BatchHeader {
     let batch = marker(true).batch(ProducerId(id), ProducerEpoch(epoch), NOW);
     BatchHeader::parse(&batch).unwrap()
 }
 
-/// Proposes; gives the batch as it goes to the log.
-fn take(partition: &mut Partition, mut header: BatchHeader, origin: Origin) -> BatchHeader {
+/// Proposes a batch, and returns its header as the log would store it.
+fn take/*>propose*/(partition: &mut Partition, mut header: BatchHeader, origin: Origin) -> BatchHeader {
     let admitted = partition.admit(&header, origin);
     assert!(
         matches!(admitted, Ok(Admission::Append { .. })),
@@ -57,19 +57,23 @@ fn take(partition: &mut Partition, mut header: BatchHeader, origin: Origin) -> B
     header
 }
 
+/// The origin of a batch that was verified before its producer's first marker.
 const FIRST: Origin = Origin::Client(Verified::After(None));
 const BY_EPOCH: Origin = Origin::Client(Verified::ByEpoch);
+/// The origin of an unverified batch, which is enough within an open transaction.
 const OPEN: Origin = Origin::Client(Verified::No);
 
+/// Proposes and commits a batch.
 fn write(partition: &mut Partition, header: BatchHeader, origin: Origin) {
-    let taken = take(partition, header, origin);
-    partition.commit(&taken, None, NOW);
+    let proposed = take(partition, header, origin);
+    partition.commit(&proposed, None, NOW);
 }
 
-fn finish(partition: &mut Partition, id: i64, epoch: i16, committed: bool, rule: MarkerEpoch) {
+/// Proposes and commits a marker.
+fn finish/*>write_marker*/(partition: &mut Partition, id: i64, epoch: i16, committed: bool, rule: MarkerEpoch) {
     let origin = Origin::Marker(marker(committed), rule);
-    let taken = take(partition, end(id, epoch), origin);
-    partition.commit(&taken, Some(marker(committed)), NOW);
+    let proposed = take(partition, end(id, epoch), origin);
+    partition.commit(&proposed, Some(marker(committed)), NOW);
 }
 
 #[test]
@@ -110,14 +114,14 @@ fn only_what_is_committed_is_unstable_or_stable() {
     );
     partition.commit(&last, Some(marker(true)), NOW);
     assert_eq!(partition.last_stable(), Offset(2));
-    // A lost leadership takes back what was only proposed.
-    let standing = |p: &Partition| p.standing(ProducerId(7), ProducerEpoch(0));
+    // Losing the leadership discards the proposed state.
+    let status = |p: &Partition| p.standing(ProducerId(7), ProducerEpoch(0));
     let ended = Some(Offset(1));
     let origin = Origin::Client(Verified::After(ended));
     let _lost = take(&mut partition, data(7, 0, 1, true), origin);
-    assert_eq!(standing(&partition), Standing::Open);
+    assert_eq!(status(&partition), Standing::Open);
     partition.follow();
-    assert_eq!(standing(&partition), Standing::Closed { ended });
+    assert_eq!(status(&partition), Standing::Closed { ended });
 }
 
 #[test]
@@ -125,14 +129,14 @@ fn a_late_batch_begins_no_transaction() {
     let mut partition = leader();
     let late = data(7, 0, 0, true);
     assert_eq!(partition.admit(&late, OPEN), Err(Refusal::Unverified));
-    // The older protocol: the answer was about a transaction that has ended since.
+    // In the older protocol, the verification was for a transaction that has since ended.
     write(&mut partition, data(7, 0, 0, true), FIRST);
     finish(&mut partition, 7, 0, true, MarkerEpoch::AtLeast);
     let next = data(7, 0, 1, true);
     assert_eq!(partition.admit(&next, FIRST), Err(Refusal::Unverified));
     let fresh = Origin::Client(Verified::After(Some(Offset(1))));
     assert!(partition.admit(&next, fresh).is_ok());
-    // KIP-890: the marker has raised the epoch; the refusal is that, whatever was verified.
+    // With KIP-890 the marker raises the epoch, which fences the batch whatever was verified.
     finish(&mut partition, 7, 1, true, MarkerEpoch::Above);
     for origin in [OPEN, fresh, BY_EPOCH] {
         assert_eq!(partition.admit(&next, origin), Err(Refusal::Fenced));
@@ -140,7 +144,7 @@ fn a_late_batch_begins_no_transaction() {
 }
 
 #[test]
-fn with_an_epoch_a_transaction_sequences_start_at_0() {
+fn with_one_epoch_per_transaction_sequences_start_at_0() {
     let mut partition = leader();
     assert_eq!(
         partition.admit(&data(7, 0, 5, true), BY_EPOCH),
@@ -159,9 +163,9 @@ fn with_an_epoch_a_transaction_sequences_start_at_0() {
 fn a_producer_with_an_open_transaction_writes_nothing_beside_it() {
     let mut partition = leader();
     write(&mut partition, data(7, 0, 0, true), FIRST);
-    let beside = data(7, 0, 1, false);
+    let outside = data(7, 0, 1, false);
     assert_eq!(
-        partition.admit(&beside, OPEN),
+        partition.admit(&outside, OPEN),
         Err(Refusal::OutsideTransaction)
     );
 }
@@ -174,8 +178,8 @@ fn a_newer_epoch_never_joins_a_transaction_that_has_lost_its_marker() {
         let next = partition.admit(&data(7, 1, 0, true), origin);
         assert_eq!(next, Err(Refusal::Unverified));
     }
-    let beside = partition.admit(&data(7, 1, 0, false), OPEN);
-    assert_eq!(beside, Err(Refusal::OutsideTransaction));
+    let outside = partition.admit(&data(7, 1, 0, false), OPEN);
+    assert_eq!(outside, Err(Refusal::OutsideTransaction));
     finish(&mut partition, 7, 2, false, MarkerEpoch::Above);
     assert_eq!(partition.aborted(Offset(0), Offset(2)).len(), 1);
     write(&mut partition, data(7, 2, 0, true), BY_EPOCH);
@@ -198,7 +202,7 @@ fn markers_have_epochs() {
     assert_eq!(admit(&partition, 3, above, 4), Err(Refusal::Fenced));
     assert!(admit(&partition, 3, at_least, 4).is_ok());
     finish(&mut partition, 7, 4, true, above);
-    // The same once more is the same; an older coordinator is refused.
+    // A repeated marker is a duplicate, and an older coordinator is refused.
     let again = Admission::Duplicate {
         base: Offset(1),
         last: Offset(1),
@@ -268,14 +272,14 @@ fn a_checkpoint_of_a_broker_without_transactions_is_read() {
         old.extend(offset.to_le_bytes());
     }
     let producers = Producers::restore(&old, NOW).unwrap();
-    let found: Vec<_> = producers.list().collect();
-    assert_eq!(found.len(), 1);
+    let listed: Vec<_> = producers.list().collect();
+    assert_eq!(listed.len(), 1);
     assert_eq!(
-        (found[0].epoch, found[0].last_sequence),
+        (listed[0].epoch, listed[0].last_sequence),
         (ProducerEpoch(3), 5)
     );
     assert_eq!(
-        (found[0].transaction, found[0].coordinator_epoch),
+        (listed[0].transaction, listed[0].coordinator_epoch),
         (None, -1)
     );
     assert_eq!(
@@ -298,7 +302,7 @@ fn a_log_start_forgets_the_aborted_and_passes_the_open() {
     assert!(partition.trim(Offset(3)));
     assert!(partition.aborted(Offset(0), Offset(9)).is_empty());
     assert_eq!(partition.last_stable(), Offset(3));
-    // An open transaction is not forgotten for its age.
+    // A producer with an open transaction never expires.
     partition.producers_mut().expire(TimestampMs(i64::MAX));
     let open: Vec<_> = partition.producers().list().map(|p| p.producer.0).collect();
     assert_eq!(open, [8]);
@@ -307,12 +311,12 @@ fn a_log_start_forgets_the_aborted_and_passes_the_open() {
 #[test]
 fn where_the_broker_stamps_its_own_time_producers_are_forgotten_too() {
     let mut partition = leader();
-    let mut taken = take(&mut partition, data(7, 0, 0, false), OPEN);
-    taken.max_timestamp = TimestampMs(NOW.0 + 5);
-    partition.commit(&taken, None, NOW);
+    let mut proposed = take(&mut partition, data(7, 0, 0, false), OPEN);
+    proposed.max_timestamp = TimestampMs(NOW.0 + 5);
+    partition.commit(&proposed, None, NOW);
     let producers = partition.producers_mut();
-    let known = producers.get(ProducerId(7)).unwrap();
-    assert_eq!(known.last_timestamp, taken.max_timestamp);
+    let producer = producers.get(ProducerId(7)).unwrap();
+    assert_eq!(producer.last_timestamp, proposed.max_timestamp);
     producers.expire(TimestampMs(i64::MAX));
     assert!(producers.is_empty());
 }
@@ -322,7 +326,7 @@ fn what_a_crash_has_taken_stops_no_producer() {
     let mut producers = Producers::default();
     producers.assume_torn();
     let mut partition = Partition::restore(Offset(0), Offset(0), Epochs::default(), producers);
-    // The journal still has two batches of those that were acknowledged.
+    // The journal still has two of the acknowledged batches.
     partition.lead(LeaderEpoch(2), Offset(2));
     for sequence in 0..2 {
         let mut header = data(7, 0, sequence, false);
@@ -331,7 +335,7 @@ fn what_a_crash_has_taken_stops_no_producer() {
     }
     partition.opened();
     write(&mut partition, data(7, 0, 5, false), OPEN);
-    // From there on a gap is one.
+    // After that write, gaps are refused again.
     let later = data(7, 0, 7, false);
     assert_eq!(partition.admit(&later, OPEN), Err(Refusal::Gap));
 }

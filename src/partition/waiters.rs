@@ -1,4 +1,4 @@
-//! Who waits for this partition, and for what.
+//! The produce and fetch requests that wait on a partition.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -7,7 +7,7 @@ use corelog_base::Offset;
 /// Producers that wait for their batch to commit, in log order.
 #[derive(Debug)]
 pub struct CommitWaiters<T> {
-    /// Ascending by the offset that the high watermark must reach.
+    /// The waiters, sorted by the offset that the high watermark must reach.
     waiting: VecDeque<(Offset, T)>,
 }
 
@@ -20,29 +20,29 @@ impl<T> Default for CommitWaiters<T> {
 }
 
 impl<T> CommitWaiters<T> {
-    /// Waits until the high watermark is at least `until`.
-    pub fn wait(&mut self, until: Offset, token: T) {
-        let place = self.waiting.partition_point(|(offset, _)| *offset <= until);
-        self.waiting.insert(place, (until, token));
+    /// Adds a waiter that completes once the high watermark is at least `until`.
+    pub fn wait/*>insert*/(&mut self, until: Offset, token: T) {
+        let index = self.waiting.partition_point(|(offset, _)| *offset <= until);
+        self.waiting.insert(index, (until, token));
     }
 
-    /// Takes those whose time has come, in order.
-    pub fn reached(&mut self, high_watermark: Offset) -> impl Iterator<Item = T> + '_ {
+    /// Removes and returns the waiters whose offset the high watermark has reached, in order.
+    pub fn reached/*>take_committed*/(&mut self, high_watermark: Offset) -> impl Iterator<Item = T> + '_ {
         let count = self
             .waiting
             .partition_point(|(offset, _)| *offset <= high_watermark);
         self.waiting.drain(..count).map(|(_, token)| token)
     }
 
-    /// Takes those that `whom` names, in order.
-    pub fn take_if(&mut self, mut whom: impl FnMut(&T) -> bool) -> Vec<T> {
-        let all = std::mem::take(&mut self.waiting);
-        let (taken, left): (VecDeque<_>, _) = all.into_iter().partition(|(_, token)| whom(token));
-        self.waiting = left;
+    /// Removes and returns the waiters that match `predicate`, in order.
+    pub fn take_if(&mut self, mut predicate: impl FnMut(&T) -> bool) -> Vec<T> {
+        let waiting = std::mem::take(&mut self.waiting);
+        let (taken, remaining): (VecDeque<_>, _) = waiting.into_iter().partition(|(_, token)| predicate(token));
+        self.waiting = remaining;
         taken.into_iter().map(|(_, token)| token).collect()
     }
 
-    /// Takes all: the leader has changed, or the partition is gone.
+    /// Removes and returns all waiters, for when the leader changes or the partition is removed.
     pub fn drain(&mut self) -> impl Iterator<Item = T> + '_ {
         self.waiting.drain(..).map(|(_, token)| token)
     }
@@ -56,22 +56,24 @@ impl<T> CommitWaiters<T> {
     }
 }
 
-/// Consumers that wait for bytes, by the id of their wait.
+/// The fetches that wait for new records in a partition, identified by their wait ids.
 #[derive(Debug, Default)]
 pub struct FetchWaiters {
-    waiting: BTreeSet<u64>,
+    waiting/*>wait_ids*/: BTreeSet<u64>,
 }
 
 impl FetchWaiters {
-    pub fn arm(&mut self, wait: u64) {
-        self.waiting.insert(wait);
+    /// Adds a waiting fetch, unless it is already registered.
+    pub fn arm/*>register*/(&mut self, wait_id: u64) {
+        self.waiting.insert(wait_id);
     }
 
-    pub fn disarm(&mut self, wait: u64) {
-        self.waiting.remove(&wait);
+    /// Removes a waiting fetch.
+    pub fn disarm/*>unregister*/(&mut self, wait_id: u64) {
+        self.waiting.remove(&wait_id);
     }
 
-    /// The waits in the order in which they were armed (ids ascend).
+    /// Returns the wait ids in ascending order, which is the order in which the waits began.
     pub fn ids(&self) -> impl Iterator<Item = u64> + '_ {
         self.waiting.iter().copied()
     }
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn fetches_are_armed_once() {
+    fn fetches_are_registered_once() {
         let mut waiters = FetchWaiters::default();
         waiters.arm(3);
         waiters.arm(1);

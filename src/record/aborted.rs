@@ -1,4 +1,4 @@
-//! What a consumer that reads committed records leaves out.
+//! The filter with which a `read_committed` consumer skips aborted transactions.
 
 use std::collections::BTreeSet;
 
@@ -6,19 +6,23 @@ use corelog_base::{Offset, ProducerId};
 
 use crate::BatchHeader;
 
-/// The type of a control record that ends a transaction without effect; its key is a version and
-/// a type, both i16.
-const ABORT: [u8; 2] = [0, 0];
+/// The encoded type of an abort marker. The key of a control record is a version and a type, both
+/// i16.
+const ABORT/*>ABORT_TYPE*/: [u8; 2] = [0, 0];
 
-/// The aborted transactions that reach into fetched batches, walked along with these.
+/// Decides which fetched batches belong to aborted transactions. It must see the batches in offset
+/// order.
 #[derive(Debug, Default)]
-pub struct Aborted {
-    /// Those to come, by descending first offset.
-    ahead: Vec<(Offset, ProducerId)>,
-    open: BTreeSet<ProducerId>,
+pub struct Aborted/*>AbortedFilter*/ {
+    /// The aborted transactions that have not begun yet, by descending first offset.
+    ahead/*>upcoming*/: Vec<(Offset, ProducerId)>,
+    /// The producers whose aborted transaction has begun, and whose marker is still to come.
+    open/*>aborting_producers*/: BTreeSet<ProducerId>,
 }
 
 impl Aborted {
+    /// Creates a filter from the first offset and the producer of each aborted transaction in a
+    /// fetch response.
     pub fn new(mut transactions: Vec<(Offset, ProducerId)>) -> Self {
         transactions.sort_unstable_by(|a, b| b.cmp(a));
         Self {
@@ -27,16 +31,16 @@ impl Aborted {
         }
     }
 
-    /// Whether the next batch belongs to an aborted transaction. `mark` is the key of a control
-    /// batch's record.
-    pub fn hides(&mut self, header: &BatchHeader, mark: Option<&[u8]>) -> bool {
+    /// Advances to the next batch, and returns whether it belongs to an aborted transaction.
+    /// `control_key` is the key of the record if it is a control batch.
+    pub fn hides/*>should_skip*/(&mut self, header: &BatchHeader, control_key: Option<&[u8]>) -> bool {
         while let Some((first, producer)) = self.ahead.last()
             && *first <= header.last_offset()
         {
             self.open.insert(*producer);
             self.ahead.pop();
         }
-        if mark.and_then(|key| key.get(2..4)) == Some(&ABORT) {
+        if control_key.and_then(|key| key.get(2..4)) == Some(&ABORT) {
             self.open.remove(&header.producer_id);
         }
         header.attributes.is_transactional() && self.open.contains(&header.producer_id)

@@ -3,19 +3,18 @@
 use bytes::{BufMut, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::cursor::Cursor;
-use crate::cursor::{put_varlong, varlong_bytes};
-use crate::header::PRODUCER_AT;
-use crate::header::{Attributes, LENGTH_AT, UNCOUNTED_BYTES};
+use crate::cursor::{Cursor, VARLONG_BYTES_MAX, put_varlong, varlong_bytes};
+use crate::header::{Attributes, LENGTH_AT, MAGIC_V2, PRODUCER_AT, UNCOUNTED_BYTES};
 use crate::stamp::{put, stamp_crc};
 use crate::{BatchHeader, Codec, Error, Header, Kind, compress};
 
-/// The records of a batch take at most this many bytes, so that its length fits an i32 with room.
+/// The maximum size of a batch's records. It keeps the batch's length well within an i32.
 pub(crate) const RECORDS_BYTES_MAX: usize = 1 << 30;
 
-/// Who wrote a batch, for idempotence.
+/// The producer id, epoch and base sequence in a batch header, with which brokers detect
+/// duplicates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ProducerState {
+pub struct ProducerState/*>BatchProducer*/ {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
     /// The sequence of the batch's first record, 0 or above; -1 without an id.
@@ -23,6 +22,7 @@ pub struct ProducerState {
 }
 
 impl ProducerState {
+    /// The fields of a producer that is not idempotent.
     pub const NONE: ProducerState = ProducerState {
         id: ProducerId::NONE,
         epoch: ProducerEpoch(-1),
@@ -31,7 +31,7 @@ impl ProducerState {
 
     /// Reads the producer from a batch's header, without checking the batch. Returns `None` if the
     /// header is cut short, or if it has no producer id.
-    pub fn of_batch(batch: &[u8]) -> Option<Self> {
+    pub fn of_batch/*>from_batch*/(batch: &[u8]) -> Option<Self> {
         let mut cursor = Cursor::new(batch.get(PRODUCER_AT..)?);
         let producer = Self {
             id: ProducerId(i64::from_be_bytes(cursor.array().ok()?)),
@@ -42,18 +42,19 @@ impl ProducerState {
     }
 }
 
-/// A batch in the making. Its first record gets offset 0 until the broker stamps the batch.
+/// Encodes records into a batch. The first record has offset 0 until the batch is stamped.
 #[derive(Debug)]
 pub struct BatchBuilder {
     codec: Codec,
     producer: ProducerState,
+    /// The header's attribute bits, without the codec.
     attributes: i16,
     base_offset: Offset,
     epoch: LeaderEpoch,
     base_timestamp: TimestampMs,
     max_timestamp: TimestampMs,
-    count: i32,
-    /// Room for the header, then the records, uncompressed.
+    count/*>record_count*/: i32,
+    /// Space for the header, followed by the uncompressed records.
     bytes: BytesMut,
 }
 
@@ -86,13 +87,13 @@ impl BatchBuilder {
         self
     }
 
-    /// Marks the batch as the broker's own; see [`Attributes::is_control`].
+    /// Marks the batch as a control batch; see [`Attributes::is_control`].
     pub fn control(&mut self) -> &mut Self {
         self.attributes |= Attributes::CONTROL;
         self
     }
 
-    /// Stamps the batch from the start, as [`crate::stamp`] does later.
+    /// Sets the base offset and the leader epoch, as [`crate::stamp`] does for a finished batch.
     pub fn stamp(&mut self, base_offset: Offset, epoch: LeaderEpoch) -> &mut Self {
         self.base_offset = base_offset;
         self.epoch = epoch;
@@ -102,8 +103,8 @@ impl BatchBuilder {
     /// Adds a record at the next offset.
     ///
     /// # Errors
-    /// `TooLarge` if the batch would pass 1 GiB or 2^31 - 1 records, `Timestamp` if it is too far
-    /// from the first record's. The batch stays as it was.
+    /// `TooLarge` if the batch would exceed 1 GiB or 2^31 - 1 records. `Timestamp` if the
+    /// difference to the first record's timestamp overflows. The batch is then unchanged.
     pub fn push(
         &mut self,
         timestamp: TimestampMs,
@@ -119,20 +120,21 @@ impl BatchBuilder {
             Kind::Timestamp,
             "the timestamps are too far apart",
         ))?;
+        // The body begins with one byte of attributes, which are unused. Its length precedes it.
         let body_bytes = 1
             + varlong_bytes(timestamp_delta)
             + varlong_bytes(i64::from(self.count))
             + nullable_bytes(key)
             + nullable_bytes(value)
             + headers_bytes(headers);
-        let room = RECORDS_BYTES_MAX.saturating_sub(self.records_bytes());
-        if body_bytes + 10 > room || self.count == i32::MAX {
+        let free_bytes = RECORDS_BYTES_MAX.saturating_sub(self.records_bytes());
+        if body_bytes + VARLONG_BYTES_MAX > free_bytes || self.count == i32::MAX {
             return Err(Error::new(Kind::TooLarge, "the batch would be too large"));
         }
         self.base_timestamp = base;
         self.max_timestamp = self.max_timestamp.max(timestamp);
         let out = &mut self.bytes;
-        out.reserve(body_bytes + 10);
+        out.reserve(body_bytes + VARLONG_BYTES_MAX);
         put_varlong(out, length(body_bytes));
         out.put_u8(0);
         put_varlong(out, timestamp_delta);
@@ -148,7 +150,7 @@ impl BatchBuilder {
         Ok(())
     }
 
-    pub fn count(&self) -> i32 {
+    pub fn count/*>record_count*/(&self) -> i32 {
         self.count
     }
 
@@ -156,40 +158,41 @@ impl BatchBuilder {
         self.count == 0
     }
 
-    /// The batch's bytes if it were sent uncompressed now.
+    /// Returns the current size of the batch before compression, including its header.
     pub fn uncompressed_bytes(&self) -> usize {
         self.bytes.len()
     }
 
+    /// Returns the uncompressed size of the records, without the batch header.
     fn records_bytes(&self) -> usize {
         self.bytes.len() - BatchHeader::BYTES
     }
 
-    /// The whole batch, with its CRC.
+    /// Compresses the records, and returns the complete batch with its length and CRC.
     ///
     /// # Panics
-    /// If the batch is empty: Kafka has no batch without records.
+    /// If no record was added: Kafka accepts no empty batch from a producer.
     pub fn finish(mut self) -> BytesMut {
         assert!(self.count > 0, "a batch has records");
         let header = self.header(self.count - 1);
         if self.codec != Codec::None {
-            let packed = compress(self.codec, &self.bytes[BatchHeader::BYTES..]);
+            let compressed = compress(self.codec, &self.bytes[BatchHeader::BYTES..]);
             self.bytes.truncate(BatchHeader::BYTES);
-            self.bytes.extend_from_slice(&packed);
+            self.bytes.extend_from_slice(&compressed);
         }
         self.bytes[..BatchHeader::BYTES].copy_from_slice(&header);
         seal(&mut self.bytes);
         self.bytes
     }
 
-    /// The header but for length and CRC.
-    fn header(&self, last_offset_delta: i32) -> [u8; BatchHeader::BYTES] {
+    /// Encodes the batch header, with zeros for the length and the CRC.
+    fn header/*>encode_header*/(&self, last_offset_delta: i32) -> [u8; BatchHeader::BYTES] {
         let mut header = [0; BatchHeader::BYTES];
         let mut out = &mut header[..];
         out.put_i64(self.base_offset.0);
         out.put_i32(0);
         out.put_i32(self.epoch.0);
-        out.put_i8(2);
+        out.put_i8(MAGIC_V2);
         out.put_u32(0);
         out.put_i16(self.attributes | self.codec as i16);
         out.put_i32(last_offset_delta);
@@ -204,12 +207,12 @@ impl BatchBuilder {
     }
 }
 
-/// A batch without records, producer and time that takes `count` offsets from `base` on. A mirror closes the gaps of its
-/// source with these, because a log has none.
+/// Builds a batch without records, producer or timestamp that occupies `count` offsets from `base`
+/// on. A mirror fills the gaps of its source with these, because its log must be contiguous.
 ///
 /// # Panics
-/// Unless `count` is 1 to 2^31.
-pub fn filler(base: Offset, count: u32) -> BytesMut {
+/// If `count` is not between 1 and 2^31.
+pub fn filler/*>filler_batch*/(base: Offset, count: u32) -> BytesMut {
     let delta = i32::try_from(count.wrapping_sub(1)).expect("a filler takes 1 to 2^31 offsets");
     let mut empty = BatchBuilder::new(Codec::None);
     let header = empty.stamp(base, LeaderEpoch::UNKNOWN).header(delta);
@@ -218,35 +221,39 @@ pub fn filler(base: Offset, count: u32) -> BytesMut {
     empty.bytes
 }
 
-/// Writes length and CRC of a batch that is otherwise complete.
-pub(crate) fn seal(batch: &mut [u8]) {
+/// Writes the length and the CRC of a batch that is otherwise complete.
+pub(crate) fn seal/*>stamp_length_and_crc*/(batch: &mut [u8]) {
     let counted = batch.len() - UNCOUNTED_BYTES;
     let counted = i32::try_from(counted).expect("a batch is at most 1 GiB");
     put(batch, LENGTH_AT, counted.to_be_bytes());
     stamp_crc(batch);
 }
 
-/// What a record adds to a batch at most, uncompressed: for limits that are checked beforehand.
+/// Returns an upper bound on the uncompressed bytes that a record adds to a batch, for checking
+/// limits before it is added.
 pub fn record_bytes_max(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header<'_>]) -> usize {
     // Length, attributes, timestamp delta and offset delta at their longest.
     const FRAME_BYTES_MAX: usize = 5 + 1 + 10 + 5;
     FRAME_BYTES_MAX + nullable_bytes(key) + nullable_bytes(value) + headers_bytes(headers)
 }
 
+/// Returns the encoded size of a record's headers, including their count.
 fn headers_bytes(headers: &[Header<'_>]) -> usize {
-    let each = headers
+    let sizes = headers
         .iter()
         .map(|header| nullable_bytes(Some(header.key)) + nullable_bytes(header.value));
-    varlong_bytes(length(headers.len())) + each.sum::<usize>()
+    varlong_bytes(length(headers.len())) + sizes.sum::<usize>()
 }
 
-fn nullable_bytes(bytes: Option<&[u8]>) -> usize {
+/// Returns the encoded size of a key or value, including its length prefix.
+fn nullable_bytes/*>nullable_field_bytes*/(bytes: Option<&[u8]>) -> usize {
     match bytes {
         None => varlong_bytes(-1),
         Some(bytes) => varlong_bytes(length(bytes.len())) + bytes.len(),
     }
 }
 
+/// Encodes a key or value with a varint length prefix, which is -1 for null.
 fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) {
     match bytes {
         None => put_varlong(out, -1),
@@ -257,7 +264,7 @@ fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) {
     }
 }
 
-/// A length in memory always fits.
-fn length(count: usize) -> i64 {
+/// Converts the length of data in memory, which always fits.
+fn length/*>length_as_i64*/(count: usize) -> i64 {
     i64::try_from(count).expect("memory is smaller than 2^63")
 }

@@ -1,4 +1,5 @@
-//! The five codecs of a batch, and the rule that they share: output never exceeds a cap.
+//! The five compression codecs of a batch. Each enforces a limit on the size of its decompressed
+//! output.
 
 use crate::{Error, Kind, gzip, lz4, snappy, zstandard};
 
@@ -15,6 +16,7 @@ pub enum Codec {
 }
 
 impl Codec {
+    /// All codecs, in the order of their numbers.
     pub const ALL: [Codec; 5] = [
         Codec::None,
         Codec::Gzip,
@@ -23,6 +25,7 @@ impl Codec {
         Codec::Zstd,
     ];
 
+    /// Decodes the codec bits of a batch's attributes. Returns `None` for an unknown codec.
     pub(crate) fn from_bits(bits: i16) -> Option<Self> {
         Some(match bits {
             0 => Self::None,
@@ -34,7 +37,7 @@ impl Codec {
         })
     }
 
-    /// The name that Kafka's `compression.type` uses.
+    /// Returns the name that Kafka's `compression.type` uses.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -55,7 +58,7 @@ impl std::fmt::Display for Codec {
 impl std::str::FromStr for Codec {
     type Err = Error;
 
-    /// Reads `compression.type`'s names; `uncompressed` is another name of `none`.
+    /// Parses a value of `compression.type`. `uncompressed` is an alias of `none`.
     fn from_str(text: &str) -> Result<Self, Error> {
         if text == "uncompressed" {
             return Ok(Self::None);
@@ -79,11 +82,14 @@ pub fn compress(codec: Codec, bytes: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Decompresses to at most `bytes_max` bytes. What a frame claims about its size is believed only
-/// to refuse it; memory grows with what has really come out, and never beyond the cap.
+/// Decompresses to at most `bytes_max` bytes.
+///
+/// The size that a frame declares is used only to refuse it early. Memory grows with the actual
+/// output, and never beyond the limit.
 ///
 /// # Errors
-/// `Kind::Codec` for bytes that are not of this codec, `Kind::TooLarge` above the cap.
+/// [`Kind::Codec`] if the input is invalid for this codec, and [`Kind::TooLarge`] if the output
+/// exceeds the limit.
 pub fn decompress_capped(codec: Codec, bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
     match codec {
         Codec::None if bytes.len() > bytes_max => Err(too_large()),
@@ -95,6 +101,7 @@ pub fn decompress_capped(codec: Codec, bytes: &[u8], bytes_max: usize) -> Result
     }
 }
 
+/// Returns the error for decompressed output that exceeds its limit.
 pub(crate) fn too_large() -> Error {
     Error::new(
         Kind::TooLarge,
@@ -102,13 +109,15 @@ pub(crate) fn too_large() -> Error {
     )
 }
 
-/// Up to here room for output doubles. Then it is all that the output may take: the kernel gives
-/// memory for what is written alone, and what does not move as it grows is never there twice.
-const DOUBLED_BYTES_MAX: usize = 1 << 20;
+/// The capacity up to which an output buffer grows by doubling.
+///
+/// Beyond it, the buffer grows to its limit in one step. The kernel backs only the pages that are
+/// written, and a buffer that is not reallocated is never in memory twice.
+const DOUBLED_BYTES_MAX/*>DOUBLING_BYTES_MAX*/: usize = 1 << 20;
 
-/// The room after this one.
-pub(crate) fn more_room(room: usize, bytes_max: usize) -> usize {
-    let doubled = room.saturating_mul(2);
+/// Returns the capacity to which a full output buffer grows.
+pub(crate) fn more_room/*>next_capacity*/(capacity: usize, bytes_max: usize) -> usize {
+    let doubled = capacity.saturating_mul(2);
     if doubled <= DOUBLED_BYTES_MAX {
         doubled.min(bytes_max)
     } else {
@@ -116,17 +125,17 @@ pub(crate) fn more_room(room: usize, bytes_max: usize) -> usize {
     }
 }
 
-/// Output without the room that it turned out not to need.
-pub(crate) fn fitted(mut bytes: Vec<u8>) -> Vec<u8> {
-    let room = bytes.capacity();
-    if room > DOUBLED_BYTES_MAX && bytes.len() < room / 2 {
+/// Releases the spare capacity of a large buffer that is less than half full.
+pub(crate) fn fitted/*>shrink_if_oversized*/(mut bytes: Vec<u8>) -> Vec<u8> {
+    let capacity = bytes.capacity();
+    if capacity > DOUBLED_BYTES_MAX && bytes.len() < capacity / 2 {
         bytes.shrink_to_fit();
     }
     bytes
 }
 
-/// Output that grows, but never to a capacity above its cap.
-pub(crate) struct Output {
+/// A buffer for decompressed bytes, whose capacity never exceeds a limit.
+pub(crate) struct Output/*>CappedOutput*/ {
     bytes: Vec<u8>,
     bytes_max: usize,
 }
@@ -139,28 +148,30 @@ impl Output {
         }
     }
 
-    pub(crate) fn room(&self) -> usize {
+    /// Returns how many more bytes fit within the limit.
+    pub(crate) fn room/*>remaining*/(&self) -> usize {
         self.bytes_max - self.bytes.len()
     }
 
-    /// Adds `count` zeroed bytes. Returns what was there before and the new bytes.
-    pub(crate) fn extend(&mut self, count: usize) -> Result<(&[u8], &mut [u8]), Error> {
+    /// Appends `count` zeros, and returns the earlier bytes and the new ones. Fails if that exceeds
+    /// the limit.
+    pub(crate) fn extend/*>extend_zeroed*/(&mut self, count: usize) -> Result<(&[u8], &mut [u8]), Error> {
         if count > self.room() {
             return Err(too_large());
         }
-        let old = self.bytes.len();
-        let need = old + count;
-        if need > self.bytes.capacity() {
-            let more = more_room(self.bytes.capacity(), self.bytes_max);
-            self.bytes.reserve_exact(more.max(need) - old);
+        let old_len = self.bytes.len();
+        let new_len = old_len + count;
+        if new_len > self.bytes.capacity() {
+            let capacity = more_room(self.bytes.capacity(), self.bytes_max);
+            self.bytes.reserve_exact(capacity.max(new_len) - old_len);
         }
-        self.bytes.resize(need, 0);
-        let (before, new) = self.bytes.split_at_mut(old);
+        self.bytes.resize(new_len, 0);
+        let (before, new) = self.bytes.split_at_mut(old_len);
         Ok((before, new))
     }
 
-    /// Takes the last `count` bytes back.
-    pub(crate) fn shrink(&mut self, count: usize) {
+    /// Removes the last `count` bytes.
+    pub(crate) fn shrink/*>discard_last*/(&mut self, count: usize) {
         self.bytes.truncate(self.bytes.len().saturating_sub(count));
     }
 
@@ -168,10 +179,12 @@ impl Output {
         self.bytes.len()
     }
 
-    pub(crate) fn written(&self, from: usize) -> &[u8] {
+    /// Returns the output from position `from` on.
+    pub(crate) fn written/*>written_since*/(&self, from: usize) -> &[u8] {
         self.bytes.get(from..).unwrap_or_default()
     }
 
+    /// Returns the output, without excessive spare capacity.
     pub(crate) fn finish(self) -> Vec<u8> {
         fitted(self.bytes)
     }

@@ -2,9 +2,15 @@
 
 use crate::{Error, Kind};
 
-/// A position in bytes from outside.
+/// The maximum size of an encoded VARLONG: 64 bits at 7 bits per byte.
+pub(crate) const VARLONG_BYTES_MAX: usize = 10;
+/// The bit that is set in every byte of a variable-length integer except the last.
+const CONTINUATION_BIT: u8 = 0x80;
+
+/// A bounds-checked reader of untrusted bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Cursor<'a> {
+    /// The bytes that have not been read yet.
     rest: &'a [u8],
 }
 
@@ -13,24 +19,27 @@ impl<'a> Cursor<'a> {
         Self { rest: bytes }
     }
 
+    /// Returns the number of unread bytes.
     pub(crate) fn remaining(&self) -> usize {
         self.rest.len()
     }
 
+    /// Consumes the next `count` bytes.
     pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Error> {
         let (head, rest) = self
             .rest
             .split_at_checked(count)
-            .ok_or(Error::new(Kind::Length, "a field ends after its bytes"))?;
+            .ok_or(Error::new(Kind::Length, "a field is truncated"))?;
         self.rest = rest;
         Ok(head)
     }
 
+    /// Consumes the next `N` bytes as an array.
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let (head, rest) = self
             .rest
             .split_first_chunk::<N>()
-            .ok_or(Error::new(Kind::Length, "a field ends after its bytes"))?;
+            .ok_or(Error::new(Kind::Length, "a field is truncated"))?;
         self.rest = rest;
         Ok(*head)
     }
@@ -40,11 +49,11 @@ impl<'a> Cursor<'a> {
         Ok(byte)
     }
 
-    /// A zigzag variable-length integer of at most 10 bytes (Kafka's VARLONG).
+    /// Reads a zigzag variable-length integer of at most 10 bytes (Kafka's VARLONG).
     #[inline]
     pub(crate) fn varlong(&mut self) -> Result<i64, Error> {
         if let Some((&byte, rest)) = self.rest.split_first()
-            && byte < 0x80
+            && byte < CONTINUATION_BIT
         {
             self.rest = rest;
             return Ok(unzigzag(u64::from(byte)));
@@ -52,30 +61,33 @@ impl<'a> Cursor<'a> {
         self.varlong_slow()
     }
 
+    /// Reads a VARLONG of any length, when the fast path for a single byte doesn't apply.
     fn varlong_slow(&mut self) -> Result<i64, Error> {
         let mut value = 0u64;
         for shift in (0..70).step_by(7) {
             let byte = self.u8()?;
-            let bits = u64::from(byte & 0x7f);
+            let bits = u64::from(byte & !CONTINUATION_BIT);
+            // The tenth byte may contribute only the 64th bit.
             if shift == 63 && bits > 1 {
                 break;
             }
             value |= bits << shift;
-            if byte < 0x80 {
+            if byte < CONTINUATION_BIT {
                 return Ok(unzigzag(value));
             }
         }
         Err(Error::new(Kind::Length, "a variable integer is too long"))
     }
 
-    /// A zigzag variable-length integer of 32 bits (Kafka's VARINT).
+    /// Reads a zigzag variable-length integer of 32 bits (Kafka's VARINT).
     #[inline]
     pub(crate) fn varint(&mut self) -> Result<i32, Error> {
         i32::try_from(self.varlong()?)
             .map_err(|_| Error::new(Kind::Length, "a variable integer is too large"))
     }
 
-    /// Bytes with a varint length; -1 is null, anything lower is refused.
+    /// Reads bytes with a varint length prefix. The length -1 means null, and a lower one is an
+    /// error.
     #[inline]
     pub(crate) fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, Error> {
         match self.varint()? {
@@ -89,16 +101,18 @@ impl<'a> Cursor<'a> {
     }
 }
 
+/// Decodes the zigzag encoding, in which 0, 1, 2, 3 stand for 0, -1, 1, -2.
 fn unzigzag(value: u64) -> i64 {
     ((value >> 1) as i64) ^ -((value & 1) as i64)
 }
 
+/// Encodes a zigzag variable-length integer (Kafka's VARLONG).
 pub(crate) fn put_varlong(out: &mut impl Extend<u8>, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)) as u64;
-    let mut bytes = [0u8; 10];
+    let mut bytes = [0u8; VARLONG_BYTES_MAX];
     let mut count = 0;
-    while rest >= 0x80 {
-        bytes[count] = (rest & 0x7f) as u8 | 0x80;
+    while rest >= u64::from(CONTINUATION_BIT) {
+        bytes[count] = (rest & 0x7f) as u8 | CONTINUATION_BIT;
         rest >>= 7;
         count += 1;
     }
@@ -106,10 +120,10 @@ pub(crate) fn put_varlong(out: &mut impl Extend<u8>, value: i64) {
     out.extend(bytes.into_iter().take(count + 1));
 }
 
-/// The bytes that `put_varlong` writes.
+/// Returns the number of bytes that [`put_varlong`] writes for `value`.
 pub(crate) fn varlong_bytes(value: i64) -> usize {
-    let rest = ((value << 1) ^ (value >> 63)) as u64;
-    let bits = 64 - (rest | 1).leading_zeros() as usize;
+    let zigzag = ((value << 1) ^ (value >> 63)) as u64;
+    let bits = 64 - (zigzag | 1).leading_zeros() as usize;
     bits.div_ceil(7)
 }
 
@@ -156,7 +170,7 @@ mod tests {
         );
         assert!(
             Cursor::new(&[0x03]).nullable_bytes().is_err(),
-            "-2 is no length"
+            "-2 is not a valid length"
         );
         assert_eq!(Cursor::new(&[0x01]).nullable_bytes(), Ok(None));
     }

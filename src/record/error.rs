@@ -1,13 +1,13 @@
-//! What can be wrong with a batch.
+//! The errors of parsing, validating and building batches.
 
 use std::fmt;
 
-/// What callers branch on.
+/// The category of a batch error, on which callers branch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Kind {
-    /// Fewer bytes than the header or its length field need.
+pub enum Kind/*>ErrorKind*/ {
+    /// The input is shorter than a header, or than the batch's length field declares.
     Truncated,
-    /// Not format version 2.
+    /// The batch is not in format version 2.
     Magic,
     /// The CRC32C does not match the bytes.
     Checksum,
@@ -15,23 +15,26 @@ pub enum Kind {
     Count,
     /// A length inside the batch contradicts the bytes.
     Length,
-    /// An unknown codec, or bytes that it cannot decompress.
+    /// The codec is unknown, or can't decompress the records.
     Codec,
-    /// More bytes than the cap, decompressed or built.
+    /// The decompressed records or the built batch would exceed a size limit.
     TooLarge,
-    /// A record without a key, where the topic needs one.
+    /// A record has no key, but the topic requires one.
     NullKey,
     /// A timestamp that is out of the permitted range or cannot be represented.
     Timestamp,
-    /// A producer may not send this: a control batch, or a producer id without a sequence.
+    /// The batch is not allowed from a producer: it is a control batch, or has a producer id
+    /// without a sequence.
     Producer,
 }
 
-/// A batch is refused. `record` names the first record at fault, counted from 0 in the batch.
+/// The reason why a record batch is invalid, or can't be built.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Error {
     pub kind: Kind,
+    /// A description of the problem for users.
     pub context: &'static str,
+    /// The index in the batch of the first invalid record, if the error concerns a record.
     pub record: Option<u32>,
 }
 
@@ -44,8 +47,8 @@ impl Error {
         }
     }
 
-    /// The same error, said of one record.
-    pub(crate) fn at(self, record: u32) -> Self {
+    /// Attributes the error to the record with this index in the batch.
+    pub(crate) fn at/*>for_record*/(self, record: u32) -> Self {
         Self {
             record: Some(record),
             ..self

@@ -1,7 +1,8 @@
-//! Gzip (RFC 1952), one or more members.
+//! Gzip (RFC 1952), with one or more members.
 //!
-//! Members are walked here and not by flate2's reader, because that one takes some 45 KiB for each
-//! and copies what its header names: a batch of a few hundred bytes took a hundred times as much.
+//! This module parses the members itself. flate2's reader allocates about 45 KiB per member and
+//! copies the header's fields, so a batch of a few hundred bytes would need a hundred times its
+//! size.
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -13,21 +14,23 @@ use crate::codec::{Output, too_large};
 use crate::cursor::Cursor;
 use crate::{Error, Kind};
 
+/// The first two bytes of a gzip member.
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
-const DEFLATE: u8 = 8;
+const DEFLATE/*>METHOD_DEFLATE*/: u8 = 8;
 const FLAG_HEADER_CHECKSUM: u8 = 1 << 1;
 const FLAG_EXTRA: u8 = 1 << 2;
 const FLAG_NAME: u8 = 1 << 3;
 const FLAG_COMMENT: u8 = 1 << 4;
 const FLAGS_RESERVED: u8 = 0b1110_0000;
-/// The first piece of output; later pieces double.
-const PIECE_BYTES_MIN: usize = 4 << 10;
+/// The size of the first chunk of output. Each later chunk doubles the output.
+const PIECE_BYTES_MIN/*>CHUNK_BYTES_MIN*/: usize = 4 << 10;
 
 thread_local! {
-    /// One a thread: some 45 KiB, which are not worth allocating a batch.
+    /// The thread's decompressor. It takes about 45 KiB, too much to allocate per batch.
     static INFLATER: RefCell<Decompress> = RefCell::new(Decompress::new(false));
 }
 
+/// Compresses `bytes` into one gzip member at the default level.
 pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     encoder
@@ -36,6 +39,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
         .expect("writing to memory does not fail")
 }
 
+/// Decompresses all gzip members to at most `bytes_max` bytes, and checks their CRCs and sizes.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
     let mut output = Output::new(bytes_max);
     let mut cursor = Cursor::new(bytes);
@@ -45,9 +49,9 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
         INFLATER.with_borrow_mut(|inflater| inflate(inflater, &mut cursor, &mut output))?;
         let mut crc = Crc::new();
         crc.update(output.written(start));
-        let sum = field(&mut cursor)?;
-        let amount = field(&mut cursor)?;
-        if sum != crc.sum().to_le_bytes() || amount != crc.amount().to_le_bytes() {
+        let stored_crc = field(&mut cursor)?;
+        let stored_size = field(&mut cursor)?;
+        if stored_crc != crc.sum().to_le_bytes() || stored_size != crc.amount().to_le_bytes() {
             return Err(unsound());
         }
         if cursor.remaining() == 0 {
@@ -56,30 +60,31 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
     }
 }
 
-/// Passes a member's header; nothing of it is kept.
-fn header(cursor: &mut Cursor<'_>) -> Result<(), Error> {
-    let whole = cursor.clone();
+/// Validates and skips the header of a gzip member.
+fn header/*>skip_header*/(cursor: &mut Cursor<'_>) -> Result<(), Error> {
+    let start = cursor.clone();
     let [first, second, method, flags] = field(cursor)?;
     if [first, second] != MAGIC || method != DEFLATE || flags & FLAGS_RESERVED != 0 {
         return Err(unsound());
     }
-    // The time, and who wrote it.
+    // Skip the modification time (4 bytes), the extra flags and the operating system.
     field::<6>(cursor)?;
     if flags & FLAG_EXTRA != 0 {
         let length = u16::from_le_bytes(field(cursor)?);
         cursor.take(usize::from(length)).map_err(|_| unsound())?;
     }
-    for text in [FLAG_NAME, FLAG_COMMENT] {
-        if flags & text != 0 {
+    // The name and the comment are NUL-terminated.
+    for flag in [FLAG_NAME, FLAG_COMMENT] {
+        if flags & flag != 0 {
             let end = rest(cursor).iter().position(|byte| *byte == 0);
             let length = end.ok_or_else(unsound)? + 1;
             cursor.take(length).map_err(|_| unsound())?;
         }
     }
     if flags & FLAG_HEADER_CHECKSUM != 0 {
-        let length = whole.remaining() - cursor.remaining();
+        let length = start.remaining() - cursor.remaining();
         let mut crc = Crc::new();
-        crc.update(rest(&whole).get(..length).unwrap_or_default());
+        crc.update(rest(&start).get(..length).unwrap_or_default());
         let [low, high, ..] = crc.sum().to_le_bytes();
         if field(cursor)? != [low, high] {
             return Err(unsound());
@@ -88,7 +93,7 @@ fn header(cursor: &mut Cursor<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The compressed part of a member.
+/// Decompresses the deflate stream of one member into `output`.
 fn inflate(
     inflater: &mut Decompress,
     cursor: &mut Cursor<'_>,
@@ -96,59 +101,62 @@ fn inflate(
 ) -> Result<(), Error> {
     inflater.reset(false);
     loop {
-        let piece = output.len().max(PIECE_BYTES_MIN).min(output.room());
+        let chunk_bytes = output.len().max(PIECE_BYTES_MIN).min(output.room());
         let read_before = inflater.total_in();
         let written_before = inflater.total_out();
-        // At the cap, the stream must be at its end, too.
-        let mut beyond = [0];
-        let room = match piece {
-            0 => &mut beyond[..],
-            _ => output.extend(piece)?.1,
+        // At the limit, offer one spare byte: the stream must end without writing to it.
+        let mut overflow = [0];
+        let chunk = match chunk_bytes {
+            0 => &mut overflow[..],
+            _ => output.extend(chunk_bytes)?.1,
         };
-        let status = inflater.decompress(rest(cursor), room, FlushDecompress::None);
+        let status = inflater.decompress(rest(cursor), chunk, FlushDecompress::None);
         let status = status.map_err(|_| unsound())?;
         let read = difference(inflater.total_in(), read_before);
         let written = difference(inflater.total_out(), written_before);
         cursor.take(read).map_err(|_| unsound())?;
-        if piece == 0 && written > 0 {
+        if chunk_bytes == 0 && written > 0 {
             return Err(too_large());
         }
-        output.shrink(piece - written);
+        output.shrink(chunk_bytes - written);
         match status {
             Status::StreamEnd => return Ok(()),
-            // It wants more, and there is no more.
+            // No progress means that the input is truncated.
             _ if read == 0 && written == 0 => return Err(unsound()),
             _ => {}
         }
     }
 }
 
-/// Of two positions in one slice.
-fn difference(after: u64, before: u64) -> usize {
-    usize::try_from(after - before).expect("a slice is as long")
+/// Returns the number of bytes between two values of the decompressor's byte counter.
+fn difference/*>bytes_between*/(after: u64, before: u64) -> usize {
+    usize::try_from(after - before).expect("the count is at most the length of a slice")
 }
 
-fn rest<'a>(cursor: &Cursor<'a>) -> &'a [u8] {
+/// Returns the cursor's remaining bytes without consuming them.
+fn rest/*>unread*/<'a>(cursor: &Cursor<'a>) -> &'a [u8] {
     cursor.clone().take(cursor.remaining()).unwrap_or_default()
 }
 
-fn field<const N: usize>(cursor: &mut Cursor<'_>) -> Result<[u8; N], Error> {
+/// Consumes `N` bytes. Missing bytes are reported as invalid gzip.
+fn field/*>read_array*/<const N: usize>(cursor: &mut Cursor<'_>) -> Result<[u8; N], Error> {
     cursor.array().map_err(|_| unsound())
 }
 
-fn unsound() -> Error {
-    Error::new(Kind::Codec, "the records are not sound gzip")
+fn unsound/*>invalid_gzip*/() -> Error {
+    Error::new(Kind::Codec, "the records are not valid gzip")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn member(flags: u8, between: &[u8], text: &[u8]) -> Vec<u8> {
+    /// Builds a gzip member with these flags and optional header fields.
+    fn member(flags: u8, fields: &[u8], text: &[u8]) -> Vec<u8> {
         let plain = compress(text);
         let mut head = plain[..10].to_vec();
         head[3] = flags;
-        head.extend_from_slice(between);
+        head.extend_from_slice(fields);
         if flags & FLAG_HEADER_CHECKSUM != 0 {
             let mut crc = Crc::new();
             crc.update(&head);
@@ -158,18 +166,18 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_a_header_is_passed() {
-        let all = [&[3, 0, b'e', b'x', b't'][..], b"name\0", b"comment\0"].concat();
+    fn every_part_of_a_header_is_skipped() {
+        let all_fields = [&[3, 0, b'e', b'x', b't'][..], b"name\0", b"comment\0"].concat();
         let cases: [(u8, &[u8]); 6] = [
             (0, b""),
             (FLAG_EXTRA, &[0, 0]),
             (FLAG_NAME, b"name\0"),
             (FLAG_COMMENT, b"\0"),
             (FLAG_HEADER_CHECKSUM, b""),
-            (0b1_1110, &all),
+            (0b1_1110, &all_fields),
         ];
-        for (flags, between) in cases {
-            let bytes = member(flags, between, b"text");
+        for (flags, fields) in cases {
+            let bytes = member(flags, fields, b"text");
             assert_eq!(decompress(&bytes, 100), Ok(b"text".to_vec()), "{flags}");
             for cut in 0..bytes.len() {
                 assert!(decompress(&bytes[..cut], 100).is_err(), "{flags} at {cut}");
@@ -192,10 +200,10 @@ mod tests {
     fn checksums_and_lengths_are_compared() {
         let bytes = member(FLAG_HEADER_CHECKSUM, b"", b"some text");
         let end = bytes.len();
-        for at in [4, 10, 11, end - 8, end - 1] {
+        for position in [4, 10, 11, end - 8, end - 1] {
             let mut bytes = bytes.clone();
-            bytes[at] ^= 1;
-            assert!(decompress(&bytes, 100).is_err(), "{at}");
+            bytes[position] ^= 1;
+            assert!(decompress(&bytes, 100).is_err(), "{position}");
         }
     }
 }

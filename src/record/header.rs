@@ -1,31 +1,37 @@
-//! The 61 bytes before the records.
+//! The batch header: the 61 bytes before the records.
 
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::cursor::Cursor;
 use crate::{Codec, Error, Kind};
 
-/// Positions of what is written in place; the table stands in the crate's documentation.
-pub(crate) const LENGTH_AT: usize = 8;
-pub(crate) const EPOCH_AT: usize = 12;
-pub(crate) const MAGIC_AT: usize = 16;
-pub(crate) const CRC_AT: usize = 17;
-pub(crate) const ATTRIBUTES_AT: usize = 21;
-pub(crate) const BASE_TIMESTAMP_AT: usize = 27;
-pub(crate) const MAX_TIMESTAMP_AT: usize = 35;
-/// Id, epoch and base sequence, one after the other.
-pub(crate) const PRODUCER_AT: usize = 43;
-pub(crate) const RECORD_COUNT_AT: usize = 57;
+// The byte positions of the header fields that are accessed in place. The crate's documentation
+// has the full layout.
+pub(crate) const LENGTH_AT/*>LENGTH_POSITION*/: usize = 8;
+pub(crate) const EPOCH_AT/*>LEADER_EPOCH_POSITION*/: usize = 12;
+pub(crate) const MAGIC_AT/*>MAGIC_POSITION*/: usize = 16;
+pub(crate) const CRC_AT/*>CRC_POSITION*/: usize = 17;
+pub(crate) const ATTRIBUTES_AT/*>ATTRIBUTES_POSITION*/: usize = 21;
+pub(crate) const BASE_TIMESTAMP_AT/*>BASE_TIMESTAMP_POSITION*/: usize = 27;
+pub(crate) const MAX_TIMESTAMP_AT/*>MAX_TIMESTAMP_POSITION*/: usize = 35;
+pub(crate) const PRODUCER_AT/*>PRODUCER_ID_POSITION*/: usize = 43;
+pub(crate) const PRODUCER_EPOCH_POSITION: usize = 51;
+pub(crate) const BASE_SEQUENCE_POSITION: usize = 53;
+pub(crate) const RECORD_COUNT_AT/*>RECORD_COUNT_POSITION*/: usize = 57;
 
-/// The bytes that the length field does not count: base offset and itself.
-pub(crate) const UNCOUNTED_BYTES: usize = 12;
+/// The magic byte of the only batch format that is supported.
+pub(crate) const MAGIC_V2: i8 = 2;
+
+/// The bytes that a batch's length field does not count: the base offset and the field itself.
+pub(crate) const UNCOUNTED_BYTES/*>LOG_OVERHEAD_BYTES*/: usize = 12;
 
 const _: () = assert!(ATTRIBUTES_AT == CRC_AT + 4 && CRC_AT == MAGIC_AT + 1);
 const _: () = assert!(EPOCH_AT == UNCOUNTED_BYTES && MAGIC_AT == EPOCH_AT + 4);
 
-/// Bits 0 to 2 codec, 3 append time, 4 transactional, 5 control, 6 delete horizon.
+/// The attribute bits of a batch header: 0 to 2 codec, 3 append time, 4 transactional, 5 control, 6
+/// delete horizon.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Attributes(pub i16);
+pub struct Attributes/*>BatchAttributes*/(pub i16);
 
 impl Attributes {
     pub(crate) const CODEC_MASK: i16 = 0x07;
@@ -34,14 +40,17 @@ impl Attributes {
     pub(crate) const CONTROL: i16 = 0x20;
     pub(crate) const DELETE_HORIZON: i16 = 0x40;
 
+    /// Returns the codec with which the records are compressed.
+    ///
     /// # Errors
-    /// `Kind::Codec` for the numbers 5 to 7, which Kafka has not given away.
+    /// [`Kind::Codec`] for the numbers 5 to 7, which Kafka has not assigned.
     pub fn codec(self) -> Result<Codec, Error> {
         Codec::from_bits(self.0 & Self::CODEC_MASK)
             .ok_or(Error::new(Kind::Codec, "the batch names an unknown codec"))
     }
 
-    /// The broker's clock at append counts, not the producer's: all records have max timestamp.
+    /// Returns whether the timestamp type is LogAppendTime. All records then have the batch's
+    /// maximum timestamp, which the broker has set.
     pub fn is_append_time(self) -> bool {
         self.0 & Self::APPEND_TIME != 0
     }
@@ -50,42 +59,48 @@ impl Attributes {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
-    /// A mark of the broker's own, such as the end of a transaction; never shown to consumers.
+    /// Returns whether this is a control batch, such as a transaction marker. Brokers write these,
+    /// and consumers hide them from applications.
     pub fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
 }
 
-/// A parsed header. That it parses says nothing about the CRC or the records: see `verify`.
+/// The parsed header of a record batch. Parsing checks neither the CRC nor the records: see
+/// [`crate::verify`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
     pub base_offset: Offset,
-    /// The whole batch, the first 12 bytes included: 61 or more.
+    /// The size of the entire batch, including its first 12 bytes: 61 or more.
     pub batch_bytes: u32,
     pub leader_epoch: LeaderEpoch,
-    /// Always 2.
+    /// The format version, always 2.
     pub magic: i8,
+    /// The CRC32C of the batch from its attributes on.
     pub crc: u32,
     pub attributes: Attributes,
-    /// 0 or above.
+    /// The last offset minus the base offset, 0 or above.
     pub last_offset_delta: i32,
     pub base_timestamp: TimestampMs,
     pub max_timestamp: TimestampMs,
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
     pub base_sequence: i32,
-    /// 0 to `last_offset_delta + 1`: compaction takes records away and leaves the offsets.
+    /// The number of records, from 0 to `last_offset_delta + 1`: compaction removes records, but
+    /// keeps the offset range.
     pub record_count: i32,
 }
 
 impl BatchHeader {
+    /// The encoded size of a batch header.
     pub const BYTES: usize = 61;
 
-    /// Reads the first 61 bytes.
+    /// Parses the first 61 bytes of a batch.
     ///
     /// # Errors
-    /// `Truncated` below 61 bytes, `Magic`, `Length` for a length field below what the header
-    /// takes, `Count` for counts that contradict each other or offsets that overflow.
+    /// `Truncated` if there are fewer bytes, `Magic` for another format version, `Length` if the
+    /// length field is too small for a header, and `Count` if counts are inconsistent or offsets
+    /// overflow.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         if bytes.len() < Self::BYTES {
             return Err(Error::new(
@@ -98,7 +113,7 @@ impl BatchHeader {
         let length = i32::from_be_bytes(cursor.array()?);
         let leader_epoch = i32::from_be_bytes(cursor.array()?);
         let magic = i8::from_be_bytes(cursor.array()?);
-        if magic != 2 {
+        if magic != MAGIC_V2 {
             return Err(Error::new(
                 Kind::Magic,
                 "the batch is not of format version 2",
@@ -123,6 +138,7 @@ impl BatchHeader {
         Ok(header)
     }
 
+    /// Checks that the record count fits the offset range, and that the offsets don't overflow.
     fn check_counts(&self) -> Result<(), Error> {
         if self.last_offset_delta < 0 || self.record_count < 0 {
             return Err(Error::new(Kind::Count, "a count of the batch is negative"));
@@ -133,27 +149,28 @@ impl BatchHeader {
                 "the batch has more records than offsets",
             ));
         }
-        let next = i64::from(self.last_offset_delta) + 1;
-        if self.base_offset.0.checked_add(next).is_none() {
+        let offset_count = i64::from(self.last_offset_delta) + 1;
+        if self.base_offset.0.checked_add(offset_count).is_none() {
             return Err(Error::new(Kind::Count, "the batch's offsets overflow"));
         }
         Ok(())
     }
 
-    /// From when on the batch's tombstones, or the marker that it is, may go: compaction has set it
-    /// in place of the base timestamp (KIP-534).
+    /// Returns the time from which the batch's tombstones or its marker may be deleted. Compaction
+    /// stores it instead of the base timestamp (KIP-534).
     pub fn delete_horizon(&self) -> Option<TimestampMs> {
         let is_set = self.attributes.0 & Attributes::DELETE_HORIZON != 0;
         is_set.then_some(self.base_timestamp)
     }
 
-    /// Whether it only takes offsets, as a [`filler`](crate::filler) does. Kafka's cleaner leaves such batches, too.
+    /// Returns whether the batch has neither records nor a producer, and only occupies offsets.
+    /// Both [`crate::filler`] and Kafka's cleaner create such batches.
     pub fn is_filler(&self) -> bool {
         self.record_count == 0 && self.producer_id == ProducerId::NONE
     }
 
-    /// The time of a record with this timestamp delta.
-    pub(crate) fn time_of(&self, delta: i64) -> Result<TimestampMs, Error> {
+    /// Returns the timestamp of a record with this timestamp delta.
+    pub(crate) fn time_of/*>record_timestamp*/(&self, delta: i64) -> Result<TimestampMs, Error> {
         if self.attributes.is_append_time() {
             return Ok(self.max_timestamp);
         }
@@ -167,17 +184,18 @@ impl BatchHeader {
             ))
     }
 
-    /// The offset of the last record.
+    /// Returns the last offset of the batch (inclusive).
     pub fn last_offset(&self) -> Offset {
         self.base_offset.plus(i64::from(self.last_offset_delta))
     }
 
-    /// The offset after the last record.
+    /// Returns the first offset after the batch.
     pub fn next_offset(&self) -> Offset {
         self.last_offset().plus(1)
     }
 
-    /// The sequence number of the last record; sequences wrap from 2^31 - 1 to 0. -1 without one.
+    /// Returns the sequence of the last record, or -1 if the batch has no sequences. Sequences wrap
+    /// from 2^31 - 1 to 0.
     pub fn last_sequence(&self) -> i32 {
         if self.base_sequence < 0 {
             return -1;
@@ -188,13 +206,15 @@ impl BatchHeader {
     }
 }
 
-fn batch_bytes(length: i32) -> Result<u32, Error> {
-    let whole = i64::from(length) + UNCOUNTED_BYTES as i64;
-    u32::try_from(whole)
+/// Converts a length field to the size of the entire batch, which must be at least that of a
+/// header.
+fn batch_bytes/*>batch_bytes_from_length*/(length: i32) -> Result<u32, Error> {
+    let total = i64::from(length) + UNCOUNTED_BYTES as i64;
+    u32::try_from(total)
         .ok()
-        .filter(|whole| *whole as usize >= BatchHeader::BYTES)
+        .filter(|total| *total as usize >= BatchHeader::BYTES)
         .ok_or(Error::new(
             Kind::Length,
-            "the batch's length is below its header's",
+            "the batch's length is too small for its header",
         ))
 }

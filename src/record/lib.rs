@@ -1,9 +1,10 @@
-//! Kafka's record batch v2: what is journaled, replicated, stored and fetched, byte for byte.
+//! Kafka's record batch v2, the one format in which records are journaled, replicated, stored and
+//! fetched.
 //!
-//! This room reads, checks, stamps, builds and recompresses batches. It owns no state, does no
-//! I/O and runs on whichever core holds the bytes. It never panics on bytes from outside and never
-//! allocates by a count or a length that they claim: memory is bounded by the bytes at hand and,
-//! where something is decompressed, by a cap that the caller names.
+//! This crate reads, checks, stamps, builds and recompresses batches. It owns no state, does no
+//! I/O and runs on whichever core holds the bytes. It never panics on untrusted input, and never
+//! allocates by a count or a length that the input declares. Memory is bounded by the size of the
+//! input and, for decompression, by a limit that the caller passes.
 //!
 //! The layout is Kafka's ("Record Batch" in the protocol documentation, KIP-98). All integers are
 //! big-endian:
@@ -43,7 +44,7 @@ mod snappy;
 mod stamp;
 mod thin;
 mod validate;
-mod walk;
+mod walk/*>iter*/;
 mod zstandard;
 
 pub use aborted::Aborted;

@@ -1,16 +1,16 @@
-//! Finding records of one batch by time.
+//! Timestamp lookups within one batch.
 
 use corelog_base::{Offset, TimestampMs};
 
 use crate::records::section_of;
 use crate::{BatchHeader, Error, Kind, RecordIter};
 
-/// The first record whose timestamp is at or after `timestamp`, in the order of offsets, with its
-/// timestamp; none if all are earlier. `batch` is one whole batch.
+/// Returns the offset and timestamp of the first record whose timestamp is at least `timestamp`, or
+/// `None` if all are earlier. `batch` is one complete batch.
 ///
 /// # Errors
-/// What walking the records finds wrong.
-pub fn first_at_or_after(
+/// If the batch is malformed, or decompresses to more than the limit.
+pub fn first_at_or_after/*>first_record_at_or_after*/(
     batch: &[u8],
     timestamp: TimestampMs,
     decompressed_bytes_max: usize,
@@ -29,10 +29,10 @@ pub fn first_at_or_after(
     Ok(None)
 }
 
-/// The record with the highest timestamp; of several, the first.
+/// Returns the offset and timestamp of the first record that has the batch's highest timestamp.
 ///
 /// # Errors
-/// What walking the records finds wrong; `Count` for a batch without records.
+/// If the batch is malformed, or decompresses to more than the limit. `Count` if it has no records.
 pub fn max_timestamp_record(
     batch: &[u8],
     decompressed_bytes_max: usize,

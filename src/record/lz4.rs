@@ -1,9 +1,10 @@
 //! The lz4 frame (version 1.6 of the format), as Kafka's clients write and read it.
 //!
-//! Java's client reads only independent blocks, so those are what is written here; librdkafka and
-//! Go clients may write linked blocks, checksums and a content size, so all of those are read. The
-//! frame is walked here and not by lz4_flex's reader, because that one allocates by the block size
-//! that the frame claims: up to 8 MiB for 15 bytes.
+//! The encoder writes independent blocks, because Java's client reads no others. The decoder also
+//! accepts linked blocks, checksums and a content size, which librdkafka and Go clients may write.
+//!
+//! This module parses frames itself, because lz4_flex's reader allocates by the block size that a
+//! frame declares: up to 8 MiB for 15 bytes of input.
 
 use lz4_flex::block::{
     compress_into, decompress_into, decompress_into_with_dict, get_maximum_output_size,
@@ -14,15 +15,19 @@ use crate::codec::{Output, too_large};
 use crate::cursor::Cursor;
 use crate::{Error, Kind};
 
+/// The first four bytes of an lz4 frame.
 const MAGIC: u32 = 0x184D_2204;
-/// A skippable frame: its magic but for the last 4 bits.
-const SKIPPABLE: u32 = 0x184D_2A50;
+/// The magic number of a skippable frame, whose lowest 4 bits may have any value.
+const SKIPPABLE/*>SKIPPABLE_MAGIC*/: u32 = 0x184D_2A50;
+/// The uncompressed size of the blocks that the encoder writes.
 const BLOCK_BYTES: usize = 64 << 10;
-/// Set in a block's length: the block is stored, not compressed.
-const STORED: u32 = 1 << 31;
-/// A length byte of 255 stands for 255 bytes of a match: the densest input there is.
-const RATIO_MAX: usize = 255;
-/// How far back a linked block may refer.
+/// The bit in a block's length that marks the block as uncompressed.
+const STORED/*>UNCOMPRESSED_BIT*/: u32 = 1 << 31;
+/// The highest ratio that lz4 can reach: one length byte stands for at most 255 bytes of a match.
+const RATIO_MAX/*>COMPRESSION_RATIO_MAX*/: usize = 255;
+/// The block length of 0 that ends a frame.
+const END_MARK: [u8; 4] = [0; 4];
+/// The maximum distance at which a linked block may refer to earlier output.
 const WINDOW_BYTES: usize = 64 << 10;
 
 const FLAG_VERSION_MASK: u8 = 0b1100_0000;
@@ -34,9 +39,10 @@ const FLAG_CONTENT_CHECKSUM: u8 = 0b0000_0100;
 const FLAG_RESERVED: u8 = 0b0000_0010;
 const FLAG_DICTIONARY: u8 = 0b0000_0001;
 
-/// Block descriptor 4: blocks of 64 KiB.
+/// The block descriptor byte for blocks of at most 64 KiB.
 const DESCRIPTOR_64_KIB: u8 = 4 << 4;
 
+/// Compresses `bytes` into one frame of independent blocks.
 pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(64 + bytes.len() / 2);
     let descriptor = [FLAG_VERSION_1 | FLAG_INDEPENDENT, DESCRIPTOR_64_KIB];
@@ -44,30 +50,33 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     out.extend_from_slice(&descriptor);
     out.push(header_checksum(&descriptor));
     let mut block = vec![0; get_maximum_output_size(BLOCK_BYTES.min(bytes.len()))];
-    for piece in bytes.chunks(BLOCK_BYTES) {
+    for chunk in bytes.chunks(BLOCK_BYTES) {
         let count =
-            compress_into(piece, &mut block).expect("the block has room for the worst case");
-        let (length, data) = if count < piece.len() {
+            compress_into(chunk, &mut block).expect("the block is sized for the worst case");
+        let (length, data) = if count < chunk.len() {
             (block_length(count), &block[..count])
         } else {
-            (block_length(piece.len()) | STORED, piece)
+            (block_length(chunk.len()) | STORED, chunk)
         };
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(data);
     }
-    out.extend_from_slice(&[0; 4]);
+    out.extend_from_slice(&END_MARK);
     out
 }
 
+/// Converts the size of a block to its length field.
 fn block_length(count: usize) -> u32 {
     u32::try_from(count).expect("a block is at most 64 KiB")
 }
 
+/// Returns the checksum of a frame descriptor: the second byte of its xxHash32.
 fn header_checksum(descriptor: &[u8]) -> u8 {
     let [_, second, ..] = XxHash32::oneshot(0, descriptor).to_le_bytes();
     second
 }
 
+/// Decompresses one or more frames to at most `bytes_max` bytes. Skippable frames are ignored.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
     let mut output = Output::new(bytes_max);
     let mut cursor = Cursor::new(bytes);
@@ -87,8 +96,8 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
     }
 }
 
-/// One frame after its magic.
-fn frame(cursor: &mut Cursor<'_>, output: &mut Output) -> Result<(), Error> {
+/// Decompresses one frame whose magic number has been read, and verifies its checksums and size.
+fn frame/*>decompress_frame*/(cursor: &mut Cursor<'_>, output: &mut Output) -> Result<(), Error> {
     let frame = Frame::read(cursor, output.room())?;
     let start = output.len();
     loop {
@@ -118,41 +127,46 @@ fn frame(cursor: &mut Cursor<'_>, output: &mut Output) -> Result<(), Error> {
         check(output.written(start), field(cursor)?)?;
     }
     match frame.content_bytes {
-        Some(claimed) if claimed != output.len() - start => Err(unsound()),
+        Some(declared) if declared != output.len() - start => Err(unsound()),
         _ => Ok(()),
     }
 }
 
-/// A frame's descriptor.
-struct Frame {
+/// The options at the start of an lz4 frame.
+struct Frame/*>FrameDescriptor*/ {
     flags: u8,
+    /// The maximum uncompressed size of a block.
     block_bytes_max: usize,
+    /// The decompressed size, if the frame declares it.
     content_bytes: Option<usize>,
 }
 
 impl Frame {
-    fn read(cursor: &mut Cursor<'_>, room: usize) -> Result<Self, Error> {
-        let mut copy = cursor.clone();
+    /// Parses and verifies a descriptor. Fails if it declares more than `bytes_max` bytes of
+    /// content.
+    fn read(cursor: &mut Cursor<'_>, bytes_max: usize) -> Result<Self, Error> {
+        let mut start = cursor.clone();
         let [flags, descriptor] = field(cursor)?;
         let reserved = flags & (FLAG_RESERVED | FLAG_DICTIONARY);
         if flags & FLAG_VERSION_MASK != FLAG_VERSION_1 || reserved != 0 {
             return Err(unsound());
         }
         let block_bytes_max = match descriptor >> 4 {
+            // The codes 4 to 7 mean 64 KiB, 256 KiB, 1 MiB and 4 MiB.
             size @ 4..=7 if descriptor & 0xf == 0 => 1 << (8 + 2 * u32::from(size)),
             _ => return Err(unsound()),
         };
         let mut content_bytes = None;
         if flags & FLAG_CONTENT_SIZE != 0 {
-            let claimed = u64::from_le_bytes(field(cursor)?);
-            let claimed = usize::try_from(claimed).map_err(|_| too_large())?;
-            if claimed > room {
+            let declared = u64::from_le_bytes(field(cursor)?);
+            let declared = usize::try_from(declared).map_err(|_| too_large())?;
+            if declared > bytes_max {
                 return Err(too_large());
             }
-            content_bytes = Some(claimed);
+            content_bytes = Some(declared);
         }
-        let descriptor = copy
-            .take(copy.remaining() - cursor.remaining())
+        let descriptor = start
+            .take(start.remaining() - cursor.remaining())
             .map_err(|_| unsound())?;
         if [header_checksum(descriptor)] != field(cursor)? {
             return Err(unsound());
@@ -164,21 +178,22 @@ impl Frame {
         })
     }
 
-    fn has(&self, flag: u8) -> bool {
+    fn has/*>has_flag*/(&self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 }
 
-/// One compressed block, which may refer to output from `history_from` on.
-fn block(
+/// Decompresses one block, which may refer to the output from position `history_from` on.
+fn block/*>decompress_block*/(
     data: &[u8],
     block_bytes_max: usize,
     history_from: usize,
     output: &mut Output,
 ) -> Result<(), Error> {
+    // Bound the buffer by the input's size too, so that a tiny block can't allocate megabytes.
     let bound = block_bytes_max.min(data.len().saturating_mul(RATIO_MAX));
-    let room = bound.min(output.room());
-    let (before, new) = output.extend(room)?;
+    let capacity = bound.min(output.room());
+    let (before, new) = output.extend(capacity)?;
     let history = before.get(history_from..).unwrap_or_default();
     let decoded = if history.is_empty() {
         decompress_into(data, new)
@@ -187,32 +202,35 @@ fn block(
     };
     match decoded {
         Ok(count) => {
-            output.shrink(room - count);
+            output.shrink(capacity - count);
             Ok(())
         }
-        // Where the cap was the tighter bound, the block may be sound but too large.
-        Err(_) if room < bound => Err(too_large()),
+        // If the output limit was the tighter bound, the block may be valid but too large.
+        Err(_) if capacity < bound => Err(too_large()),
         Err(_) => Err(unsound()),
     }
 }
 
-fn field<const N: usize>(cursor: &mut Cursor<'_>) -> Result<[u8; N], Error> {
+/// Consumes `N` bytes. Missing bytes are reported as invalid lz4.
+fn field/*>read_array*/<const N: usize>(cursor: &mut Cursor<'_>) -> Result<[u8; N], Error> {
     cursor.array().map_err(|_| unsound())
 }
 
-fn take<'a>(cursor: &mut Cursor<'a>, length: u32) -> Result<&'a [u8], Error> {
+/// Consumes `length` bytes. Missing bytes are reported as invalid lz4.
+fn take/*>read_slice*/<'a>(cursor: &mut Cursor<'a>, length: u32) -> Result<&'a [u8], Error> {
     let count = usize::try_from(length).map_err(|_| unsound())?;
     cursor.take(count).map_err(|_| unsound())
 }
 
-fn check(bytes: &[u8], sum: [u8; 4]) -> Result<(), Error> {
-    if XxHash32::oneshot(0, bytes) == u32::from_le_bytes(sum) {
+/// Checks that `checksum` is the xxHash32 of `bytes`.
+fn check/*>verify_checksum*/(bytes: &[u8], checksum: [u8; 4]) -> Result<(), Error> {
+    if XxHash32::oneshot(0, bytes) == u32::from_le_bytes(checksum) {
         Ok(())
     } else {
         Err(unsound())
     }
 }
 
-fn unsound() -> Error {
-    Error::new(Kind::Codec, "the records are not sound lz4 frames")
+fn unsound/*>invalid_lz4*/() -> Error {
+    Error::new(Kind::Codec, "the records are not valid lz4 frames")
 }

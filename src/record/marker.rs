@@ -1,29 +1,34 @@
-//! The end of a transaction, as the broker writes it into each of its partitions.
+//! Transaction markers, which end a transaction in each of its partitions.
 //!
-//! A control batch of one record (KIP-98). Its key is version i16 (0), type i16 (0 abort, 1 commit);
-//! its value is version i16 (0), coordinator epoch i32. All big-endian.
+//! A control batch of one record (KIP-98). Its key is version i16 (0), type i16 (0 abort, 1
+//! commit); its value is version i16 (0), coordinator epoch i32. All big-endian.
 
 use bytes::BytesMut;
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::{BatchBuilder, BatchHeader, Codec, Error, Kind, ProducerState, records};
 
-/// A marker's batch holds one record of a few bytes.
+/// The decompression limit for a marker's batch, which holds one record of a few bytes.
 const MARKER_BYTES_MAX: usize = 4 << 10;
+/// The control record type of an abort marker.
 const ABORT: i16 = 0;
+/// The control record type of a commit marker.
 const COMMIT: i16 = 1;
 
-/// How a transaction ended.
+/// The control record that commits or aborts a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EndMarker {
+    /// True for a commit, false for an abort.
     pub committed: bool,
-    /// Of the coordinator that wrote it; it grows with each of its leaders.
+    /// The epoch of the transaction coordinator that wrote the marker. It increases with each new
+    /// leader.
     pub coordinator_epoch: i32,
 }
 
 impl EndMarker {
-    /// The batch that says so.
-    pub fn batch(self, id: ProducerId, epoch: ProducerEpoch, now: TimestampMs) -> BytesMut {
+    /// Encodes the marker as a control batch of the given producer.
+    pub fn batch/*>to_batch*/(self, id: ProducerId, epoch: ProducerEpoch, now: TimestampMs) -> BytesMut {
+        // The key and the value each begin with two bytes for the version, 0.
         let mut key = [0; 4];
         let kind = if self.committed { COMMIT } else { ABORT };
         key[2..].copy_from_slice(&kind.to_be_bytes());
@@ -40,20 +45,20 @@ impl EndMarker {
         builder.finish()
     }
 
-    /// Reads it from a batch whose header is known; None if the batch is no end of a transaction.
+    /// Decodes the marker in a batch. Returns `None` if the batch is not a transaction marker.
     ///
     /// # Errors
-    /// `Truncated` and the like, if it claims to be one and cannot be read.
+    /// If it is a control batch whose record is truncated or malformed.
     pub fn parse(header: &BatchHeader, batch: &[u8]) -> Result<Option<Self>, Error> {
         // Kafka's cleaner keeps the header of an expired marker for its producer's epoch.
         if !header.attributes.is_control() || header.record_count == 0 {
             return Ok(None);
         }
-        let short = Error::new(Kind::Truncated, "a control record is too short");
+        let truncated = Error::new(Kind::Truncated, "a control record is too short");
         let records = records(batch, MARKER_BYTES_MAX)?;
-        let record = records.iter().next().ok_or(short)??;
-        let kind = record.key.and_then(|key| key.get(2..4)).ok_or(short)?;
-        let committed = match i16::from_be_bytes(kind.try_into().map_err(|_| short)?) {
+        let record = records.iter().next().ok_or(truncated)??;
+        let kind = record.key.and_then(|key| key.get(2..4)).ok_or(truncated)?;
+        let committed = match i16::from_be_bytes(kind.try_into().map_err(|_| truncated)?) {
             ABORT => false,
             COMMIT => true,
             _ => return Ok(None),
@@ -61,8 +66,8 @@ impl EndMarker {
         let epoch = record
             .value
             .and_then(|value| value.get(2..6))
-            .ok_or(short)?;
-        let coordinator_epoch = i32::from_be_bytes(epoch.try_into().map_err(|_| short)?);
+            .ok_or(truncated)?;
+        let coordinator_epoch = i32::from_be_bytes(epoch.try_into().map_err(|_| truncated)?);
         Ok(Some(Self {
             committed,
             coordinator_epoch,

@@ -1,4 +1,4 @@
-//! Records that share the bytes of what was received, for those who keep them.
+//! Records that share their batch's buffer by reference count, so that callers can keep them.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,8 @@ use corelog_base::{Offset, TimestampMs};
 
 use crate::{BatchHeader, Error, RecordIter, section};
 
-/// A record whose key, value and headers are slices of a batch or of what it was decompressed to.
+/// A record whose key, value and headers are reference-counted slices of its batch, or of the
+/// decompressed records.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OwnedRecord {
     pub offset: Offset,
@@ -17,22 +18,24 @@ pub struct OwnedRecord {
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// The bytes that hold the records of one whole batch. The CRC is not checked.
+/// Returns the uncompressed records of one complete batch as a shared buffer. The CRC is not
+/// checked.
 ///
 /// # Errors
-/// Those of [`section`].
-pub fn owned_section(batch: &Bytes, decompressed_bytes_max: usize) -> Result<Bytes, Error> {
+/// The same as for [`section`].
+pub fn owned_section/*>owned_records_section*/(batch: &Bytes, decompressed_bytes_max: usize) -> Result<Bytes, Error> {
     Ok(match section(batch, decompressed_bytes_max)? {
         Cow::Borrowed(part) => batch.slice_ref(part),
         Cow::Owned(bytes) => Bytes::from(bytes),
     })
 }
 
-/// The records of a section from the offset `from` on.
+/// Iterates over a batch's records from the offset `from` on. `section` is the result of
+/// [`owned_section`].
 ///
 /// # Errors
-/// Each record that is not one, after which nothing comes.
-pub fn read_owned(
+/// Yields an error for the first malformed record, and then ends.
+pub fn read_owned/*>owned_records*/(
     header: &BatchHeader,
     section: &Bytes,
     from: Offset,

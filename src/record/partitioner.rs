@@ -1,19 +1,21 @@
-//! Which partition a record goes to when its producer does not say.
+//! The choice of a partition for a record whose producer specifies none.
 
 use corelog_base::{PartitionIndex, Random};
 
-/// The partition of a key among `count`, as Kafka's Java client and librdkafka's `murmur2` choose.
+/// Returns the partition for `key` among `count` partitions. Kafka's Java client and librdkafka's
+/// `murmur2` partitioner choose the same.
 ///
 /// # Panics
 /// If `count` is not positive.
 pub fn key_partition(key: &[u8], count: i32) -> PartitionIndex {
     assert!(count > 0, "a topic has partitions");
+    // Clear the sign bit, as Java's client does.
     let positive = murmur2(key) & 0x7fff_ffff;
     let count = count.unsigned_abs();
-    PartitionIndex(i32::try_from(positive % count).expect("below an i32"))
+    PartitionIndex(i32::try_from(positive % count).expect("the index is below the partition count"))
 }
 
-/// MurmurHash2 with the seed that Kafka uses (org.apache.kafka.common.utils.Utils).
+/// Computes MurmurHash2 with the seed that Kafka uses (org.apache.kafka.common.utils.Utils).
 fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
@@ -35,15 +37,17 @@ fn murmur2(data: &[u8]) -> u32 {
     hash ^ hash >> 15
 }
 
-/// Records without a key stay with one partition for a while, so that batches fill (KIP-794).
+/// Chooses partitions for records without a key. It stays with one partition for a while, so that
+/// batches fill (KIP-794).
 #[derive(Debug)]
-pub struct Sticky {
+pub struct Sticky/*>StickyPartitioner*/ {
     random: Random,
-    current: i32,
+    current/*>current_partition*/: i32,
+    /// The bytes that may still go to the current partition before a new one is chosen.
     bytes_left: usize,
 }
 
-/// How much goes to one partition before the next is chosen: Java's default batch.
+/// The bytes that go to one partition before the next is chosen: Java's default `batch.size`.
 const STICKY_BYTES: usize = 16 << 10;
 
 impl Sticky {
@@ -55,19 +59,19 @@ impl Sticky {
         }
     }
 
-    /// The partition of the next record of `bytes`. `count` is positive.
-    pub fn next(&mut self, bytes: usize, count: i32) -> PartitionIndex {
-        if self.bytes_left == 0 || self.current >= count {
-            let drawn = self.random.below(u64::from(count.unsigned_abs().max(1)));
-            self.current = i32::try_from(drawn).expect("below an i32");
+    /// Returns the partition for the next record. `partition_count` must be positive.
+    pub fn next/*>next_partition*/(&mut self, record_bytes: usize, partition_count: i32) -> PartitionIndex {
+        if self.bytes_left == 0 || self.current >= partition_count {
+            let drawn = self.random.below(u64::from(partition_count.unsigned_abs().max(1)));
+            self.current = i32::try_from(drawn).expect("the index is below the partition count");
             self.bytes_left = STICKY_BYTES;
         }
-        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        self.bytes_left = self.bytes_left.saturating_sub(record_bytes);
         PartitionIndex(self.current)
     }
 
-    /// The next record chooses anew.
-    pub fn leave(&mut self) {
+    /// Makes the next record choose a random partition again.
+    pub fn leave/*>reset*/(&mut self) {
         self.bytes_left = 0;
     }
 }
@@ -76,7 +80,7 @@ impl Sticky {
 mod tests {
     use super::*;
 
-    /// The known answers of Kafka's own test (UtilsTest.testMurmur2).
+    /// The test vectors are Kafka's (UtilsTest.testMurmur2).
     #[test]
     fn murmur2_is_javas() {
         let check = |key: &[u8], expected: i32| assert_eq!(murmur2(key) as i32, expected);

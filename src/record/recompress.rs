@@ -1,4 +1,4 @@
-//! The same records under another codec, for topics with their own `compression.type`.
+//! Conversion of a batch to another codec, for topics that set `compression.type`.
 
 use bytes::BytesMut;
 
@@ -7,38 +7,38 @@ use crate::records::section_of;
 use crate::stamp::{get, put};
 use crate::{BatchHeader, Codec, Error, Kind, builder, compress};
 
-/// Returns the batch with its records under `codec`; everything else of the header stays but for
-/// length and CRC. A batch that has the codec already is copied as it is.
+/// Returns the batch with its records compressed by `codec`. Of the other header fields, only the
+/// length and the CRC change. A batch that already has this codec is copied unchanged.
 ///
 /// # Errors
-/// Those of [`crate::section`]; `TooLarge` if the result does not fit a batch's length.
+/// The same as for [`crate::section`], and `TooLarge` if the resulting records exceed 1 GiB.
 pub fn recompress(
     batch: &[u8],
     codec: Codec,
     decompressed_bytes_max: usize,
 ) -> Result<BytesMut, Error> {
     let header = BatchHeader::parse(batch)?;
-    let whole = batch
+    let original = batch
         .get(..header.batch_bytes as usize)
-        .ok_or(Error::new(Kind::Truncated, "the batch is not whole"))?;
+        .ok_or(Error::new(Kind::Truncated, "the batch is truncated"))?;
     if header.attributes.codec()? == codec {
-        return Ok(BytesMut::from(whole));
+        return Ok(BytesMut::from(original));
     }
-    let section = section_of(&header, whole, decompressed_bytes_max)?;
-    let packed = match codec {
-        // No copy: what is unpacked may be a thousand times what came.
+    let section = section_of(&header, original, decompressed_bytes_max)?;
+    let compressed = match codec {
+        // Avoid a copy: the decompressed records may be a thousand times the size of the input.
         Codec::None => section,
         _ => compress(codec, &section).into(),
     };
-    if packed.len() > builder::RECORDS_BYTES_MAX {
+    if compressed.len() > builder::RECORDS_BYTES_MAX {
         return Err(Error::new(
             Kind::TooLarge,
-            "the batch does not fit its length",
+            "the batch's records would exceed 1 GiB",
         ));
     }
-    let mut out = BytesMut::with_capacity(BatchHeader::BYTES + packed.len());
-    out.extend_from_slice(whole.get(..BatchHeader::BYTES).unwrap_or_default());
-    out.extend_from_slice(&packed);
+    let mut out = BytesMut::with_capacity(BatchHeader::BYTES + compressed.len());
+    out.extend_from_slice(original.get(..BatchHeader::BYTES).unwrap_or_default());
+    out.extend_from_slice(&compressed);
     let attributes = get(&out, ATTRIBUTES_AT) & !Attributes::CODEC_MASK | codec as i16;
     put(&mut out, ATTRIBUTES_AT, attributes.to_be_bytes());
     builder::seal(&mut out);

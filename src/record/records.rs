@@ -4,18 +4,21 @@ use std::borrow::Cow;
 
 use crate::{BatchHeader, Codec, Error, Kind, RecordIter, decompress_capped};
 
-/// The bytes that hold the records: a view of an uncompressed batch, else decompressed.
+/// Returns the uncompressed bytes of a batch's records. They are borrowed if the batch is not
+/// compressed.
 ///
-/// `batch` is one whole batch. The CRC is not checked.
+/// `batch` is one complete batch. The CRC is not checked.
 ///
 /// # Errors
-/// Those of [`BatchHeader::parse`] and [`decompress_capped`]; `Truncated` if the batch is not whole.
-pub fn section(batch: &[u8], decompressed_bytes_max: usize) -> Result<Cow<'_, [u8]>, Error> {
+/// The same as for [`BatchHeader::parse`] and [`decompress_capped`], and `Truncated` if the batch
+/// is incomplete.
+pub fn section/*>records_section*/(batch: &[u8], decompressed_bytes_max: usize) -> Result<Cow<'_, [u8]>, Error> {
     let header = BatchHeader::parse(batch)?;
     section_of(&header, batch, decompressed_bytes_max)
 }
 
-pub(crate) fn section_of<'a>(
+/// Returns the uncompressed records, like [`section`], of a batch whose header is already parsed.
+pub(crate) fn section_of/*>decompress_section*/<'a>(
     header: &BatchHeader,
     batch: &'a [u8],
     decompressed_bytes_max: usize,
@@ -29,25 +32,28 @@ pub(crate) fn section_of<'a>(
     }
 }
 
-/// What follows the header, as it is stored.
+/// Returns the bytes after the batch header, without decompressing them.
 pub(crate) fn raw_section<'a>(header: &BatchHeader, batch: &'a [u8]) -> Result<&'a [u8], Error> {
     batch
         .get(BatchHeader::BYTES..header.batch_bytes as usize)
-        .ok_or(Error::new(Kind::Truncated, "the batch is not whole"))
+        .ok_or(Error::new(Kind::Truncated, "the batch is truncated"))
 }
 
-/// A batch's records. Owns what was decompressed, borrows what was not.
+/// The header and the uncompressed records of one batch. It owns the records only if they had to be
+/// decompressed.
 #[derive(Debug)]
-pub struct Records<'a> {
+pub struct Records/*>BatchRecords*/<'a> {
     header: BatchHeader,
+    /// The encoded records, uncompressed.
     section: Cow<'a, [u8]>,
 }
 
-/// Opens one whole batch. The CRC is not checked; the records are, while they are walked.
+/// Parses and decompresses one complete batch. The CRC is not checked, and each record is checked
+/// only during iteration.
 ///
 /// # Errors
-/// See [`section`].
-pub fn records(batch: &[u8], decompressed_bytes_max: usize) -> Result<Records<'_>, Error> {
+/// The same as for [`section`].
+pub fn records/*>read_records*/(batch: &[u8], decompressed_bytes_max: usize) -> Result<Records<'_>, Error> {
     let header = BatchHeader::parse(batch)?;
     let section = section_of(&header, batch, decompressed_bytes_max)?;
     Ok(Records { header, section })

@@ -10,24 +10,26 @@ use crate::codec::{Output, too_large};
 use crate::cursor::Cursor;
 use crate::{Error, Kind};
 
-const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
-/// Version and lowest compatible version, both 1.
-const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
-/// Java's default block.
+/// The first bytes of snappy data in xerial's framing.
+const MAGIC/*>XERIAL_MAGIC*/: [u8; 8] = *b"\x82SNAPPY\0";
+/// The framing's version and lowest compatible version, both 1.
+const VERSIONS/*>XERIAL_VERSIONS*/: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
+/// The uncompressed size of the blocks that the encoder writes: Java's default.
 const BLOCK_BYTES: usize = 32 << 10;
-/// The densest element is a copy of 64 bytes in 3; a claim above this ratio is a lie.
-const RATIO_MAX: usize = 22;
+/// The highest ratio that a valid block can declare. The densest element encodes 64 bytes in 3.
+const RATIO_MAX/*>COMPRESSION_RATIO_MAX*/: usize = 22;
 
+/// Compresses `bytes` into snappy blocks in xerial's framing.
 pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = Encoder::new();
     let mut out = Vec::with_capacity(64 + bytes.len() / 2);
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&VERSIONS);
     let mut block = vec![0; max_compress_len(BLOCK_BYTES.min(bytes.len()))];
-    for piece in bytes.chunks(BLOCK_BYTES) {
+    for chunk in bytes.chunks(BLOCK_BYTES) {
         let count = encoder
-            .compress(piece, &mut block)
-            .expect("the block has room for the worst case");
+            .compress(chunk, &mut block)
+            .expect("the block is sized for the worst case");
         let length = u32::try_from(count).expect("a block is small");
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(&block[..count]);
@@ -35,10 +37,12 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     out
 }
 
+/// Decompresses raw or xerial-framed snappy to at most `bytes_max` bytes.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
     let mut output = Output::new(bytes_max);
     let mut cursor = Cursor::new(bytes);
     if cursor.array::<8>() != Ok(MAGIC) {
+        // Without the magic, the entire input is one raw block.
         block(bytes, &mut output)?;
         return Ok(output.finish());
     }
@@ -51,25 +55,26 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
     Ok(output.finish())
 }
 
-fn block(bytes: &[u8], output: &mut Output) -> Result<(), Error> {
-    let claimed = decompress_len(bytes).map_err(|_| unsound())?;
-    if claimed > output.room() {
+/// Decompresses one raw snappy block. Its declared size is checked before any memory is allocated.
+fn block/*>decompress_block*/(bytes: &[u8], output: &mut Output) -> Result<(), Error> {
+    let declared = decompress_len(bytes).map_err(|_| unsound())?;
+    if declared > output.room() {
         return Err(too_large());
     }
-    if claimed > bytes.len().saturating_mul(RATIO_MAX) {
+    if declared > bytes.len().saturating_mul(RATIO_MAX) {
         return Err(unsound());
     }
-    let (_, new) = output.extend(claimed)?;
+    let (_, new) = output.extend(declared)?;
     let count = Decoder::new()
         .decompress(bytes, new)
         .map_err(|_| unsound())?;
-    if count == claimed {
+    if count == declared {
         Ok(())
     } else {
         Err(unsound())
     }
 }
 
-fn unsound() -> Error {
-    Error::new(Kind::Codec, "the records are not sound snappy")
+fn unsound/*>invalid_snappy*/() -> Error {
+    Error::new(Kind::Codec, "the records are not valid snappy")
 }

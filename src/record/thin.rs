@@ -1,10 +1,12 @@
-//! A batch without some of its records: what compaction leaves of it.
+//! Removal of records from a batch, for log compaction.
 //!
-//! Offsets stay: the batch keeps its base offset, its last offset delta, its producer and its
-//! sequences, and has fewer records than offsets. Records are copied as they are. A *delete
-//! horizon* (KIP-534) is the time from which a batch's tombstones, or a marker of a transaction
-//! that has nothing left, may go: bit 6 of the attributes is set, and the base timestamp is the
-//! horizon; the records' timestamp deltas are written anew, so that their times stay.
+//! The batch keeps its base offset, last offset delta, producer and sequences, so it ends up with
+//! fewer records than offsets. Retained records are copied unchanged.
+//!
+//! A *delete horizon* (KIP-534) is the time from which a batch's tombstones, or the marker of a
+//! transaction without remaining records, may be deleted. It replaces the base timestamp, and sets
+//! bit 6 of the attributes. The records' timestamp deltas are then rewritten, so that their
+//! timestamps don't change.
 
 use std::ops::Range;
 
@@ -19,30 +21,34 @@ use crate::stamp::{get, put};
 use crate::walk::head;
 use crate::{BatchHeader, Codec, Error, Kind, builder, compress};
 
-/// What compaction looks at of a record; its headers are not read.
+/// The fields of a record that compaction needs. Its headers are not parsed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct BareRecord<'a> {
+pub struct BareRecord/*>CompactionRecord*/<'a> {
     pub offset: Offset,
     pub timestamp: TimestampMs,
     pub key: Option<&'a [u8]>,
-    /// A record with a key and without a value is a tombstone.
+    /// Whether the value is not null. A record with a key and a null value is a tombstone.
     pub has_value: bool,
-    /// Its place in the section, with its length.
-    place: Range<usize>,
+    /// The record's bytes within the uncompressed records, including its length prefix.
+    place/*>byte_range*/: Range<usize>,
 }
 
-/// The records of a batch as compaction sees them; each costs the same, whatever its size.
+/// An iterator over a batch's records for compaction. Each step takes constant time, whatever the
+/// record's size.
 #[derive(Clone, Debug)]
-pub struct BareRecords<'a> {
+pub struct BareRecords/*>CompactionRecords*/<'a> {
     header: BatchHeader,
-    bytes: usize,
+    /// The total size of the uncompressed records.
+    bytes/*>section_bytes*/: usize,
     cursor: Cursor<'a>,
-    left: i32,
-    delta_min: i32,
+    left/*>records_left*/: i32,
+    /// The lowest offset delta that the next record may have.
+    delta_min/*>offset_delta_min*/: i32,
 }
 
 impl<'a> BareRecords<'a> {
-    /// `section`: what [`crate::section`] returns for the batch of this header.
+    /// Creates an iterator over `section`, which [`crate::section`] has returned for the batch with
+    /// this header.
     pub fn new(header: &BatchHeader, section: &'a [u8]) -> Self {
         Self {
             header: *header,
@@ -53,11 +59,13 @@ impl<'a> BareRecords<'a> {
         }
     }
 
-    fn at(&self) -> usize {
+    /// Returns the position of the next record within the uncompressed records.
+    fn at/*>byte_position*/(&self) -> usize {
         self.bytes - self.cursor.remaining()
     }
 
-    fn record(&mut self) -> Result<BareRecord<'a>, Error> {
+    /// Parses the next record, skipping its headers.
+    fn record/*>read_record*/(&mut self) -> Result<BareRecord<'a>, Error> {
         let start = self.at();
         let head = head(&mut self.cursor, &self.header, &mut self.delta_min)?;
         Ok(BareRecord {
@@ -86,19 +94,21 @@ impl<'a> Iterator for BareRecords<'a> {
     }
 }
 
-/// Which records of a batch stay.
+/// Collects the records of a batch that compaction keeps, and builds the smaller batch.
 #[derive(Clone, Debug)]
-pub struct Thinning {
+pub struct Thinning/*>BatchCompactor*/ {
     header: BatchHeader,
-    /// Ascending, joined where they touch.
-    places: Vec<Range<usize>>,
-    kept: i32,
+    /// The byte ranges of the kept records, ascending. Adjacent ranges are merged.
+    places/*>kept_ranges*/: Vec<Range<usize>>,
+    kept/*>kept_count*/: i32,
+    /// The highest timestamp of the kept records.
     max_timestamp: TimestampMs,
+    /// Whether any kept record has a null value.
     has_tombstone: bool,
 }
 
 impl Thinning {
-    /// Of the batch with this header; nothing stays yet.
+    /// Starts compacting the batch with this header. No record is kept yet.
     pub fn new(header: &BatchHeader) -> Self {
         Self {
             header: *header,
@@ -109,7 +119,7 @@ impl Thinning {
         }
     }
 
-    /// This record stays. In the order of offsets.
+    /// Keeps a record. Must be called in offset order.
     pub fn keep(&mut self, record: &BareRecord<'_>) {
         match self.places.last_mut() {
             Some(last) if last.end == record.place.start => last.end = record.place.end,
@@ -120,60 +130,66 @@ impl Thinning {
         self.has_tombstone |= !record.has_value;
     }
 
-    pub fn kept(&self) -> i32 {
+    /// Returns the number of records that are kept.
+    pub fn kept/*>kept_count*/(&self) -> i32 {
         self.kept
     }
 
+    /// Returns whether any kept record has a null value.
     pub fn has_tombstone(&self) -> bool {
         self.has_tombstone
     }
 
-    /// Whether every record stays.
-    pub fn is_whole(&self) -> bool {
+    /// Returns whether every record of the batch is kept.
+    pub fn is_whole/*>keeps_all*/(&self) -> bool {
         self.kept == self.header.record_count
     }
 
-    /// The batch with what stays, under its own codec. `batch` is the whole batch, `section` its
-    /// records, decompressed. A `horizon` is set if the batch has none yet.
+    /// Builds a batch of the kept records, with the original codec.
+    ///
+    /// `batch` is the complete original, and `section` has its uncompressed records. `horizon`
+    /// becomes the delete horizon, unless the batch already has one.
     ///
     /// # Errors
-    /// `Timestamp` if a record's time is too far from the horizon, `TooLarge` if the result does
-    /// not fit a batch's length, and those of [`BatchHeader::parse`].
+    /// `Timestamp` if a record's timestamp is too far from the horizon, `TooLarge` if the resulting
+    /// records exceed 1 GiB, and others if the batch is malformed.
     ///
     /// # Panics
-    /// If nothing stays: see [`without_records`].
+    /// If no record is kept. Use [`without_records`] for that case.
     pub fn finish(
         self,
         batch: &[u8],
         section: &[u8],
         horizon: Option<TimestampMs>,
     ) -> Result<BytesMut, Error> {
-        assert!(self.kept > 0, "a batch that keeps records");
+        assert!(self.kept > 0, "at least one record is kept");
         let attributes = self.header.attributes;
         let horizon = horizon.filter(|_| self.header.delete_horizon().is_none());
         let bytes: usize = self.places.iter().map(Range::len).sum();
         let mut kept = Vec::with_capacity(bytes);
-        for place in &self.places {
-            kept.extend_from_slice(section.get(place.clone()).unwrap_or_default());
+        for range in &self.places {
+            kept.extend_from_slice(section.get(range.clone()).unwrap_or_default());
         }
+        // The horizon replaces the base timestamp, so the deltas must change. With LogAppendTime,
+        // readers ignore them.
         if let Some(horizon) = horizon
             && !attributes.is_append_time()
         {
             kept = shifted(&kept, self.header.base_timestamp, horizon)?;
         }
         let codec = attributes.codec()?;
-        let packed = match codec {
+        let compressed = match codec {
             Codec::None => kept,
             _ => compress(codec, &kept),
         };
-        if packed.len() > builder::RECORDS_BYTES_MAX {
+        if compressed.len() > builder::RECORDS_BYTES_MAX {
             return Err(Error::new(
                 Kind::TooLarge,
-                "the batch does not fit its length",
+                "the batch's records would exceed 1 GiB",
             ));
         }
-        let mut out = header_of(batch, packed.len())?;
-        out.extend_from_slice(&packed);
+        let mut out = header_of(batch, compressed.len())?;
+        out.extend_from_slice(&compressed);
         if let Some(horizon) = horizon {
             let attributes = attributes.0 | Attributes::DELETE_HORIZON;
             put(&mut out, ATTRIBUTES_AT, attributes.to_be_bytes());
@@ -192,14 +208,15 @@ impl Thinning {
     }
 }
 
-/// Only the batch's header, as Kafka's cleaner leaves it: it says what its producer wrote last.
+/// Returns the batch reduced to its header. As in Kafka's cleaner, this preserves the producer's
+/// last epoch and sequence.
 ///
 /// # Errors
 /// `Truncated` if the batch is shorter than a header.
 pub fn without_records(batch: &[u8]) -> Result<BytesMut, Error> {
     let mut out = header_of(batch, 0)?;
-    let gone = Attributes::CODEC_MASK | Attributes::DELETE_HORIZON;
-    let attributes = get(&out, ATTRIBUTES_AT) & !gone;
+    let cleared_bits = Attributes::CODEC_MASK | Attributes::DELETE_HORIZON;
+    let attributes = get(&out, ATTRIBUTES_AT) & !cleared_bits;
     put(&mut out, ATTRIBUTES_AT, attributes.to_be_bytes());
     put(
         &mut out,
@@ -211,18 +228,20 @@ pub fn without_records(batch: &[u8]) -> Result<BytesMut, Error> {
     Ok(out)
 }
 
-fn header_of(batch: &[u8], room: usize) -> Result<BytesMut, Error> {
+/// Copies a batch's header into a new buffer with capacity for `records_bytes` more.
+fn header_of/*>copy_header*/(batch: &[u8], records_bytes: usize) -> Result<BytesMut, Error> {
     let header = batch.get(..BatchHeader::BYTES).ok_or(Error::new(
         Kind::Truncated,
         "the batch is shorter than its header",
     ))?;
-    let mut out = BytesMut::with_capacity(BatchHeader::BYTES + room);
+    let mut out = BytesMut::with_capacity(BatchHeader::BYTES + records_bytes);
     out.extend_from_slice(header);
     Ok(out)
 }
 
-/// The same records with their timestamps counted from another base.
-fn shifted(section: &[u8], from: TimestampMs, to: TimestampMs) -> Result<Vec<u8>, Error> {
+/// Rewrites the timestamp deltas of encoded records to be relative to `new_base`.
+fn shifted/*>rebase_timestamps*/(section: &[u8], old_base: TimestampMs, new_base: TimestampMs) -> Result<Vec<u8>, Error> {
+    // The new deltas may take more bytes, so reserve some extra capacity.
     let mut out = Vec::with_capacity(section.len() + section.len() / 8);
     let mut cursor = Cursor::new(section);
     while cursor.remaining() > 0 {
@@ -232,20 +251,20 @@ fn shifted(section: &[u8], from: TimestampMs, to: TimestampMs) -> Result<Vec<u8>
         let mut rest = Cursor::new(record);
         let attributes = rest.u8()?;
         let delta = rest.varlong()?;
-        let far = Error::new(Kind::Timestamp, "a record's time is far from the horizon");
-        let delta = from
+        let overflow = Error::new(Kind::Timestamp, "a record's timestamp is too far from the delete horizon");
+        let delta = old_base
             .0
             .checked_add(delta)
-            .and_then(|time| time.checked_sub(to.0))
-            .ok_or(far)?;
-        let behind = rest.take(rest.remaining())?;
-        let bytes = 1 + varlong_bytes(delta) + behind.len();
+            .and_then(|time| time.checked_sub(new_base.0))
+            .ok_or(overflow)?;
+        let tail = rest.take(rest.remaining())?;
+        let bytes = 1 + varlong_bytes(delta) + tail.len();
         let length = i64::try_from(bytes)
             .map_err(|_| Error::new(Kind::TooLarge, "a record is too large"))?;
         put_varlong(&mut out, length);
         out.push(attributes);
         put_varlong(&mut out, delta);
-        out.extend_from_slice(behind);
+        out.extend_from_slice(tail);
     }
     Ok(out)
 }

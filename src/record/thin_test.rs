@@ -1,11 +1,14 @@
+//! Tests of removing records from a batch.
+
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::*;
 use crate::{BatchBuilder, Header, ProducerState, records, section, verify};
 
-const CAP: usize = 1 << 20;
+const CAP/*>OUTPUT_BYTES_MAX*/: usize = 1 << 20;
 
-fn batch(codec: Codec) -> BytesMut {
+/// Builds a batch of ten records from offset 100 on. Every fourth is a tombstone.
+fn batch/*>sample_batch*/(codec: Codec) -> BytesMut {
     let mut builder = BatchBuilder::new(codec);
     builder.stamp(Offset(100), LeaderEpoch(3));
     builder.producer(ProducerState {
@@ -32,8 +35,9 @@ fn batch(codec: Codec) -> BytesMut {
     builder.finish()
 }
 
-/// Keeps the records with these numbers, and gives the batch with its records' (offset, time, key).
-fn thinned(
+/// Keeps the records with these offset deltas. Returns the new batch, and the offset, timestamp and
+/// key of each record.
+fn thinned/*>compact*/(
     batch: &[u8],
     keep: &[i64],
     horizon: Option<TimestampMs>,
@@ -53,8 +57,8 @@ fn thinned(
     );
     let out = thinning.finish(batch, &section, horizon).unwrap();
     verify(&out).unwrap();
-    let all = records(&out, CAP).unwrap();
-    let all = all
+    let kept = records(&out, CAP).unwrap();
+    let kept = kept
         .iter()
         .map(Result::unwrap)
         .map(|r| {
@@ -62,7 +66,7 @@ fn thinned(
             (r.offset.0, r.timestamp.0, r.key.unwrap().to_vec())
         })
         .collect();
-    (out, all)
+    (out, kept)
 }
 
 #[test]
@@ -101,13 +105,13 @@ fn a_horizon_takes_the_place_of_the_base_timestamp_and_times_stay() {
     let header = BatchHeader::parse(&out).unwrap();
     assert_eq!(header.delete_horizon(), Some(horizon));
     assert_eq!(header.base_timestamp, horizon);
-    // The first one counts.
+    // An existing horizon is not replaced.
     let (again, records) = thinned(&out, &[3, 9], Some(TimestampMs(5)));
     let header = BatchHeader::parse(&again).unwrap();
     assert_eq!(header.delete_horizon(), Some(horizon));
     assert_eq!((records[0].1, records[1].1), (1_300, 1_900));
-    let whole: Vec<i64> = (0..10).collect();
-    let (out, records) = thinned(&batch, &whole, Some(horizon));
+    let every_delta: Vec<i64> = (0..10).collect();
+    let (out, records) = thinned(&batch, &every_delta, Some(horizon));
     assert_eq!(records.len(), 10);
     assert!(BatchHeader::parse(&out).unwrap().delete_horizon().is_some());
 }
@@ -137,7 +141,7 @@ fn a_batch_without_records_keeps_its_offsets_and_sequences() {
 }
 
 #[test]
-fn tombstones_and_values_are_told_apart() {
+fn tombstones_and_values_are_distinguished() {
     let batch = batch(Codec::None);
     let header = BatchHeader::parse(&batch).unwrap();
     let section = section(&batch, CAP).unwrap();

@@ -1,4 +1,4 @@
-//! Checking a batch: its own integrity, and what a producer may send.
+//! Validation of batches: their integrity, and the rules for batches from producers.
 
 use corelog_base::{ProducerId, TimestampMs, crc32c};
 
@@ -6,23 +6,25 @@ use crate::header::ATTRIBUTES_AT;
 use crate::records::section_of;
 use crate::{BatchHeader, Codec, Error, Kind, Record, RecordIter};
 
-/// What a topic asks of a producer's batch.
+/// The requirements of a topic on the batches of producers.
 #[derive(Clone, Copy, Debug)]
-pub struct Policy {
-    /// Walk the records even where that means to decompress them. Uncompressed ones always are.
-    pub walk: bool,
-    /// A compacted topic: each record needs a key. Implies `walk`.
+pub struct Policy/*>ValidationPolicy*/ {
+    /// Whether to decompress batches to check each record. Uncompressed records are always checked.
+    pub walk/*>check_compressed_records*/: bool,
+    /// Whether each record needs a key, as in a compacted topic. Compressed records are then
+    /// checked too.
     pub keys_required: bool,
-    /// The lowest and highest timestamp that a record may have, both inclusive; -1 (none) always
-    /// may. Of records that are not walked, the batch's base and max timestamp are judged.
+    /// The lowest timestamp that a record may have (inclusive). -1, for none, is always allowed. If
+    /// the records are not checked, both bounds apply to the batch's base and maximum timestamp.
     pub timestamp_min: TimestampMs,
+    /// The highest timestamp that a record may have (inclusive).
     pub timestamp_max: TimestampMs,
-    /// The cap where records are decompressed.
+    /// The maximum size of a batch's records after decompression.
     pub decompressed_bytes_max: usize,
 }
 
 impl Default for Policy {
-    /// Walks nothing that is compressed, takes any timestamp, and decompresses at most 100 MiB.
+    /// Skips compressed records, accepts any timestamp, and decompresses at most 100 MiB.
     fn default() -> Self {
         Self {
             walk: false,
@@ -34,18 +36,20 @@ impl Default for Policy {
     }
 }
 
-/// Checks what must hold of every batch, stored or received: exactly one whole batch of format 2,
-/// the CRC, and counts that can be. Records are not walked. Batches that compaction thinned pass.
+/// Checks the integrity of a stored or received batch, and returns its header.
+///
+/// The input must be exactly one batch of format 2, with a matching CRC and consistent counts. The
+/// records are not parsed, and compacted batches pass.
 ///
 /// # Errors
-/// `Truncated`, `Magic`, `Length` (bytes follow the batch, too), `Count`, `Checksum`.
-pub fn verify(batch: &[u8]) -> Result<BatchHeader, Error> {
+/// `Truncated`, `Magic`, `Length` (also if bytes follow the batch), `Count` or `Checksum`.
+pub fn verify/*>verify_batch*/(batch: &[u8]) -> Result<BatchHeader, Error> {
     let header = BatchHeader::parse(batch)?;
-    let whole = header.batch_bytes as usize;
-    if batch.len() < whole {
-        return Err(Error::new(Kind::Truncated, "the batch is not whole"));
+    let batch_bytes = header.batch_bytes as usize;
+    if batch.len() < batch_bytes {
+        return Err(Error::new(Kind::Truncated, "the batch is truncated"));
     }
-    if batch.len() > whole {
+    if batch.len() > batch_bytes {
         return Err(Error::new(Kind::Length, "bytes follow the batch"));
     }
     let covered = batch.get(ATTRIBUTES_AT..).unwrap_or_default();
@@ -55,19 +59,19 @@ pub fn verify(batch: &[u8]) -> Result<BatchHeader, Error> {
     Ok(header)
 }
 
-/// Checks a batch that a producer sent: [`verify`], then what Kafka's broker asks of it.
+/// Checks a batch that a producer sent: first with [`verify`], then by the rules of Kafka's broker.
 ///
-/// - `record_count == last_offset_delta + 1`, at least one record, and offsets without gaps;
-/// - a known codec; no control batch; append time is the broker's to set;
-/// - a producer id comes with an epoch and a sequence;
-/// - timestamps in the policy's range; keys where the policy requires them.
+/// - It has at least one record, and its offsets have no gaps.
+/// - Its codec is known, and it is neither a control batch nor marked as LogAppendTime.
+/// - A producer id comes with an epoch and a sequence.
+/// - Its timestamps and keys meet the policy.
 ///
-/// The header that it gives has the largest timestamp of the records that it walked, whatever the batch
-/// says: [`crate::stamp_max_timestamp`] writes it.
+/// If the records were parsed, the returned header has their actual maximum timestamp.
+/// [`crate::stamp_max_timestamp`] writes that into the batch.
 ///
 /// # Errors
-/// Those of [`verify`], and `Codec`, `TooLarge`, `NullKey`, `Timestamp`, `Producer`.
-pub fn validate(batch: &[u8], policy: &Policy) -> Result<BatchHeader, Error> {
+/// The same as for [`verify`], and `Codec`, `TooLarge`, `NullKey`, `Timestamp` or `Producer`.
+pub fn validate/*>validate_produced_batch*/(batch: &[u8], policy: &Policy) -> Result<BatchHeader, Error> {
     let mut header = verify(batch)?;
     check_header(&header)?;
     let codec = header.attributes.codec()?;
@@ -87,12 +91,14 @@ pub fn validate(batch: &[u8], policy: &Policy) -> Result<BatchHeader, Error> {
     Ok(header)
 }
 
-/// The first records that [`validate`] would refuse for themselves, and why: clients send the others again.
-/// The walk ends after `count_max` of them, or with a record that can't be read. Costs as much as `validate`.
+/// Returns an error for each record that [`validate`] would refuse, so that clients can send the
+/// other records again.
+///
+/// It stops after `count_max` errors, or at a malformed record. It costs as much as the validation.
 ///
 /// # Errors
-/// The batch is refused as a whole.
-pub fn refused_records(
+/// If the batch as a whole can't be parsed or decompressed.
+pub fn refused_records/*>record_errors*/(
     batch: &[u8],
     policy: &Policy,
     count_max: usize,
@@ -107,11 +113,13 @@ pub fn refused_records(
     Ok(refused.take(count_max).collect())
 }
 
+/// Checks the record count, the attributes and the producer fields in the header of a produced
+/// batch.
 fn check_header(header: &BatchHeader) -> Result<(), Error> {
     let count = i64::from(header.record_count);
     if count != i64::from(header.last_offset_delta) + 1 {
-        let what = "the record count does not match the last offset delta";
-        return Err(Error::new(Kind::Count, what));
+        let message = "the record count does not match the last offset delta";
+        return Err(Error::new(Kind::Count, message));
     }
     if header.attributes.is_control() {
         return Err(Error::new(
@@ -122,21 +130,22 @@ fn check_header(header: &BatchHeader) -> Result<(), Error> {
     if header.attributes.is_append_time() {
         return Err(Error::new(
             Kind::Timestamp,
-            "append time is the broker's to set",
+            "only the broker may set the timestamp type LogAppendTime",
         ));
     }
     let without_sequence = header.producer_epoch.0 < 0 || header.base_sequence < 0;
     if header.producer_id != ProducerId::NONE && (header.producer_id.0 < 0 || without_sequence) {
-        let what = "a producer id needs an epoch and a sequence";
-        return Err(Error::new(Kind::Producer, what));
+        let message = "a producer id needs an epoch and a sequence";
+        return Err(Error::new(Kind::Producer, message));
     }
     if header.attributes.is_transactional() && header.producer_id == ProducerId::NONE {
-        let what = "a transactional batch needs a producer id";
-        return Err(Error::new(Kind::Producer, what));
+        let message = "a transactional batch needs a producer id";
+        return Err(Error::new(Kind::Producer, message));
     }
     Ok(())
 }
 
+/// Checks a record's key and timestamp against the policy.
 fn check_record(record: &Record<'_>, policy: &Policy) -> Result<(), Error> {
     if policy.keys_required && record.key.is_none() {
         return Err(Error::new(
@@ -147,6 +156,7 @@ fn check_record(record: &Record<'_>, policy: &Policy) -> Result<(), Error> {
     check_timestamp(record.timestamp, policy)
 }
 
+/// Checks that a timestamp is -1, or within the policy's range.
 fn check_timestamp(timestamp: TimestampMs, policy: &Policy) -> Result<(), Error> {
     let permitted = policy.timestamp_min..=policy.timestamp_max;
     if timestamp == TimestampMs::NONE || permitted.contains(&timestamp) {

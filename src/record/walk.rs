@@ -1,20 +1,22 @@
-//! Walking concatenated batches, and the records of one batch.
+//! Iterators over concatenated batches, the records of a batch, and the headers of a record.
 
 use corelog_base::{Offset, TimestampMs};
 
 use crate::cursor::Cursor;
 use crate::{BatchHeader, Error, Kind};
 
-/// Concatenated batches, as a segment or a Fetch response holds them. A partial batch at the end
-/// ends the walk cleanly: that is how Kafka cuts a response. Headers are parsed, CRCs are not
-/// checked. After an error there is nothing more.
-pub fn batches(bytes: &[u8]) -> Batches<'_> {
+/// Iterates over concatenated batches, as a segment or a Fetch response holds them.
+///
+/// A partial batch at the end is ignored, because Kafka truncates responses that way. Headers are
+/// parsed, but CRCs are not checked. The iteration ends after the first error.
+pub fn batches/*>iter_batches*/(bytes: &[u8]) -> Batches<'_> {
     Batches { rest: bytes }
 }
 
-/// See [`batches`].
+/// An iterator that yields the header and the bytes of each batch in a buffer. See [`batches`].
 #[derive(Clone, Debug)]
-pub struct Batches<'a> {
+pub struct Batches/*>BatchIter*/<'a> {
+    /// The bytes after the last batch that was yielded.
     rest: &'a [u8],
 }
 
@@ -39,7 +41,8 @@ impl<'a> Iterator for Batches<'a> {
 }
 
 impl Batches<'_> {
-    /// What has not been walked yet; at the end of the walk, the partial batch.
+    /// Returns the number of unread bytes. After the iteration, these are a trailing partial batch,
+    /// if its header is complete.
     pub fn remaining_bytes(&self) -> usize {
         self.rest.len()
     }
@@ -49,7 +52,7 @@ impl Batches<'_> {
 #[derive(Clone, Debug)]
 pub struct Record<'a> {
     pub offset: Offset,
-    /// The producer's, or the broker's where the batch has append time.
+    /// The producer's timestamp, or the broker's if the batch has LogAppendTime.
     pub timestamp: TimestampMs,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
@@ -62,22 +65,24 @@ impl<'a> Record<'a> {
     }
 }
 
-/// A record's header. Kafka says that keys are UTF-8; nothing checks it, and neither do we.
+/// A key-value header of a record. Kafka specifies UTF-8 for the key, but that is not checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Header<'a> {
+pub struct Header/*>RecordHeader*/<'a> {
     pub key: &'a [u8],
     pub value: Option<&'a [u8]>,
 }
 
-/// The headers of one record, in the order in which they were added; keys may repeat.
+/// An iterator over the headers of one record, in the order in which they were added. Keys may
+/// repeat.
 #[derive(Clone, Debug)]
-pub struct Headers<'a> {
+pub struct Headers/*>RecordHeaders*/<'a> {
     cursor: Cursor<'a>,
-    count: u32,
+    count/*>headers_left*/: u32,
 }
 
 impl<'a> Headers<'a> {
-    /// Checks that all headers are sound and fill the rest of the record, then yields them.
+    /// Checks that all headers are valid and fill the rest of the record, and returns an iterator
+    /// over them.
     fn parse(mut cursor: Cursor<'a>) -> Result<Self, Error> {
         let count = u32::try_from(cursor.varint()?)
             .map_err(|_| Error::new(Kind::Count, "a header count is negative"))?;
@@ -85,7 +90,8 @@ impl<'a> Headers<'a> {
             cursor: cursor.clone(),
             count,
         };
-        // A header takes at least two bytes, so a false count ends with the bytes.
+        // A header takes at least two bytes, so the input bounds this loop even if the count is
+        // wrong.
         for _ in 0..count {
             header(&mut cursor)?;
         }
@@ -99,7 +105,8 @@ impl<'a> Headers<'a> {
     }
 }
 
-fn header<'a>(cursor: &mut Cursor<'a>) -> Result<Header<'a>, Error> {
+/// Parses the key and the value of one record header.
+fn header/*>read_record_header*/<'a>(cursor: &mut Cursor<'a>) -> Result<Header<'a>, Error> {
     let key = cursor
         .nullable_bytes()?
         .ok_or(Error::new(Kind::Length, "a header has no key"))?;
@@ -112,7 +119,7 @@ impl<'a> Iterator for Headers<'a> {
 
     fn next(&mut self) -> Option<Header<'a>> {
         self.count = self.count.checked_sub(1)?;
-        // `parse` has read them all once.
+        // This can't fail, because `parse` has validated all headers.
         header(&mut self.cursor).ok()
     }
 
@@ -121,19 +128,21 @@ impl<'a> Iterator for Headers<'a> {
     }
 }
 
-/// A record up to its headers.
-pub(crate) struct Head<'a> {
+/// A record that has been parsed up to its headers.
+pub(crate) struct Head/*>RecordPrefix*/<'a> {
     pub(crate) offset: Offset,
     pub(crate) timestamp: TimestampMs,
     pub(crate) key: Option<&'a [u8]>,
     pub(crate) value: Option<&'a [u8]>,
-    /// Its headers, unread.
-    pub(crate) rest: Cursor<'a>,
+    /// The record's encoded headers, beginning with their count.
+    pub(crate) rest/*>unparsed_headers*/: Cursor<'a>,
 }
 
-/// Takes the next record of a batch's section. `delta_min` is the lowest offset delta that it may
-/// have, and becomes that of the one behind it.
-pub(crate) fn head<'a>(
+/// Consumes the next record of `section`, and parses everything but its headers.
+///
+/// `delta_min` is the lowest offset delta that the record may have. It is advanced for the next
+/// record.
+pub(crate) fn head/*>read_record_prefix*/<'a>(
     section: &mut Cursor<'a>,
     header: &BatchHeader,
     delta_min: &mut i32,
@@ -158,22 +167,24 @@ pub(crate) fn head<'a>(
     })
 }
 
-/// The records of one batch, from its decompressed record section.
+/// An iterator that parses the uncompressed records of one batch.
 ///
-/// Offsets must ascend within the header's range. At the end the count must be the header's and no
-/// byte may be left over. After an error there is nothing more.
+/// Offsets must ascend within the header's range. The number of records must match the header, and
+/// no bytes may follow them. The iteration ends after the first error.
 #[derive(Clone, Debug)]
 pub struct RecordIter<'a> {
     header: BatchHeader,
     cursor: Cursor<'a>,
-    walked: u32,
+    walked/*>records_read*/: u32,
     /// The lowest offset delta that the next record may have.
-    delta_min: i32,
+    delta_min/*>offset_delta_min*/: i32,
+    /// Whether the iteration has reached the end or an error.
     done: bool,
 }
 
 impl<'a> RecordIter<'a> {
-    /// `section`: what [`crate::section`] returns for the batch of this header.
+    /// Creates an iterator over `section`, which [`crate::section`] has returned for the batch with
+    /// this header.
     pub fn new(header: &BatchHeader, section: &'a [u8]) -> Self {
         Self {
             header: *header,
@@ -184,7 +195,8 @@ impl<'a> RecordIter<'a> {
         }
     }
 
-    fn record(&mut self) -> Result<Record<'a>, Error> {
+    /// Parses the next record, and validates its headers.
+    fn record/*>read_record*/(&mut self) -> Result<Record<'a>, Error> {
         let head = head(&mut self.cursor, &self.header, &mut self.delta_min)?;
         Ok(Record {
             offset: head.offset,
@@ -195,11 +207,12 @@ impl<'a> RecordIter<'a> {
         })
     }
 
-    fn end(&mut self) -> Option<Result<Record<'a>, Error>> {
+    /// Ends the iteration. Returns an error if bytes follow the last record.
+    fn end/*>finish*/(&mut self) -> Option<Result<Record<'a>, Error>> {
         self.done = true;
         (self.cursor.remaining() > 0).then(|| {
-            let what = "bytes follow the last record that the batch counts";
-            Err(Error::new(Kind::Count, what))
+            let message = "bytes follow the last record that the batch counts";
+            Err(Error::new(Kind::Count, message))
         })
     }
 }

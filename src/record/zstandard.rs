@@ -1,8 +1,9 @@
 //! Zstandard frames.
 //!
-//! A streaming decoder allocates the window that the frame claims, up to 128 MiB. Decompressing in
-//! one go needs no window, only room for the whole output, so that is done, into room that grows until
-//! it fits: at most thrice the work of knowing the size, and no memory by what is claimed.
+//! A streaming decoder allocates the window that a frame declares, up to 128 MiB. Decompressing in
+//! one call needs no window, only a buffer for the entire output. So this module retries with a
+//! larger buffer until the output fits. That costs at most three times the work of one pass, and no
+//! declared size determines an allocation.
 
 use std::cell::RefCell;
 
@@ -12,42 +13,45 @@ use zstd::zstd_safe::{self, DCtx, get_frame_content_size, is_error_kind};
 use crate::codec::{fitted, more_room, too_large};
 use crate::{Error, Kind};
 
-/// Kafka's default level.
-const LEVEL: i32 = 3;
-/// The first room for output is this many times the input, which most batches fit into.
-const FIRST_RATIO: usize = 8;
-const FIRST_BYTES_MIN: usize = 16 << 10;
+/// Kafka's default level for zstd.
+const LEVEL/*>COMPRESSION_LEVEL*/: i32 = 3;
+/// The size of the first output buffer as a multiple of the input. Most batches fit into it.
+const FIRST_RATIO/*>INITIAL_CAPACITY_RATIO*/: usize = 8;
+/// The minimum size of the first output buffer.
+const FIRST_BYTES_MIN/*>INITIAL_CAPACITY_BYTES_MIN*/: usize = 16 << 10;
 
 thread_local! {
-    /// One context a thread: about 160 KiB, which is not worth allocating a batch.
+    /// The thread's decompressor. It takes about 160 KiB, too much to allocate per batch.
     static CONTEXT: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
 }
 
+/// Compresses `bytes` into one zstd frame.
 pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(zstd_safe::compress_bound(bytes.len()));
-    zstd_safe::compress(&mut out, bytes, LEVEL).expect("the output has room for the worst case");
+    zstd_safe::compress(&mut out, bytes, LEVEL).expect("the output is sized for the worst case");
     out.shrink_to_fit();
     out
 }
 
+/// Decompresses zstd frames to at most `bytes_max` bytes.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    if let Ok(Some(claimed)) = get_frame_content_size(bytes)
-        && usize::try_from(claimed).is_ok_and(|claimed| claimed > bytes_max)
+    if let Ok(Some(declared)) = get_frame_content_size(bytes)
+        && usize::try_from(declared).is_ok_and(|declared| declared > bytes_max)
     {
         return Err(too_large());
     }
-    let first = bytes.len().saturating_mul(FIRST_RATIO);
-    let mut room = first.max(FIRST_BYTES_MIN).min(bytes_max);
+    let estimate = bytes.len().saturating_mul(FIRST_RATIO);
+    let mut capacity = estimate.max(FIRST_BYTES_MIN).min(bytes_max);
     loop {
-        let mut out = Vec::with_capacity(room);
-        let done = CONTEXT.with_borrow_mut(|context| context.decompress(&mut out, bytes));
-        match done {
+        let mut out = Vec::with_capacity(capacity);
+        let result = CONTEXT.with_borrow_mut(|context| context.decompress(&mut out, bytes));
+        match result {
             Ok(_) => return Ok(fitted(out)),
             Err(code) if !is_error_kind(code, ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall) => {
-                return Err(Error::new(Kind::Codec, "the records are not sound zstd"));
+                return Err(Error::new(Kind::Codec, "the records are not valid zstd"));
             }
-            Err(_) if room >= bytes_max => return Err(too_large()),
-            Err(_) => room = more_room(room, bytes_max),
+            Err(_) if capacity >= bytes_max => return Err(too_large()),
+            Err(_) => capacity = more_room(capacity, bytes_max),
         }
     }
 }

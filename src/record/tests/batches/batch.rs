@@ -1,4 +1,4 @@
-//! Golden bytes, and each rule of validation broken once.
+//! Tests against a golden batch, including one violation of each validation rule.
 
 use crate::common::{Plain, build, random_records, read};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Random, TimestampMs, crc32c};
@@ -31,7 +31,7 @@ const GOLDEN: [u8; 77] = [
     2, 2, b'h', 1,                       // one header with a null value
 ];
 
-fn golden() -> BatchBuilder {
+fn golden/*>golden_builder*/() -> BatchBuilder {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.producer(ProducerState {
         id: ProducerId(7),
@@ -56,7 +56,7 @@ fn golden() -> BatchBuilder {
 #[test]
 fn golden_bytes() {
     assert_eq!(golden().finish()[..], GOLDEN);
-    let header = verify(&GOLDEN).expect("the golden batch is sound");
+    let header = verify(&GOLDEN).expect("the golden batch is valid");
     assert_eq!(header.batch_bytes as usize, GOLDEN.len());
     assert_eq!(header.producer_id, ProducerId(7));
     assert_eq!(header.last_sequence(), 5);
@@ -72,9 +72,9 @@ fn golden_bytes() {
     );
 }
 
-/// Changes the golden batch, mends the CRC, and expects one kind of refusal.
+/// Changes the golden batch, recomputes its CRC, and asserts that validation fails with `kind`.
 #[track_caller]
-fn refused(kind: Kind, policy: &Policy, change: impl FnOnce(&mut Vec<u8>)) {
+fn refused/*>assert_refused*/(kind: Kind, policy: &Policy, change: impl FnOnce(&mut Vec<u8>)) {
     let mut batch = GOLDEN.to_vec();
     change(&mut batch);
     if batch.len() >= BatchHeader::BYTES {
@@ -140,9 +140,9 @@ fn keys_are_required_inside_compressed_batches_too() {
     };
     for codec in Codec::ALL {
         let mut builder = BatchBuilder::new(codec);
-        let at = TimestampMs(5);
-        builder.push(at, Some(b"k"), None, &[]).expect("fits");
-        builder.push(at, None, Some(b"v"), &[]).expect("fits");
+        let timestamp = TimestampMs(5);
+        builder.push(timestamp, Some(b"k"), None, &[]).expect("fits");
+        builder.push(timestamp, None, Some(b"v"), &[]).expect("fits");
         let batch = builder.finish();
         assert!(validate(&batch, &Policy::default()).is_ok());
         let error = validate(&batch, &policy).expect_err("a key is missing");
@@ -159,7 +159,7 @@ fn timestamps_are_bounded() {
     refused(Kind::Timestamp, &policy, |_| {});
 }
 
-/// Clients that leave it at -1 or 0, or write that of one record.
+/// Some clients leave the maximum timestamp at -1 or 0, or set it to that of an arbitrary record.
 #[test]
 fn the_largest_timestamp_is_that_of_the_records() {
     let mut random = Random::new(9);
@@ -180,7 +180,7 @@ fn the_largest_timestamp_is_that_of_the_records() {
             batch[35..43].copy_from_slice(&wrong.to_be_bytes());
             let crc = crc32c(&batch[21..]);
             batch[17..21].copy_from_slice(&crc.to_be_bytes());
-            let header = validate(&batch, &policy).expect("the records are sound");
+            let header = validate(&batch, &policy).expect("the records are valid");
             assert_eq!(Some(&header.max_timestamp.0), times.iter().max());
             stamp_max_timestamp(&mut batch, header.max_timestamp);
             assert_eq!(batch, good, "{codec}: {wrong}");
@@ -205,7 +205,7 @@ fn stamping_keeps_the_crc_and_append_time_makes_a_new_one() {
 
 #[test]
 fn sequences_wrap_to_zero() {
-    let mut header = BatchHeader::parse(&GOLDEN).expect("sound");
+    let mut header = BatchHeader::parse(&GOLDEN).expect("valid");
     header.base_sequence = i32::MAX;
     header.last_offset_delta = 1;
     assert_eq!(header.last_sequence(), 0);
@@ -219,15 +219,15 @@ fn concatenated_batches_end_at_a_partial_one() {
     for seed in 0..3 {
         bytes.extend_from_slice(&build(&random_records(&mut Random::new(seed)), Codec::Zstd));
     }
-    let first = BatchHeader::parse(&bytes).expect("sound").batch_bytes as usize;
+    let first = BatchHeader::parse(&bytes).expect("valid").batch_bytes as usize;
     for cut in [0, 1, 60, first - 1] {
         assert_eq!(batches(&bytes[..cut]).count(), 0);
     }
     let cut = bytes.len() - 1;
-    let walked: Result<Vec<_>, _> = batches(&bytes[..cut]).collect();
-    let walked = walked.expect("no error at a cut");
-    assert_eq!(walked.len(), 2);
-    assert_eq!(walked[0].1, &bytes[..first]);
+    let parsed: Result<Vec<_>, _> = batches(&bytes[..cut]).collect();
+    let parsed = parsed.expect("no error at a cut");
+    assert_eq!(parsed.len(), 2);
+    assert_eq!(parsed[0].1, &bytes[..first]);
     bytes[first + 16] = 0;
     let kinds: Vec<_> = batches(&bytes)
         .map(|item| item.map_err(|error| error.kind))
@@ -240,25 +240,24 @@ fn concatenated_batches_end_at_a_partial_one() {
 fn lookup_by_time() {
     for codec in Codec::ALL {
         let mut builder = BatchBuilder::new(codec);
-        for at in [10, 30, 20, 30] {
+        for timestamp in [10, 30, 20, 30] {
             builder
-                .push(TimestampMs(at), None, None, &[])
+                .push(TimestampMs(timestamp), None, None, &[])
                 .expect("fits");
         }
-        let batch = builder.stamp(Offset(100), LeaderEpoch(0));
-        let _ = batch;
+        builder.stamp(Offset(100), LeaderEpoch(0));
         let batch = builder.finish();
-        let find = |at| first_at_or_after(&batch, TimestampMs(at), 1 << 20).expect("sound");
+        let find = |timestamp| first_at_or_after(&batch, TimestampMs(timestamp), 1 << 20).expect("valid");
         assert_eq!(find(5), Some((Offset(100), TimestampMs(10))));
         assert_eq!(find(11), Some((Offset(101), TimestampMs(30))));
         assert_eq!(find(31), None);
-        let highest = max_timestamp_record(&batch, 1 << 20).expect("sound");
+        let highest = max_timestamp_record(&batch, 1 << 20).expect("valid");
         assert_eq!(highest, (Offset(101), TimestampMs(30)));
     }
 }
 
 #[test]
-fn a_batch_without_records_is_sound_but_no_producer_may_send_it() {
+fn a_batch_without_records_is_valid_but_no_producer_may_send_it() {
     let mut batch = GOLDEN[..BatchHeader::BYTES].to_vec();
     batch[8..12].copy_from_slice(&49i32.to_be_bytes());
     batch[60] = 0;

@@ -1,9 +1,12 @@
+//! Random records, and their conversion to and from batches.
+
 use bytes::BytesMut;
 use corelog_base::{Random, TimestampMs};
 use corelog_record::{BatchBuilder, Codec, Header};
 
+/// A record as owned data that tests can compare.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Plain {
+pub(crate) struct Plain/*>PlainRecord*/ {
     pub(crate) offset: i64,
     pub(crate) timestamp: i64,
     pub(crate) key: Option<Vec<u8>>,
@@ -11,8 +14,8 @@ pub(crate) struct Plain {
     pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
-/// Bytes of a length up to `bytes_max`, half of the time easy to compress.
-pub(crate) fn bytes(random: &mut Random, bytes_max: u64) -> Vec<u8> {
+/// Returns up to `bytes_max` bytes, which are easy to compress in half of the calls.
+pub(crate) fn bytes/*>random_bytes*/(random: &mut Random, bytes_max: u64) -> Vec<u8> {
     let length = random.below(bytes_max + 1) as usize;
     let mut bytes = vec![b'a' + random.below(26) as u8; length];
     if random.chance(500) {
@@ -21,11 +24,11 @@ pub(crate) fn bytes(random: &mut Random, bytes_max: u64) -> Vec<u8> {
     bytes
 }
 
-fn maybe(random: &mut Random, bytes_max: u64) -> Option<Vec<u8>> {
+fn maybe/*>random_nullable_bytes*/(random: &mut Random, bytes_max: u64) -> Option<Vec<u8>> {
     random.chance(850).then(|| bytes(random, bytes_max))
 }
 
-/// Records at offsets from 0 on, the first with the lowest timestamp.
+/// Returns random records at offsets from 0 on. The first has the lowest timestamp.
 pub(crate) fn random_records(random: &mut Random) -> Vec<Plain> {
     let count = 1 + random.below(40) as i64;
     let value_bytes_max = [10, 300, 40_000][random.below(3) as usize];
@@ -47,7 +50,7 @@ pub(crate) fn random_records(random: &mut Random) -> Vec<Plain> {
     (0..count).map(record).collect()
 }
 
-pub(crate) fn build(records: &[Plain], codec: Codec) -> BytesMut {
+pub(crate) fn build/*>build_batch*/(records: &[Plain], codec: Codec) -> BytesMut {
     let mut builder = BatchBuilder::new(codec);
     for record in records {
         let headers: Vec<Header<'_>> = record
@@ -70,8 +73,8 @@ pub(crate) fn build(records: &[Plain], codec: Codec) -> BytesMut {
     builder.finish()
 }
 
-/// What our reader finds in a batch.
-pub(crate) fn read(batch: &[u8]) -> Vec<Plain> {
+/// Decodes a batch with this crate's reader.
+pub(crate) fn read/*>decode_batch*/(batch: &[u8]) -> Vec<Plain> {
     let records = corelog_record::records(batch, 64 << 20).expect("the batch opens");
     let plain = |record: corelog_record::Record<'_>| Plain {
         offset: record.offset.0,
@@ -85,6 +88,6 @@ pub(crate) fn read(batch: &[u8]) -> Vec<Plain> {
     };
     records
         .iter()
-        .map(|record| plain(record.expect("the record is sound")))
+        .map(|record| plain(record.expect("the record is valid")))
         .collect()
 }

@@ -1,38 +1,39 @@
-//! Framings that other clients write and we do not.
+//! Decompression of framings that only other clients write.
 
 use corelog_base::Random;
 use corelog_record::{Codec, Kind, compress, decompress_capped};
 
-const CAP: usize = 16 << 20;
+const CAP/*>OUTPUT_BYTES_MAX*/: usize = 16 << 20;
 
-fn text(bytes: usize) -> Vec<u8> {
+fn text/*>compressible_text*/(bytes: usize) -> Vec<u8> {
     let mut random = Random::new(11);
     (0..bytes)
         .map(|_| b"corelog "[random.below(8) as usize])
         .collect()
 }
 
+/// Asserts that `compressed` decompresses to `plain`.
 #[track_caller]
-fn check(codec: Codec, packed: &[u8], plain: &[u8]) {
-    let read = decompress_capped(codec, packed, CAP);
+fn check(codec: Codec, compressed: &[u8], plain: &[u8]) {
+    let read = decompress_capped(codec, compressed, CAP);
     assert!(read.as_deref() == Ok(plain), "{:?}", read.err());
 }
 
 #[test]
 fn raw_snappy_as_librdkafka_writes_it() {
     let plain = text(100_000);
-    let packed = snap::raw::Encoder::new()
+    let compressed = snap::raw::Encoder::new()
         .compress_vec(&plain)
         .expect("compresses");
-    check(Codec::Snappy, &packed, &plain);
+    check(Codec::Snappy, &compressed, &plain);
 }
 
 #[test]
 fn snappy_of_many_blocks_in_xerials_framing() {
     let plain = text(100_000);
-    let packed = compress(Codec::Snappy, &plain);
-    assert_eq!(packed[..16], *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01");
-    check(Codec::Snappy, &packed, &plain);
+    let compressed = compress(Codec::Snappy, &plain);
+    assert_eq!(compressed[..16], *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01");
+    check(Codec::Snappy, &compressed, &plain);
 }
 
 #[test]
@@ -58,37 +59,37 @@ fn lz4_frames_of_every_kind() {
                     .build(Vec::new())
                     .expect("builds");
                 std::io::Write::write_all(&mut encoder, &plain).expect("writes");
-                let (packed, result) = encoder.finish();
+                let (compressed, result) = encoder.finish();
                 result.expect("finishes");
-                check(Codec::Lz4, &packed, &plain);
+                check(Codec::Lz4, &compressed, &plain);
             }
         }
     }
 }
 
 #[test]
-fn lz4_damage_is_seen_by_its_checksums() {
+fn lz4_corruption_is_detected_by_its_checksums() {
     let plain = text(1000);
     let mut encoder = lz4::EncoderBuilder::new()
         .checksum(lz4::ContentChecksum::ChecksumEnabled)
         .build(Vec::new())
         .expect("builds");
     std::io::Write::write_all(&mut encoder, &plain).expect("writes");
-    let packed = encoder.finish().0;
-    for at in [4, 5, 6, packed.len() - 1] {
-        let mut damaged = packed.clone();
-        damaged[at] ^= 0x10;
-        let refused = decompress_capped(Codec::Lz4, &damaged, CAP).map_err(|error| error.kind);
-        assert_eq!(refused, Err(Kind::Codec), "byte {at}");
+    let compressed = encoder.finish().0;
+    for position in [4, 5, 6, compressed.len() - 1] {
+        let mut corrupt = compressed.clone();
+        corrupt[position] ^= 0x10;
+        let refused = decompress_capped(Codec::Lz4, &corrupt, CAP).map_err(|error| error.kind);
+        assert_eq!(refused, Err(Kind::Codec), "byte {position}");
     }
 }
 
 #[test]
 fn gzip_of_two_members() {
     let plain = text(10_000);
-    let mut packed = compress(Codec::Gzip, &plain[..4000]);
-    packed.extend(compress(Codec::Gzip, &plain[4000..]));
-    check(Codec::Gzip, &packed, &plain);
+    let mut compressed = compress(Codec::Gzip, &plain[..4000]);
+    compressed.extend(compress(Codec::Gzip, &plain[4000..]));
+    check(Codec::Gzip, &compressed, &plain);
 }
 
 #[test]
@@ -99,8 +100,8 @@ fn zstd_with_a_window_of_128_mib_and_no_size() {
         .window_log(27)
         .expect("a window that a stream would allocate");
     std::io::Write::write_all(&mut encoder, &plain).expect("writes");
-    let packed = encoder.finish().expect("finishes");
-    check(Codec::Zstd, &packed, &plain);
+    let compressed = encoder.finish().expect("finishes");
+    check(Codec::Zstd, &compressed, &plain);
 }
 
 #[test]

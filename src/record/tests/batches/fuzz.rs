@@ -1,5 +1,5 @@
-//! Seeded mutation of batches of every codec: nothing panics, and no more memory is taken than four
-//! times the input, 64 KiB and the cap.
+//! Seeded mutation of batches of every codec. Nothing may panic, or allocate more than the sum of
+//! four times the input, 64 KiB and the output limit.
 
 use crate::common::{build, random_records};
 use corelog_base::{Random, TimestampMs, crc32c};
@@ -9,30 +9,30 @@ use corelog_record::{
     max_timestamp_record, recompress, records, validate,
 };
 
-const CAP: usize = 96 << 10;
+const CAP/*>OUTPUT_BYTES_MAX*/: usize = 96 << 10;
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// The most that `work` held above what there was before.
-fn peak_of(work: impl FnOnce()) -> usize {
+/// Returns the peak of the memory that `work` allocates.
+fn peak_of/*>peak_bytes*/(work: impl FnOnce()) -> usize {
     measure(work).1.peak_bytes
 }
 
-/// Changes a few bytes, or cuts, or repeats a piece; then, mostly, mends the CRC so that the
-/// mutation is seen by what comes after the CRC.
+/// Changes a few bytes, truncates the batch, or repeats a part. It then usually recomputes the CRC,
+/// so that the mutation reaches the later checks.
 fn mutate(random: &mut Random, batch: &mut Vec<u8>) {
     for _ in 0..=random.below(4) {
-        let at = random.below(batch.len() as u64) as usize;
+        let position = random.below(batch.len() as u64) as usize;
         match random.below(8) {
-            0 => batch.truncate(at.max(1)),
-            1 => batch.extend_from_within(at..),
-            2 => batch[at] = 0xff,
-            3 => batch[at] = 0,
+            0 => batch.truncate(position.max(1)),
+            1 => batch.extend_from_within(position..),
+            2 => batch[position] = 0xff,
+            3 => batch[position] = 0,
             4 if batch.len() > BatchHeader::BYTES => {
                 batch[BatchHeader::BYTES] ^= 1 << random.below(8)
             }
-            _ => batch[at] ^= 1 << random.below(8),
+            _ => batch[position] ^= 1 << random.below(8),
         }
     }
     if batch.len() >= BatchHeader::BYTES && random.chance(900) {
@@ -45,8 +45,9 @@ fn mutate(random: &mut Random, batch: &mut Vec<u8>) {
     }
 }
 
-/// A batch of this codec: most are small, for what is wrong is in lengths and not in bulk.
-fn original(random: &mut Random, codec: Codec) -> Vec<u8> {
+/// Builds a valid batch. Most are small, because bugs are in the handling of lengths and not of
+/// payloads.
+fn original/*>random_batch*/(random: &mut Random, codec: Codec) -> Vec<u8> {
     let mut records = random_records(random);
     if random.chance(950) {
         records.truncate(6);
@@ -59,7 +60,7 @@ fn original(random: &mut Random, codec: Codec) -> Vec<u8> {
     build(&records, codec).to_vec()
 }
 
-/// Mutants, eight of each batch.
+/// Returns a generator that derives eight mutants from each random batch.
 fn mutants(codec: Codec) -> impl FnMut(&mut Random) -> Vec<u8> {
     let mut made = 0u32;
     let mut batch = Vec::new();
@@ -74,9 +75,9 @@ fn mutants(codec: Codec) -> impl FnMut(&mut Random) -> Vec<u8> {
     }
 }
 
-/// Every decoder of a batch. What is decompressed may have four times the bytes that came: with the
-/// cap of a broker, the memory is the cap's.
-fn exercise(batch: &[u8]) {
+/// Runs every decoder on a batch. The output limit is four times the input, because a broker's
+/// limit would dominate the measured memory.
+fn exercise/*>run_decoders*/(batch: &[u8]) {
     let cap = 4 * batch.len();
     let policy = Policy {
         walk: true,
@@ -113,7 +114,7 @@ fn mutations_neither_panic_nor_take_memory() {
     }
 }
 
-/// What is built again has the size of what was unpacked, so its memory is not bounded here.
+/// Memory is not checked here, because the rebuilt batch is as large as the decompressed records.
 #[test]
 fn mutations_are_recompressed_without_a_panic() {
     for codec in Codec::ALL {
@@ -132,7 +133,7 @@ fn random_bytes_decompress_to_nothing_large() {
         let mut random = Random::new(seed);
         let mut bytes = crate::common::bytes(&mut random, 4000);
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-            // A sound beginning gets further than noise.
+            // A valid prefix reaches deeper into the decoder than noise does.
             let mut input = compress(codec, &bytes);
             input.truncate(1 + random.below(30) as usize);
             input.append(&mut bytes.clone());
@@ -146,7 +147,7 @@ fn random_bytes_decompress_to_nothing_large() {
 
 #[test]
 fn bombs_are_refused_before_memory_grows() {
-    // zstd reaches 10^4:1 and more; the others their own highest ratios of 1000, 21 and 240.
+    // zstd reaches 10^4:1 and more. The other codecs peak at about 1000, 21 and 240.
     let zeros = vec![0u8; 256 << 20];
     for (codec, ratio_min) in [
         (Codec::Gzip, 900),
@@ -191,12 +192,12 @@ fn a_zstd_bomb_without_a_content_size_is_refused() {
 fn the_cap_is_inclusive() {
     let plain = crate::common::bytes(&mut Random::new(3), 50_000);
     for codec in Codec::ALL {
-        let packed = compress(codec, &plain);
+        let compressed = compress(codec, &plain);
         assert_eq!(
-            decompress_capped(codec, &packed, plain.len()),
+            decompress_capped(codec, &compressed, plain.len()),
             Ok(plain.clone())
         );
-        let refused = decompress_capped(codec, &packed, plain.len() - 1);
+        let refused = decompress_capped(codec, &compressed, plain.len() - 1);
         assert_eq!(
             refused.map_err(|error| error.kind),
             Err(Kind::TooLarge),

@@ -1,4 +1,4 @@
-//! Record batches through the crate's public functions.
+//! Tests of record batches through the crate's public API.
 
 mod batch;
 mod common;

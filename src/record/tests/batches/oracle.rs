@@ -76,7 +76,7 @@ fn oracle_decode(batch: &[u8]) -> (Compression, Vec<Plain>) {
 }
 
 /// Runs `test` for every codec over many random batches.
-fn each(test: impl Fn(Codec, &[Plain])) {
+fn each/*>for_each_batch*/(test: impl Fn(Codec, &[Plain])) {
     for seed in 0..SEEDS {
         let records = random_records(&mut Random::new(seed));
         for codec in Codec::ALL {
@@ -102,7 +102,7 @@ fn we_read_what_the_oracle_builds() {
             walk: true,
             ..Policy::default()
         };
-        let header = validate(&batch, &policy).expect("the batch is sound");
+        let header = validate(&batch, &policy).expect("the batch is valid");
         assert_eq!(header.attributes.codec(), Ok(codec));
         assert_eq!(header.record_count as usize, records.len());
         assert_eq!(read(&batch), records);
@@ -125,12 +125,12 @@ fn recompression_keeps_the_records() {
     each(|codec, records| {
         let mut batch = build(records, Codec::Lz4);
         stamp(&mut batch, Offset(1000), LeaderEpoch(7));
-        let other = recompress(&batch, codec, 64 << 20).expect("the batch recompresses");
-        let header = validate(&other, &Policy::default()).expect("the result is sound");
+        let recompressed = recompress(&batch, codec, 64 << 20).expect("the batch recompresses");
+        let header = validate(&recompressed, &Policy::default()).expect("the result is valid");
         assert_eq!(header.attributes.codec(), Ok(codec));
         assert_eq!(header.base_offset, Offset(1000));
         assert_eq!(header.leader_epoch, LeaderEpoch(7));
-        let (_, mut read) = oracle_decode(&other);
+        let (_, mut read) = oracle_decode(&recompressed);
         read.iter_mut().for_each(|record| record.offset -= 1000);
         assert_eq!(read, records);
     });
