@@ -1,4 +1,4 @@
-//! ACLs: who may do what (KIP-140, KIP-290).
+//! Lists, creates and deletes ACLs (KIP-140, KIP-290).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use crate::client::ANY_VERSION;
 use crate::error::check;
 use crate::{Client, Error, Kind, Reply};
 
-/// Kafka's number for "any" in each field of a filter.
-const ANY: i8 = 1;
+/// Kafka's code that matches every value, in each numeric field of an ACL filter.
+const ANY/*>FILTER_ANY*/: i8 = 1;
 
-/// An enum with Kafka's numbers, and names in the spelling of corelog's command line.
-macro_rules! numbered {
+/// Defines an enum whose variants have Kafka's codes, and names for corelog's command line.
+macro_rules! acl_enum {
     ($(#[$meta:meta])* $name:ident { $($variant:ident = $number:literal $word:literal,)* }) => {
         $(#[$meta])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -26,24 +26,27 @@ macro_rules! numbered {
         pub enum $name { $($variant = $number,)* }
 
         impl $name {
+            /// Every variant, in the order of the codes.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
+            /// Returns the name that the command line uses.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
 
-            fn of(number: i8) -> Result<Self, Error> {
-                let known = Self::ALL.iter().find(|known| **known as i8 == number);
-                known.copied().ok_or_else(|| {
-                    let what = stringify!($name);
-                    Error::new(Kind::Protocol, format!("an ACL has the unknown {what} {number}"))
+            fn from_code(code: i8) -> Result<Self, Error> {
+                let variant = Self::ALL.iter().find(|variant| **variant as i8 == code);
+                variant.copied().ok_or_else(|| {
+                    let field = stringify!($name);
+                    Error::new(Kind::Protocol, format!("an ACL has the unknown {field} {code}"))
                 })
             }
         }
     };
 }
 
-numbered! {
+acl_enum! {
+    /// The type of resource that an ACL applies to.
     AclResource {
         Topic = 2 "topic",
         Group = 3 "group",
@@ -54,15 +57,16 @@ numbered! {
     }
 }
 
-numbered! {
-    /// How a name is matched. The literal name `*` matches all.
+acl_enum! {
+    /// How an ACL's name is matched against resource names. The literal name `*` matches all.
     AclPattern {
         Literal = 3 "literal",
         Prefixed = 4 "prefixed",
     }
 }
 
-numbered! {
+acl_enum! {
+    /// The operation that an ACL allows or denies.
     AclOperation {
         All = 2 "all",
         Read = 3 "read",
@@ -81,32 +85,34 @@ numbered! {
     }
 }
 
-numbered! {
+acl_enum! {
+    /// Whether an ACL allows or denies its operation.
     AclPermission {
         Deny = 2 "deny",
         Allow = 3 "allow",
     }
 }
 
+/// A rule that allows or denies a principal one operation on the matching resources.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Acl {
-    /// With its type, such as `User:billing` or `User:*`.
+    /// The principal with its type, such as `User:billing` or `User:*`.
     pub principal: String,
     pub permission: AclPermission,
     pub resource: AclResource,
-    /// The cluster's is `kafka-cluster`.
+    /// The resource's name, or a prefix of it. The cluster's name is `kafka-cluster`.
     pub name: String,
     pub pattern: AclPattern,
     pub operation: AclOperation,
-    /// `*`, an address, or a range of addresses.
+    /// The client hosts that the rule applies to: `*`, an address, or a range of addresses.
     pub host: String,
 }
 
 impl Acl {
     /// The name of the only resource of the type cluster.
-    pub const CLUSTER: &str = "kafka-cluster";
+    pub const CLUSTER/*>CLUSTER_RESOURCE_NAME*/: &str = "kafka-cluster";
 
-    /// Whether its pattern matches this resource.
+    /// Returns whether this ACL applies to the resource with this type and name.
     pub fn covers(&self, resource: AclResource, name: &str) -> bool {
         self.resource == resource
             && match self.pattern {
@@ -117,28 +123,31 @@ impl Acl {
 }
 
 impl Client {
-    /// All ACLs, in order.
+    /// Lists all ACLs, sorted.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, or refuses; `Broker(SECURITY_DISABLED)` if it has no authorizer.
+    /// If the cluster cannot be reached, or refuses the request. `Broker(SECURITY_DISABLED)` if it
+    /// has no authorizer.
     pub async fn acls(&self) -> Result<Vec<Acl>, Error> {
         let request = describe_all();
         described(&self.answered(|| self.call_any(&request)).await?)
     }
 
-    /// All ACLs that one broker enforces, in order. A change reaches the brokers one by one.
+    /// Lists the ACLs that one broker enforces, sorted. A change reaches the brokers one by one.
     ///
     /// # Errors
-    /// As [`Client::acls`], but nothing is tried again.
+    /// As [`Client::acls`], but without retries.
     pub async fn acls_of_broker(&self, node: NodeId) -> Result<Vec<Acl>, Error> {
         let request = describe_all();
         let reply = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
         described(&reply.await?)
     }
 
-    /// The operations that this client may do on the cluster and on these topics (KIP-430), by
-    /// type and name of the resource. It needs no ACL. The result lacks a topic that doesn't
-    /// exist, and each resource for which the broker reports no operations.
+    /// Returns the operations that this client may do on the cluster and on `topics` (KIP-430), by
+    /// type and name of the resource.
+    ///
+    /// The call needs no ACL. The result omits topics that don't exist, and resources for which the
+    /// broker reports no operations.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
@@ -156,7 +165,7 @@ impl Client {
             include_cluster_authorized_operations: false,
             include_topic_authorized_operations: true,
         };
-        let mut found = BTreeMap::new();
+        let mut authorized = BTreeMap::new();
         let reply = self.answered(|| self.call_any(&request)).await?;
         for topic in reply.read::<MetadataResponse<'_>>()?.topics.iter() {
             let operations = match topic.error_code {
@@ -165,24 +174,25 @@ impl Client {
                 _ => None,
             };
             let key = topic.name.map(|name| (AclResource::Topic, name.to_owned()));
-            found.extend(key.zip(operations));
+            authorized.extend(key.zip(operations));
         }
         let request = DescribeClusterRequest {
             include_cluster_authorized_operations: true,
             ..Default::default()
         };
         let reply = match self.answered(|| self.call_any(&request)).await {
-            Err(error) if error.kind == Kind::Unsupported => return Ok(found),
+            Err(error) if error.kind == Kind::Unsupported => return Ok(authorized),
             reply => reply?,
         };
         let response: DescribeClusterResponse<'_> = reply.read()?;
         if let Some(operations) = operations_of(response.cluster_authorized_operations) {
-            found.insert((AclResource::Cluster, Acl::CLUSTER.to_owned()), operations);
+            authorized.insert((AclResource::Cluster, Acl::CLUSTER.to_owned()), operations);
         }
-        Ok(found)
+        Ok(authorized)
     }
 
-    /// Each ACL has its own outcome, in the order given. One that exists is no error.
+    /// Creates ACLs, and returns one outcome per ACL in the order given. Creating an ACL that
+    /// exists is no error.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
@@ -213,7 +223,8 @@ impl Client {
         .await
     }
 
-    /// Deletes exactly these ACLs. Each has its own outcome, in the order given. One that doesn't exist is no error.
+    /// Deletes exactly these ACLs, and returns one outcome per ACL in the order given. Deleting an
+    /// ACL that doesn't exist is no error.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
@@ -234,10 +245,10 @@ impl Client {
             let reply = self.call_controller(&request, Duration::ZERO).await?;
             let response: DeleteAclsResponse<'_> = reply.read()?;
             let outcomes = response.filter_results.iter().map(|result| {
-                let what = || "delete".to_owned();
-                check(result.error_code, result.error_message, what)?;
+                let context = || "delete".to_owned();
+                check(result.error_code, result.error_message, context)?;
                 let mut matching = result.matching_acls.iter();
-                matching.try_for_each(|acl| check(acl.error_code, acl.error_message, what))
+                matching.try_for_each(|acl| check(acl.error_code, acl.error_message, context))
             });
             settled(outcomes.collect(), acls.len())
         })
@@ -247,15 +258,16 @@ impl Client {
 
 /// Decodes a bit set, in which bit n stands for the operation numbered n. A broker that doesn't
 /// report operations sends a negative number.
-fn operations_of(bits: i32) -> Option<Vec<AclOperation>> {
-    let all = AclOperation::ALL.iter().copied();
+fn operations_of/*>decode_operations*/(bits: i32) -> Option<Vec<AclOperation>> {
+    let operations = AclOperation::ALL.iter().copied();
     (bits >= 0).then(|| {
-        all.filter(|operation| bits & (1 << *operation as i32) != 0)
+        operations.filter(|operation| bits & (1 << *operation as i32) != 0)
             .collect()
     })
 }
 
-fn describe_all() -> DescribeAclsRequest<'static> {
+/// Builds a DescribeAcls request whose filter matches every ACL.
+fn describe_all/*>describe_all_acls_request*/() -> DescribeAclsRequest<'static> {
     DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -267,36 +279,40 @@ fn describe_all() -> DescribeAclsRequest<'static> {
     }
 }
 
-fn described(reply: &Reply) -> Result<Vec<Acl>, Error> {
+/// Returns the ACLs in a DescribeAcls response, sorted.
+fn described/*>decode_acls*/(reply: &Reply) -> Result<Vec<Acl>, Error> {
     let response: DescribeAclsResponse<'_> = reply.read()?;
     check(response.error_code, response.error_message, || {
         "list the ACLs".to_owned()
     })?;
-    let mut all = Vec::new();
+    let mut acls = Vec::new();
     for resource in response.resources.iter() {
         for acl in resource.acls.iter() {
-            all.push(Acl {
+            acls.push(Acl {
                 principal: acl.principal.to_owned(),
-                permission: AclPermission::of(acl.permission_type)?,
-                resource: AclResource::of(resource.resource_type)?,
+                permission: AclPermission::from_code(acl.permission_type)?,
+                resource: AclResource::from_code(resource.resource_type)?,
                 name: resource.resource_name.to_owned(),
-                pattern: AclPattern::of(resource.pattern_type)?,
-                operation: AclOperation::of(acl.operation)?,
+                pattern: AclPattern::from_code(resource.pattern_type)?,
+                operation: AclOperation::from_code(acl.operation)?,
                 host: acl.host.to_owned(),
             });
         }
     }
-    all.sort();
-    Ok(all)
+    acls.sort();
+    Ok(acls)
 }
 
-/// Both changes can be repeated. So an error that may pass is the whole request's, which is then tried again.
-fn settled(
+/// Returns `outcomes` if there is one per ACL, and none is a retriable error.
+///
+/// Creating and deleting ACLs are idempotent. So one retriable error fails the whole request, which
+/// the caller then retries.
+fn settled/*>require_final_outcomes*/(
     outcomes: Vec<Result<(), Error>>,
-    asked: usize,
+    acl_count: usize,
 ) -> Result<Vec<Result<(), Error>>, Error> {
-    if outcomes.len() != asked {
-        let context = format!("the broker answers for {} of {asked} ACLs", outcomes.len());
+    if outcomes.len() != acl_count {
+        let context = format!("the response covers {} of {acl_count} ACLs", outcomes.len());
         return Err(Error::new(Kind::Protocol, context));
     }
     let mut errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());

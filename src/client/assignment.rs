@@ -1,4 +1,4 @@
-//! What a consumer is to read, and how.
+//! A consumer's options, and the partitions that are assigned to it.
 
 use std::time::Duration;
 
@@ -6,19 +6,21 @@ use corelog_base::{Offset, TimestampMs};
 
 use crate::{Isolation, TopicPartition};
 
-/// Bounds and habits of a consumer.
+/// The limits and behaviour of a [`Consumer`](crate::Consumer).
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
     pub isolation: Isolation,
     /// How long a broker may wait for `fetch_bytes_min`.
     pub fetch_wait: Duration,
+    /// The bytes that a broker collects before it responds, like Kafka's `fetch.min.bytes`.
     pub fetch_bytes_min: i32,
-    /// Of one answer; a batch that is larger comes all the same.
+    /// The size limit of one fetch response. A first batch that is larger is still returned.
     pub fetch_bytes_max: i32,
+    /// The size limit per partition in one fetch response.
     pub partition_bytes_max: i32,
-    /// What is fetched ahead, in all, before partitions wait for the caller.
+    /// The limit on fetched bytes that the caller has not polled yet. Fetching pauses there.
     pub buffered_bytes_max: usize,
-    /// Of one batch.
+    /// The size limit of one batch after decompression.
     pub decompressed_bytes_max: usize,
     pub out_of_range: OutOfRange,
 }
@@ -38,17 +40,20 @@ impl Default for ConsumerOptions {
     }
 }
 
-/// What to do when the position is not in the partition any more.
+/// A consumer's reaction to a position outside the log, like Kafka's `auto.offset.reset`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OutOfRange {
+pub enum OutOfRange/*>OffsetResetPolicy*/ {
+    /// Return `OFFSET_OUT_OF_RANGE` to the caller.
     Fail,
+    /// Continue at the log start offset.
     Earliest,
+    /// Continue at the end of the partition.
     Latest,
 }
 
-/// Where a partition is read from.
+/// The position at which a consumer starts to read a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Start {
+pub enum Start/*>ConsumerStart*/ {
     Offset(Offset),
     Earliest,
     Latest,
@@ -56,6 +61,7 @@ pub enum Start {
     Time(TimestampMs),
 }
 
+/// A partition for a consumer to read, with the position to start at.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
     pub partition: TopicPartition,

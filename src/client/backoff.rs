@@ -1,4 +1,4 @@
-//! The shared back-off, with the times of a client.
+//! The back-off of `corelog_connect`, configured from a client's options.
 
 use std::time::Duration;
 
@@ -6,19 +6,21 @@ use corelog_base::Pauses;
 
 use crate::{Client, Error, Trouble};
 
-/// Counts tries of one call until its time is up.
+/// Paces the retries of one call, until its time limit has passed.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    tries: corelog_connect::Backoff,
-    trouble: Trouble,
+    tries/*>inner*/: corelog_connect::Backoff,
+    trouble/*>last_retry_error*/: Trouble,
 }
 
 impl Backoff {
+    /// Creates a back-off that retries for [`Options::retry_for`](crate::Options::retry_for).
     pub(crate) fn new(client: &Client) -> Self {
         Self::lasting(client, client.options().retry_for)
     }
 
-    pub(crate) fn lasting(client: &Client, time: Duration) -> Self {
+    /// Creates a back-off that starts no retry later than `time_limit` from now.
+    pub(crate) fn lasting/*>with_time_limit*/(client: &Client, time_limit: Duration) -> Self {
         let options = client.options();
         let pauses = Pauses::new(
             options.backoff_min,
@@ -26,20 +28,23 @@ impl Backoff {
             client.backoff_seed(),
         );
         Self {
-            tries: corelog_connect::Backoff::new(pauses, time),
+            tries: corelog_connect::Backoff::new(pauses, time_limit),
             trouble: client.trouble().clone(),
         }
     }
 
-    /// See [`corelog_connect::Backoff::unknown_topic_tries`].
+    /// Limits the attempts that may fail with `UNKNOWN_TOPIC_OR_PARTITION`.
     pub(crate) fn unknown_topic_tries(mut self, tries: u32) -> Self {
         self.tries = self.tries.unknown_topic_tries(tries);
         self
     }
 
-    /// See [`corelog_connect::Backoff::again`].
-    pub(crate) async fn again(&mut self, error: Error) -> Result<(), Error> {
-        let note = |error: Error, _: Duration| self.trouble.note(&error);
-        self.tries.again(error, note).await
+    /// Records `error` as the client's last retried error, and sleeps until the next attempt.
+    ///
+    /// # Errors
+    /// Returns `error` at once if it is not retriable, or if the retries are used up.
+    pub(crate) async fn again/*>wait_to_retry*/(&mut self, error: Error) -> Result<(), Error> {
+        let record = |error: Error, _: Duration| self.trouble.note(&error);
+        self.tries.again(error, record).await
     }
 }

@@ -1,4 +1,4 @@
-//! Finding a broker that answers.
+//! Tests the search for a broker that responds.
 
 use tokio::net::TcpListener;
 
@@ -7,7 +7,7 @@ use crate::testing::{TOPIC, busy_broker, lonely_broker, never_times_out};
 
 #[tokio::test]
 async fn an_address_that_hangs_holds_up_no_other() {
-    // Connections are made, and nobody answers.
+    // The kernel accepts connections, but nothing reads from them.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addresses = [
         silent.local_addr().unwrap().to_string(),
@@ -19,13 +19,13 @@ async fn an_address_that_hangs_holds_up_no_other() {
 }
 
 #[tokio::test]
-async fn a_broker_that_knows_no_leader_is_not_asked_for_ever() {
+async fn a_broker_that_reports_no_leader_is_replaced_by_another() {
     let addresses = [lonely_broker().await, busy_broker().await];
     let options = Options {
         retry_for: Duration::from_secs(120),
         ..Options::default()
     };
     let client = Client::connect(&addresses, options).await.unwrap();
-    let found = client.topics(TopicFilter::Named(&[TOPIC])).await.unwrap();
-    assert!(found[TOPIC].is_led());
+    let topics = client.topics(TopicFilter::Named(&[TOPIC])).await.unwrap();
+    assert!(topics[TOPIC].is_led());
 }

@@ -1,4 +1,4 @@
-//! The cluster as a whole.
+//! Describes the cluster's brokers and its controller quorum.
 
 use corelog_base::NodeId;
 use corelog_wire::kafka::{
@@ -10,11 +10,12 @@ use crate::backoff::Backoff;
 use crate::error::check;
 use crate::{Broker, Client, ClusterHealth, Error, Kind, Reply, TopicFilter};
 
-/// Kafka's name of the metadata's log.
-const METADATA: &str = "__cluster_metadata";
-/// The kind of a problem in the cluster's health.
-const QUORUM_LOST: &str = "controller_quorum_lost";
+/// Kafka's topic name for the metadata log.
+const METADATA/*>METADATA_TOPIC*/: &str = "__cluster_metadata";
+/// The kind of the health finding that reports a lost controller quorum.
+const QUORUM_LOST/*>QUORUM_LOST_FINDING*/: &str = "controller_quorum_lost";
 
+/// A cluster's id, controller and brokers, as DescribeCluster reports them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterInfo {
     pub cluster_id: Option<String>,
@@ -22,10 +23,11 @@ pub struct ClusterInfo {
     pub nodes: Vec<ClusterNode>,
 }
 
+/// A registered broker, which may be fenced.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterNode {
     pub broker: Broker,
-    /// Registered, but not taking part.
+    /// Whether the broker is registered, but takes no part in the cluster.
     pub fenced: bool,
 }
 
@@ -38,7 +40,8 @@ pub struct ControllerQuorum {
 }
 
 impl Client {
-    /// Who the cluster is. Brokers before 2.8 are asked by their metadata.
+    /// Returns the cluster's id, controller and brokers. Falls back to a Metadata request for
+    /// brokers before Kafka 2.8.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
@@ -49,13 +52,14 @@ impl Client {
         }
     }
 
-    /// Who the cluster is, and how it is, by one question. See [`Client::health`].
+    /// Returns the cluster's description and its [health](Client::health). With corelog this takes
+    /// one request.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
     pub async fn describe_health(&self) -> Result<(ClusterInfo, ClusterHealth), Error> {
         let (info, health) = match self.ask_cluster(true).await? {
-            Some(found) => found,
+            Some(description) => description,
             None => (self.cluster_of_metadata().await?, None),
         };
         match health {
@@ -64,7 +68,7 @@ impl Client {
         }
     }
 
-    /// The voters of the controller quorum. Empty where brokers don't know the question.
+    /// Returns the voters of the controller quorum, or none if the brokers lack DescribeQuorum.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or has no active controller.
@@ -73,22 +77,23 @@ impl Client {
         Ok(quorum.map(|quorum| quorum.voters).unwrap_or_default())
     }
 
-    /// None where brokers don't know the question.
+    /// Returns the controller quorum's leader and voters, or `None` if the brokers lack
+    /// DescribeQuorum.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or has no active controller.
     pub async fn controller_quorum(&self) -> Result<Option<ControllerQuorum>, Error> {
-        let asked = DescribeQuorumTopic {
+        let topic = DescribeQuorumTopic {
             topic_name: METADATA,
             partitions: vec![DescribeQuorumPartition::default()].into(),
         };
         let request = DescribeQuorumRequest {
-            topics: vec![asked].into(),
+            topics: vec![topic].into(),
         };
         let mut backoff = Backoff::new(self);
         loop {
-            let asked = self.call_any(&request).await;
-            match asked.and_then(|reply| quorum(&reply)) {
+            let result = self.call_any(&request).await;
+            match result.and_then(|reply| quorum(&reply)) {
                 Err(error) if error.kind == Kind::Unsupported => return Ok(None),
                 Err(error) => self.recover(&mut backoff, error).await?,
                 quorum => return quorum,
@@ -96,47 +101,50 @@ impl Client {
         }
     }
 
-    /// Says that the controller quorum is lost and what to do, if that is why a change found no controller or timed out.
-    pub(crate) async fn explained(&self, error: Error) -> Error {
+    /// Adds the cause and the remedy to `NOT_CONTROLLER` or `REQUEST_TIMED_OUT`, if the cluster
+    /// reports that its controller quorum is lost. Returns any other error unchanged.
+    pub(crate) async fn explained/*>explain_lost_quorum*/(&self, error: Error) -> Error {
         let Some(code @ (ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT)) = error.code()
         else {
             return error;
         };
-        let health = self.cluster_once(true).await.ok().and_then(|told| told.1);
+        let health = self.cluster_once(true).await.ok().and_then(|(_, health)| health);
         let mut problems = health.into_iter().flat_map(|health| health.problems);
         match problems.find(|problem| problem.kind == QUORUM_LOST) {
             Some(lost) if code == ErrorCode::NOT_CONTROLLER => {
                 Error::broker(code, None, &lost.message)
             }
-            // That it may still happen stays true.
+            // Keep the timeout's own message, because the change may still take effect.
             Some(lost) => error.of(lost.message),
             None => error,
         }
     }
 
-    /// None from brokers that don't know the question. Those that are not corelog's don't tell how they are.
-    async fn ask_cluster(
+    /// Sends DescribeCluster, with retries. Returns `None` if the brokers lack that API. Only
+    /// corelog reports the health.
+    async fn ask_cluster/*>describe_cluster_with_retries*/(
         &self,
-        asks_health: bool,
+        include_health: bool,
     ) -> Result<Option<(ClusterInfo, Option<ClusterHealth>)>, Error> {
         let mut backoff = Backoff::new(self);
         loop {
-            match self.cluster_once(asks_health).await {
-                Ok(found) => return Ok(Some(found)),
+            match self.cluster_once(include_health).await {
+                Ok(description) => return Ok(Some(description)),
                 Err(error) if error.kind == Kind::Unsupported => return Ok(None),
                 Err(error) => self.recover(&mut backoff, error).await?,
             }
         }
     }
 
-    async fn cluster_once(
+    /// Sends one DescribeCluster request to any broker.
+    async fn cluster_once/*>describe_cluster_once*/(
         &self,
-        asks_health: bool,
+        include_health: bool,
     ) -> Result<(ClusterInfo, Option<ClusterHealth>), Error> {
         let request = DescribeClusterRequest {
             include_fenced_brokers: true,
-            corelog_health: asks_health,
-            corelog_findings: asks_health,
+            corelog_health: include_health,
+            corelog_findings: include_health,
             ..Default::default()
         };
         let reply = self.call_any(&request).await?;
@@ -158,12 +166,14 @@ impl Client {
             controller: Some(NodeId(response.controller_id)).filter(|node| node.0 >= 0),
             nodes: nodes.collect(),
         };
-        let is_told = !response.corelog_health.nodes.is_empty();
-        let health = is_told.then(|| ClusterHealth::of(&response));
+        // Apache Kafka ignores corelog's tagged fields, which leaves this list empty.
+        let has_health = !response.corelog_health.nodes.is_empty();
+        let health = has_health.then(|| ClusterHealth::of(&response));
         Ok((info, health))
     }
 
-    async fn cluster_of_metadata(&self) -> Result<ClusterInfo, Error> {
+    /// Describes the cluster by a Metadata request, which omits fenced brokers.
+    async fn cluster_of_metadata/*>cluster_info_from_metadata*/(&self) -> Result<ClusterInfo, Error> {
         let metadata = self.metadata(TopicFilter::None).await?;
         let nodes = metadata.brokers.into_values().map(|broker| ClusterNode {
             broker,
@@ -177,15 +187,16 @@ impl Client {
     }
 }
 
-fn quorum(reply: &Reply) -> Result<Option<ControllerQuorum>, Error> {
+/// Decodes a DescribeQuorum response. Returns `None` if it has no partition.
+fn quorum/*>decode_quorum*/(reply: &Reply) -> Result<Option<ControllerQuorum>, Error> {
     let response: DescribeQuorumResponse<'_> = reply.read()?;
-    let what = || "describe the controller quorum".to_owned();
-    check(response.error_code, response.error_message, what)?;
+    let context = || "describe the controller quorum".to_owned();
+    check(response.error_code, response.error_message, context)?;
     let topic = response.topics.first();
     let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
         return Ok(None);
     };
-    check(partition.error_code, partition.error_message, what)?;
+    check(partition.error_code, partition.error_message, context)?;
     let voters = partition.current_voters.iter();
     Ok(Some(ControllerQuorum {
         leader: Some(NodeId(partition.leader_id)).filter(|node| node.0 >= 0),

@@ -1,12 +1,13 @@
-//! Configuration of topics and brokers.
+//! Reads and changes the configuration of topics, groups and brokers.
 
 use std::collections::BTreeMap;
+use std::slice::Chunks;
 use std::time::Duration;
 
 use corelog_base::NodeId;
 use corelog_wire::kafka::{
     ConfigSource, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResponse, ErrorCode, IncrementalAlterConfigsRequest,
+    DescribeConfigsResponse, DescribeConfigsResult, ErrorCode, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource, IncrementalAlterConfigsResponse, IncrementalAlterableConfig,
 };
 
@@ -15,17 +16,30 @@ use crate::client::ANY_VERSION;
 use crate::error::check;
 use crate::{Client, Error, Kind, Reply};
 
-/// Kafka's number of a topic's configuration.
-const TOPIC: i8 = 2;
-/// Kafka's number of a group's configuration.
-pub(crate) const GROUP: i8 = 32;
-/// So many topics are asked for at a time.
-const TOPICS_MAX: usize = 1_000;
+// Kafka's codes for the type of a resource that has a configuration.
+const RESOURCE_TYPE_TOPIC: i8 = 2;
+const RESOURCE_TYPE_BROKER: i8 = 4;
+const RESOURCE_TYPE_BROKER_LOGGER: i8 = 8;
+const RESOURCE_TYPE_GROUP: i8 = 32;
 
-/// By key.
-type Values = BTreeMap<String, String>;
+// Kafka's codes for the operations of IncrementalAlterConfigs.
+const CONFIG_OPERATION_SET: i8 = 0;
+const CONFIG_OPERATION_DELETE: i8 = 1;
+const CONFIG_OPERATION_APPEND: i8 = 2;
+const CONFIG_OPERATION_SUBTRACT: i8 = 3;
 
-/// Whose configuration.
+/// The most topics in one DescribeConfigs request.
+const DESCRIBE_TOPICS_MAX: usize = 1_000;
+/// The most groups in one DescribeConfigs request.
+const DESCRIBE_GROUPS_MAX: usize = 500;
+/// The most topics in one IncrementalAlterConfigs request. Kafka's controller accepts 10,000
+/// records per request, and writes one per value.
+const ALTER_TOPICS_MAX: usize = 250;
+
+/// Configuration values by key.
+type Values/*>ConfigValues*/ = BTreeMap<String, String>;
+
+/// A resource whose configuration can be read and changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConfigResource {
     Topic(String),
@@ -36,21 +50,22 @@ pub enum ConfigResource {
 }
 
 impl ConfigResource {
-    /// Kafka's number of the kind, and the name.
-    fn parts(&self) -> (i8, String) {
+    /// Returns the resource type and resource name that Kafka's requests use.
+    fn parts/*>type_and_name*/(&self) -> (i8, String) {
         match self {
-            Self::Topic(name) => (TOPIC, name.clone()),
-            Self::Group(name) => (GROUP, name.clone()),
-            Self::Broker(node) => (4, node.to_string()),
-            Self::BrokerLogger(node) => (8, node.to_string()),
+            Self::Topic(name) => (RESOURCE_TYPE_TOPIC, name.clone()),
+            Self::Group(name) => (RESOURCE_TYPE_GROUP, name.clone()),
+            Self::Broker(node) => (RESOURCE_TYPE_BROKER, node.to_string()),
+            Self::BrokerLogger(node) => (RESOURCE_TYPE_BROKER_LOGGER, node.to_string()),
         }
     }
 }
 
+/// One setting of a resource, with its effective value and the source of that value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigEntry {
     pub name: String,
-    /// None if it is null, or sensitive and not shown.
+    /// The effective value, or `None` if it is null or is hidden as sensitive.
     pub value: Option<String>,
     pub source: ConfigSource,
     pub read_only: bool,
@@ -58,7 +73,7 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
-    pub(crate) fn of(config: &DescribeConfigsResourceResult<'_>) -> Self {
+    fn of/*>from_wire*/(config: &DescribeConfigsResourceResult<'_>) -> Self {
         Self {
             name: config.name.to_string(),
             value: config.value.map(str::to_string),
@@ -69,25 +84,26 @@ impl ConfigEntry {
     }
 }
 
-/// One step of a change.
+/// A change to one setting. Each variant holds the key, and then the value if it needs one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConfigChange {
     Set(String, String),
-    /// Back to the default.
+    /// Resets the setting to its default.
     Delete(String),
-    /// Adds to a list.
+    /// Adds the value to a setting that is a list.
     Append(String, String),
-    /// Takes from a list.
+    /// Removes the value from a setting that is a list.
     Subtract(String, String),
 }
 
 impl ConfigChange {
-    fn wire(&self) -> IncrementalAlterableConfig<'_> {
+    /// Converts the change to an entry of IncrementalAlterConfigs.
+    fn wire/*>to_wire*/(&self) -> IncrementalAlterableConfig<'_> {
         let (name, config_operation, value) = match self {
-            Self::Set(name, value) => (name, 0, Some(value)),
-            Self::Delete(name) => (name, 1, None),
-            Self::Append(name, value) => (name, 2, Some(value)),
-            Self::Subtract(name, value) => (name, 3, Some(value)),
+            Self::Set(name, value) => (name, CONFIG_OPERATION_SET, Some(value)),
+            Self::Delete(name) => (name, CONFIG_OPERATION_DELETE, None),
+            Self::Append(name, value) => (name, CONFIG_OPERATION_APPEND, Some(value)),
+            Self::Subtract(name, value) => (name, CONFIG_OPERATION_SUBTRACT, Some(value)),
         };
         IncrementalAlterableConfig {
             name,
@@ -98,7 +114,7 @@ impl ConfigChange {
 }
 
 impl Client {
-    /// Every setting of a resource, with defaults.
+    /// Returns every setting of a resource, including defaults.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
@@ -107,20 +123,21 @@ impl Client {
         resource: &ConfigResource,
     ) -> Result<Vec<ConfigEntry>, Error> {
         let (resource_type, name) = resource.parts();
-        let asked = DescribeConfigsResource {
+        let requested = DescribeConfigsResource {
             resource_type,
             resource_name: &name,
             configuration_keys: None,
         };
         let request = DescribeConfigsRequest {
-            resources: vec![asked].into(),
+            resources: vec![requested].into(),
             ..Default::default()
         };
-        let asked = self.answered(|| self.configs_of(resource, &request));
-        described(&asked.await?, &name)
+        let reply = self.answered(|| self.configs_of(resource, &request));
+        described(&reply.await?, &name)
     }
 
-    /// One setting of many topics, by topic. Those that are gone by now are left out.
+    /// Returns the effective value of `key` for each topic. Omits a topic that has no such value or
+    /// reports an error, for example because it was deleted.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
@@ -129,13 +146,13 @@ impl Client {
         topics: &[&str],
         key: &str,
     ) -> Result<BTreeMap<String, String>, Error> {
-        let found = self.topics_settings(topics, &[key]).await?.into_iter();
-        Ok(found
+        let settings = self.topics_settings(topics, &[key]).await?.into_iter();
+        Ok(settings
             .filter_map(|(topic, values)| Some((topic, values.ok()?.remove(key)?)))
             .collect())
     }
 
-    /// The effective values of some settings, by topic and key. Each topic has its own outcome.
+    /// Returns the effective values of `keys`, by topic and key. Each topic has its own outcome.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
@@ -144,38 +161,74 @@ impl Client {
         topics: &[&str],
         keys: &[&str],
     ) -> Result<BTreeMap<String, Result<Values, Error>>, Error> {
-        let mut found = BTreeMap::new();
-        for topics in topics.chunks(TOPICS_MAX) {
-            let mut asked = Vec::new();
-            for name in topics {
-                asked.push(DescribeConfigsResource {
-                    resource_type: TOPIC,
+        let chunks = topics.chunks(DESCRIBE_TOPICS_MAX);
+        self.describe_configs_in_chunks(RESOURCE_TYPE_TOPIC, chunks, Some(keys), |result| {
+            check(result.error_code, result.error_message, || {
+                format!("read the configuration of '{}'", result.resource_name)
+            })?;
+            let values = result
+                .configs
+                .iter()
+                .filter_map(|config| Some((config.name.to_owned(), config.value?.to_owned())));
+            Ok(values.collect())
+        })
+        .await
+    }
+
+    /// Returns all settings of these groups, including defaults. Each group has its own outcome.
+    /// Kafka has group settings from 4.0 on.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached.
+    pub async fn groups_settings(
+        &self,
+        groups: &[&str],
+    ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, Error>>, Error> {
+        let chunks = groups.chunks(DESCRIBE_GROUPS_MAX);
+        self.describe_configs_in_chunks(RESOURCE_TYPE_GROUP, chunks, None, |result| {
+            check(result.error_code, None, || {
+                format!("group '{}'", result.resource_name)
+            })?;
+            let entries = result.configs.iter().map(|config| ConfigEntry::of(&config));
+            Ok(entries.collect())
+        })
+        .await
+    }
+
+    /// Sends one DescribeConfigs request per chunk of resource names, and returns the decoded
+    /// results by name. Without `keys`, it requests all settings.
+    async fn describe_configs_in_chunks<T>(
+        &self,
+        resource_type: i8,
+        name_chunks: Chunks<'_, &str>,
+        keys: Option<&[&str]>,
+        decode: fn(&DescribeConfigsResult<'_>) -> T,
+    ) -> Result<BTreeMap<String, T>, Error> {
+        let mut outcomes = BTreeMap::new();
+        for names in name_chunks {
+            let mut resources = Vec::new();
+            for name in names {
+                resources.push(DescribeConfigsResource {
+                    resource_type,
                     resource_name: name,
-                    configuration_keys: Some(keys.to_vec().into()),
+                    configuration_keys: keys.map(|keys| keys.to_vec().into()),
                 });
             }
             let request = DescribeConfigsRequest {
-                resources: asked.into(),
+                resources: resources.into(),
                 ..Default::default()
             };
             let reply = self.answered(|| self.call_any(&request)).await?;
             let response: DescribeConfigsResponse<'_> = reply.read()?;
-            for topic in response.results.iter() {
-                let name = topic.resource_name;
-                let checked = check(topic.error_code, topic.error_message, || {
-                    format!("read the configuration of '{name}'")
-                });
-                let values = topic
-                    .configs
-                    .iter()
-                    .filter_map(|config| Some((config.name.to_owned(), config.value?.to_owned())));
-                found.insert(name.to_owned(), checked.map(|()| values.collect()));
+            for result in response.results.iter() {
+                outcomes.insert(result.resource_name.to_owned(), decode(&result));
             }
         }
-        Ok(found)
+        Ok(outcomes)
     }
 
-    /// Sets values on many topics. Each topic has its own outcome: it takes all of its values, or none.
+    /// Sets configuration values on many topics. Each topic has its own outcome: either all of its
+    /// values are set, or none.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
@@ -185,19 +238,18 @@ impl Client {
         validate_only: bool,
     ) -> Result<BTreeMap<String, Result<(), Error>>, Error> {
         let mut outcomes = BTreeMap::new();
-        // Kafka's controller takes 10,000 records per request, and writes one per value.
-        for topics in topics.chunks(TOPICS_MAX / 4) {
+        for topics in topics.chunks(ALTER_TOPICS_MAX) {
             let mut resources = Vec::new();
             for (topic, values) in topics {
                 let configs = values
                     .iter()
                     .map(|(name, value)| IncrementalAlterableConfig {
                         name,
-                        config_operation: 0,
+                        config_operation: CONFIG_OPERATION_SET,
                         value: Some(value.as_str()),
                     });
                 resources.push(IncrementalAlterConfigsResource {
-                    resource_type: TOPIC,
+                    resource_type: RESOURCE_TYPE_TOPIC,
                     resource_name: topic,
                     configs: configs.collect(),
                 });
@@ -221,8 +273,9 @@ impl Client {
         Ok(outcomes)
     }
 
-    /// A broker's own settings are known only to itself.
-    async fn configs_of(
+    /// Sends `request` to a broker that can describe `resource`. Only a broker itself has its own
+    /// settings.
+    async fn configs_of/*>send_describe_configs*/(
         &self,
         resource: &ConfigResource,
         request: &DescribeConfigsRequest<'_>,
@@ -236,7 +289,7 @@ impl Client {
         }
     }
 
-    /// Changes single settings; all of the changes, or none. Brokers since 2.3.
+    /// Changes individual settings of a resource, either all or none. Needs Kafka 2.3 or later.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
@@ -258,7 +311,7 @@ impl Client {
         };
         let mut backoff = Backoff::new(self);
         loop {
-            let asked = match resource {
+            let result = match resource {
                 ConfigResource::Topic(_) | ConfigResource::Group(_) => {
                     self.call_controller(&request, Duration::ZERO).await
                 }
@@ -267,9 +320,10 @@ impl Client {
                         .await
                 }
             };
-            match asked.and_then(|reply| altered_by(&reply, &name)) {
+            match result.and_then(|reply| altered_by(&reply, &name)) {
                 Ok(()) => return Ok(()),
-                // Elsewhere a client waits until a topic is known; who changes one means one that is.
+                // Kafka counts this code as retriable, and other calls wait for the topic to
+                // appear. A change is meant for a topic that exists, so it fails at once.
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                     return Err(error);
                 }
@@ -279,7 +333,8 @@ impl Client {
     }
 }
 
-fn altered_by(reply: &Reply, name: &str) -> Result<(), Error> {
+/// Returns the first error in an IncrementalAlterConfigs response for the resource `name`.
+fn altered_by/*>check_alter_response*/(reply: &Reply, name: &str) -> Result<(), Error> {
     let response: IncrementalAlterConfigsResponse<'_> = reply.read()?;
     for result in response.responses.iter() {
         check(result.error_code, result.error_message, || {
@@ -289,10 +344,11 @@ fn altered_by(reply: &Reply, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-fn described(reply: &Reply, name: &str) -> Result<Vec<ConfigEntry>, Error> {
+/// Returns the settings in a DescribeConfigs response for the single resource `name`.
+fn described/*>decode_config_entries*/(reply: &Reply, name: &str) -> Result<Vec<ConfigEntry>, Error> {
     let response: DescribeConfigsResponse<'_> = reply.read()?;
     let Some(result) = response.results.first() else {
-        let context = format!("the broker says nothing of the configuration of '{name}'");
+        let context = format!("the broker's response omits the configuration of '{name}'");
         return Err(Error::new(Kind::Protocol, context));
     };
     check(result.error_code, result.error_message, || {

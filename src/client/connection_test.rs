@@ -1,4 +1,4 @@
-//! Against a broker that is slow to read.
+//! Tests a connection against a broker that is slow to read.
 
 use std::time::Duration;
 
@@ -10,25 +10,25 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::testing::{next, tell_versions};
 
-/// Answers the first request, which asks for versions; reads the rest once it is told to, and says
-/// how many bytes that was.
-async fn serve(listener: TcpListener, go: oneshot::Receiver<()>) -> usize {
+/// Responds to ApiVersions, waits for `start_reading`, and then reads to the end of the stream.
+/// Returns the number of bytes that it read after waiting.
+async fn serve(listener: TcpListener, start_reading: oneshot::Receiver<()>) -> usize {
     let (mut socket, _) = listener.accept().await.unwrap();
     let frame = next(&mut socket).await.unwrap();
     tell_versions(&mut socket, &frame).await;
-    go.await.unwrap();
+    start_reading.await.unwrap();
     let mut rest = Vec::new();
     socket.read_to_end(&mut rest).await.unwrap();
     rest.len()
 }
 
-/// Far more than sockets hold is sent, and the connection is closed at once.
+/// Sends far more than the socket buffers hold, and then drops the connection at once.
 #[tokio::test]
-async fn what_has_no_answer_is_written_before_the_connection_ends() {
+async fn a_request_without_a_response_is_written_before_the_connection_closes() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (go, when) = oneshot::channel();
-    let server = tokio::spawn(serve(listener, when));
+    let (start_reading, start_signal) = oneshot::channel();
+    let server = tokio::spawn(serve(listener, start_signal));
     let connection = Connection::open(&address, &Options::default())
         .await
         .unwrap();
@@ -46,9 +46,9 @@ async fn what_has_no_answer_is_written_before_the_connection_ends() {
         let mut sending = std::pin::pin!(connection.send(0..=11, &request));
         let early = timeout(Duration::from_millis(50), sending.as_mut()).await;
         assert!(early.is_err(), "it is not written as long as nobody reads");
-        // Another one is queued, and nobody waits for it.
+        // Queue a second request, and cancel the wait for it.
         let _ = timeout(Duration::ZERO, connection.send(0..=11, &request)).await;
-        go.send(()).unwrap();
+        start_reading.send(()).unwrap();
         sending.await.unwrap();
     }
     drop(connection);

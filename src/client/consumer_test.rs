@@ -1,4 +1,4 @@
-//! Where a consumer begins.
+//! Tests the offset at which a consumer starts.
 
 use corelog_base::{LeaderEpoch, TimestampMs, TopicId};
 
@@ -6,9 +6,9 @@ use super::*;
 use crate::testing::{TOPIC, busy_broker};
 use crate::{Metadata, Options, PartitionMetadata, TopicMetadata};
 
-const ZERO: PartitionIndex = PartitionIndex(0);
+const ZERO/*>PARTITION*/: PartitionIndex = PartitionIndex(0);
 
-/// No record is at that time when the broker is asked, and one is a moment later.
+/// The broker has no record at that time during the first request, and has one just after it.
 #[tokio::test]
 async fn a_start_by_time_leaves_out_nothing_that_comes_meanwhile() {
     let broker = busy_broker().await;
@@ -26,8 +26,8 @@ async fn a_start_by_time_leaves_out_nothing_that_comes_meanwhile() {
 }
 
 #[test]
-fn a_topic_that_is_made_anew_is_read_from_its_beginning() {
-    let known = |id: u8| {
+fn a_recreated_topic_is_read_from_its_beginning() {
+    let metadata_with_id = |id: u8| {
         let partition = PartitionMetadata {
             error: ErrorCode::NONE,
             leader: Some(NodeId(1)),
@@ -49,12 +49,12 @@ fn a_topic_that_is_made_anew_is_read_from_its_beginning() {
     };
     let partition = TopicPartition::new(TOPIC, ZERO);
     let mut cursor = Cursor::new(Arc::new(partition), Offset(70));
-    // Brokers before 2.8 name no ids.
+    // Brokers before Kafka 2.8 report no topic ids, which appears as id 0.
     for (id, position) in [(0, 70), (1, 70), (1, 70), (0, 70)] {
-        cursor.lead(&known(id), NodeId(1));
+        cursor.lead(&metadata_with_id(id), NodeId(1));
         assert_eq!(cursor.fetch_from, Offset(position));
     }
-    cursor.lead(&known(1), NodeId(1));
-    cursor.lead(&known(2), NodeId(1));
+    cursor.lead(&metadata_with_id(1), NodeId(1));
+    cursor.lead(&metadata_with_id(2), NodeId(1));
     assert_eq!((cursor.position, cursor.fetch_from), (Offset(0), Offset(0)));
 }

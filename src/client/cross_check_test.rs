@@ -13,7 +13,7 @@ use crate::testing::{
 };
 use crate::{Isolation, OffsetAt, TopicPartition};
 
-/// Each broker names itself as the leader, and gives its node id as the log's end.
+/// A broker that names itself as the leader, and reports its node id as the log end offset.
 #[derive(Clone, Copy)]
 struct MockBroker {
     port: u16,
@@ -23,7 +23,7 @@ struct MockBroker {
     connection_count: usize,
 }
 
-type Brokers = Arc<Mutex<Vec<MockBroker>>>;
+type Brokers/*>MockBrokers*/ = Arc<Mutex<Vec<MockBroker>>>;
 
 /// Starts broker 0 at epoch 3 and broker 1 at epoch 4, and connects to broker 0.
 async fn start() -> (Client, Brokers) {
@@ -58,7 +58,7 @@ async fn serve(mut socket: TcpStream, index: usize, brokers: Brokers) {
     while let Some(frame) = next(&mut socket).await {
         let brokers = brokers.lock().unwrap().clone();
         let (header, _) = RequestHeader::decode(&frame).unwrap();
-        let answer = match header.api().unwrap() {
+        let response = match header.api().unwrap() {
             _ if brokers[index].is_down => return,
             ApiKey::ApiVersions => {
                 tell_versions(&mut socket, &frame).await;
@@ -67,10 +67,11 @@ async fn serve(mut socket: TcpStream, index: usize, brokers: Brokers) {
             ApiKey::Metadata => encode(ApiKey::Metadata, &header, &metadata_of(&brokers, index)),
             api => encode(api, &header, &listed(index.try_into().unwrap())),
         };
-        socket.write_all(&answer).await.unwrap();
+        socket.write_all(&response).await.unwrap();
     }
 }
 
+/// Builds the Metadata response of the broker at `index`.
 fn metadata_of(brokers: &[MockBroker], index: usize) -> MetadataResponse<'static> {
     let mut response = metadata(0, index.try_into().unwrap());
     let mut topic = response.topics.first().unwrap();
@@ -95,16 +96,17 @@ fn leader(metadata: Result<Metadata, crate::Error>) -> i32 {
         .0
 }
 
+/// Returns the latest offset, which shows the broker that the request was routed to.
 async fn log_end(client: &Client) -> Offset {
     let items = vec![(
         TopicPartition::new(TOPIC, PartitionIndex(0)),
         OffsetAt::Latest,
     )];
-    let (_, found) = client
+    let (_, result) = client
         .list_offsets(items, Isolation::Uncommitted)
         .await
         .remove(0);
-    found.unwrap().offset.unwrap()
+    result.unwrap().offset.unwrap()
 }
 
 #[tokio::test]

@@ -10,44 +10,49 @@ use crate::error::check;
 use crate::offsets::milliseconds;
 use crate::{Client, Error, TopicPartition};
 
-const UNCLEAN: i8 = 1;
-/// corelog's own. Others refuse it.
-const LOOKS: i8 = 100;
-const EMPTY: i8 = 101;
+/// Kafka's election type for an unclean leader election.
+const UNCLEAN/*>ELECTION_TYPE_UNCLEAN*/: i8 = 1;
+/// corelog's election type that only describes offline partitions. Other brokers refuse it.
+const LOOKS/*>ELECTION_TYPE_INSPECT*/: i8 = 100;
+/// corelog's election type that restarts a partition without records. Other brokers refuse it.
+const EMPTY/*>ELECTION_TYPE_START_EMPTY*/: i8 = 101;
 
-/// An offline partition.
+/// An offline partition, with its remaining replicas and the way to recover it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LostMajority {
+pub struct LostMajority/*>OfflinePartitionReport*/ {
     pub partition: TopicPartition,
-    /// What is left of it, in words.
-    pub left: String,
+    /// The broker's description of the remaining replicas, for people to read.
+    pub left/*>description*/: String,
+    /// The broker's assessment of how the partition can get a leader again.
     pub prospect: Prospect,
     /// The ids of the nodes whose records an unclean election would give up.
-    pub lost: Vec<i32>,
+    pub lost/*>lost_nodes*/: Vec<i32>,
 }
 
-/// What has come of a request for an unclean election.
+/// The status of an unclean election after one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
-pub enum Election {
+pub enum Election/*>UncleanElectionStatus*/ {
     /// The partition has a leader.
     Done,
-    /// The chosen replica still reads its log, which may take longer than one request. Ask again.
-    Reading,
+    /// The chosen replica is still reading its log, which may outlast one request. Repeat the
+    /// request.
+    Reading/*>ReadingLog*/,
 }
 
 impl LostMajority {
-    fn of(topic: &str, told: &ElectLeadersPartitionResult<'_>) -> Self {
-        let left = told.error_message.unwrap_or_default();
-        let (prospect, lost) = match Prospect::of(told.corelog_prospect) {
-            // Nothing is given up yet for these.
+    /// Converts one partition of an ElectLeaders response.
+    fn of/*>from_wire*/(topic: &str, result: &ElectLeadersPartitionResult<'_>) -> Self {
+        let description = result.error_message.unwrap_or_default();
+        let (prospect, lost) = match Prospect::of(result.corelog_prospect) {
+            // In these states, no node's records would be given up yet.
             Some(prospect @ (Prospect::Elects | Prospect::AwaitsAnswer)) => (prospect, Vec::new()),
-            Some(prospect) => (prospect, told.corelog_lost.iter().collect()),
-            None => of_released_words(left),
+            Some(prospect) => (prospect, result.corelog_lost.iter().collect()),
+            None => of_released_words(description),
         };
         Self {
-            partition: TopicPartition::new(topic, PartitionIndex(told.partition_id)),
-            left: left.to_owned(),
+            partition: TopicPartition::new(topic, PartitionIndex(result.partition_id)),
+            left: description.to_owned(),
             prospect,
             lost,
         }
@@ -55,11 +60,11 @@ impl LostMajority {
 }
 
 impl Client {
-    /// The offline partitions, and what is left of each.
+    /// Lists the offline partitions, with the remaining replicas of each.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or is not corelog's.
-    pub async fn lost_majorities(&self) -> Result<Vec<LostMajority>, Error> {
+    pub async fn lost_majorities/*>offline_partitions*/(&self) -> Result<Vec<LostMajority>, Error> {
         let request = ElectLeadersRequest {
             election_type: LOOKS,
             timeout_ms: milliseconds(self.options().request_timeout),
@@ -68,51 +73,53 @@ impl Client {
         let reply = self.answered(|| self.call_any(&request)).await?;
         let response: ElectLeadersResponse<'_> = reply.read()?;
         check(response.error_code, None, || {
-            "ask what is left of partitions".to_owned()
+            "list the offline partitions".to_owned()
         })?;
-        let mut lost = Vec::new();
+        let mut reports = Vec::new();
         for topic in response.replica_election_results.iter() {
-            let told = topic.partition_result.iter();
-            lost.extend(told.map(|told| LostMajority::of(topic.topic, &told)));
+            let results = topic.partition_result.iter();
+            reports.extend(results.map(|result| LostMajority::of(topic.topic, &result)));
         }
-        Ok(lost)
+        Ok(reports)
     }
 
-    /// Lets a partition go on with the best replica that is left. Records that only others have are lost. Nothing happens
-    /// if it has a leader. Apache Kafka calls this an unclean election.
+    /// Runs an unclean election: the partition continues with its best remaining replica. Records
+    /// that only other replicas have are lost. Does nothing if the partition has a leader.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, or refuses: enough replicas are there, or none.
+    /// If the cluster cannot be reached, or refuses because enough replicas remain, or none.
     pub async fn elect_unclean(&self, partition: &TopicPartition) -> Result<Election, Error> {
         self.elect(partition, UNCLEAN).await
     }
 
-    /// Lets a partition of which no replica is left start empty. Nothing happens if it has a leader.
+    /// Restarts a partition that has lost all replicas, with an empty log. Does nothing if the
+    /// partition has a leader.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, is not corelog's, or refuses because a replica is left.
-    pub async fn start_empty(&self, partition: &TopicPartition) -> Result<Election, Error> {
+    /// If the cluster cannot be reached, doesn't run corelog, or refuses because a replica remains.
+    pub async fn start_empty/*>restart_partition_empty*/(&self, partition: &TopicPartition) -> Result<Election, Error> {
         self.elect(partition, EMPTY).await
     }
 
-    async fn elect(
+    /// Sends one ElectLeaders request for `partition`. `ELECTION_NOT_NEEDED` counts as success.
+    async fn elect/*>elect_leader*/(
         &self,
         partition: &TopicPartition,
         election_type: i8,
     ) -> Result<Election, Error> {
-        let asked = ElectLeadersTopicPartitions {
+        let requested = ElectLeadersTopicPartitions {
             topic: &partition.topic,
             partitions: vec![partition.partition.0].into(),
         };
         let request = ElectLeadersRequest {
             election_type,
-            topic_partitions: Some(vec![asked].into()),
+            topic_partitions: Some(vec![requested].into()),
             timeout_ms: milliseconds(self.options().request_timeout),
         };
         let reply = self.call_any(&request).await?;
         let response: ElectLeadersResponse<'_> = reply.read()?;
-        let what = || format!("go on with what is left of {partition}");
-        check(response.error_code, None, what)?;
+        let context = || format!("force a leader election in {partition}");
+        check(response.error_code, None, context)?;
         let topic = response.replica_election_results.first();
         let result = topic.and_then(|topic| topic.partition_result.first());
         match result {
@@ -120,18 +127,19 @@ impl Client {
                 Ok(Election::Reading)
             }
             Some(result) if result.error_code != ErrorCode::ELECTION_NOT_NEEDED => {
-                check(result.error_code, result.error_message, what).map(|()| Election::Done)
+                check(result.error_code, result.error_message, context).map(|()| Election::Done)
             }
             _ => Ok(Election::Done),
         }
     }
 }
 
-/// Brokers before 0.2.0 tell it in words only. Those words are released, and so don't change.
-fn of_released_words(left: &str) -> (Prospect, Vec<i32>) {
-    match left.split_once("; lost: ") {
-        _ if left.contains(" is left: nodes ") => (Prospect::NoReplica, Vec::new()),
-        _ if left.contains("doesn't say what it has") => (Prospect::AwaitsAnswer, Vec::new()),
+/// Extracts the prospect and the lost nodes from the message of corelog before 0.2.0, which has no
+/// fields for them. These messages are released, so they don't change.
+fn of_released_words/*>parse_legacy_description*/(description: &str) -> (Prospect, Vec<i32>) {
+    match description.split_once("; lost: ") {
+        _ if description.contains(" is left: nodes ") => (Prospect::NoReplica, Vec::new()),
+        _ if description.contains("doesn't say what it has") => (Prospect::AwaitsAnswer, Vec::new()),
         Some((_, nodes)) => {
             let nodes = nodes.split(", ").filter_map(|node| node.parse().ok());
             (Prospect::NeedsNodes, nodes.collect())
@@ -145,25 +153,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_count_only_where_a_broker_tells_nothing_else() {
-        let check = |number: i8, words: &str, prospect, lost: &[i32]| {
-            let told = ElectLeadersPartitionResult {
-                error_message: Some(words),
+    fn the_message_is_parsed_only_if_the_broker_reports_no_prospect() {
+        let check = |number: i8, message: &str, prospect, lost: &[i32]| {
+            let result = ElectLeadersPartitionResult {
+                error_message: Some(message),
                 corelog_prospect: number,
                 corelog_lost: vec![7].into(),
                 ..Default::default()
             };
-            let found = LostMajority::of("t", &told);
+            let report = LostMajority::of("t", &result);
             assert_eq!(
-                (found.prospect, &found.lost[..]),
+                (report.prospect, &report.lost[..]),
                 (prospect, lost),
-                "{words}"
+                "{message}"
             );
         };
-        let two = "node 1 has offsets 0 to 9; lost: 2, 3";
-        check(4, two, Prospect::NoReplica, &[7]);
-        check(1, two, Prospect::Elects, &[]);
-        check(0, two, Prospect::NeedsNodes, &[2, 3]);
+        let two_lost = "node 1 has offsets 0 to 9; lost: 2, 3";
+        check(4, two_lost, Prospect::NoReplica, &[7]);
+        check(1, two_lost, Prospect::Elects, &[]);
+        check(0, two_lost, Prospect::NeedsNodes, &[2, 3]);
         check(
             0,
             "no copy is left: nodes 2 can't be reached",

@@ -1,4 +1,4 @@
-//! The one error of this crate.
+//! The error type of this crate.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,34 +6,37 @@ use std::sync::Arc;
 use corelog_connect::{ConnectError, Failure, Mismatch};
 use corelog_wire::kafka::ErrorCode;
 
-/// What callers branch on.
+/// The category of an [`Error`], for callers to branch on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum Kind/*>ErrorKind*/ {
     /// No connection could be made.
     Connect,
-    /// A connection ended before the answer came: the request may have had its effect.
+    /// The connection closed before the response arrived. The request may have taken effect.
     Disconnected,
-    /// No answer in time: the request may have had its effect.
+    /// No response arrived in time. The request may have taken effect.
     TimedOut,
-    /// The peer sent something that is not Kafka's protocol, or not what was asked for.
+    /// The broker's response is malformed, or doesn't match the request.
     Protocol,
-    /// The broker has no version of an API that is common with ours.
+    /// The broker and this client have no version of an API in common.
     Unsupported,
-    /// The broker refused, with Kafka's code.
+    /// The broker refused the request with this error code.
     Broker(ErrorCode),
     /// Record bytes that cannot be read, or records that do not fit a batch.
     Record(corelog_record::Kind),
-    /// The caller asked for what cannot be.
+    /// The caller passed invalid arguments or options.
     Invalid,
     /// The producer, consumer or client was closed.
     Closed,
 }
 
-/// What went wrong, and where. Cheap to clone: a closing connection tells everyone who waits.
+/// A failed client operation. It is cheap to clone, because a closing connection gives the same
+/// error to every waiting call.
 #[derive(Clone, Debug)]
 pub struct Error {
     pub kind: Kind,
+    /// The operation that failed, followed by the broker's message if there is one.
     pub context: String,
+    /// How the security settings differ from the listener's, if that is the cause.
     mismatch: Option<Mismatch>,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
@@ -48,7 +51,8 @@ impl Error {
         }
     }
 
-    pub(crate) fn with(
+    /// Creates an error that was caused by `source`.
+    pub(crate) fn with/*>with_source*/(
         kind: Kind,
         context: impl Into<String>,
         source: impl std::error::Error + Send + Sync + 'static,
@@ -61,15 +65,15 @@ impl Error {
         }
     }
 
-    /// The same error, said of more.
-    pub(crate) fn of(self, context: impl fmt::Display) -> Self {
+    /// Puts `context` in front of the error's message.
+    pub(crate) fn of/*>with_context*/(self, context: impl fmt::Display) -> Self {
         Self {
             context: format!("{context}: {}", self.context),
             ..self
         }
     }
 
-    /// A refusal by the broker, with the message that it may have sent along.
+    /// Creates the error for a broker's error code, with the broker's message if it sent one.
     pub fn broker(code: ErrorCode, message: Option<&str>, context: &str) -> Self {
         let context = match message {
             Some(message) if !message.is_empty() => format!("{context}: {message}"),
@@ -78,30 +82,31 @@ impl Error {
         Self::new(Kind::Broker(code), context)
     }
 
-    /// The client's security settings don't fit the listener.
-    pub(crate) fn mismatched(mismatch: Mismatch, context: impl Into<String>) -> Self {
+    /// Creates the error for security settings that don't match the listener's.
+    pub(crate) fn mismatched/*>security_mismatch*/(mismatch: Mismatch, context: impl Into<String>) -> Self {
         ConnectError::mismatched(mismatch, context.into()).into()
     }
 
-    /// The refusal of TLS behind this error of a connection's first request, or else the error itself.
-    pub(crate) fn or_refusal_by_tls(self, address: &str) -> Self {
-        let io = self
+    /// Returns the TLS refusal that caused this failure of a connection's first request, or the
+    /// error itself if it has another cause.
+    pub(crate) fn or_refusal_by_tls/*>or_tls_refusal*/(self, address: &str) -> Self {
+        let io_error = self
             .source
             .as_deref()
             .and_then(|source| source.downcast_ref::<std::io::Error>());
-        let refusal = io.and_then(|io| ConnectError::of_tls(address, io));
+        let refusal = io_error.and_then(|io_error| ConnectError::of_tls(address, io_error));
         refusal.map_or(self, Self::from)
     }
 
-    /// How the client's security settings don't fit the listener, if that is the cause. [`Mismatch::remedy`] says what
-    /// to do. Such an error is never retriable.
+    /// Returns how the client's security settings differ from the listener's, if that is the cause.
+    /// [`Mismatch::remedy`] describes the fix. Such an error is never retriable.
     pub fn mismatch(&self) -> Option<Mismatch> {
         let is_refused = self.kind == Kind::Broker(ErrorCode::SASL_AUTHENTICATION_FAILED);
         self.mismatch
             .or(is_refused.then_some(Mismatch::Credentials))
     }
 
-    /// Whether the same call may succeed later, without anything else being changed.
+    /// Returns whether the same call may succeed later, without any other change.
     pub fn is_retriable(&self) -> bool {
         match self.kind {
             Kind::Connect | Kind::Disconnected | Kind::TimedOut => self.mismatch.is_none(),
@@ -112,14 +117,15 @@ impl Error {
         }
     }
 
-    /// Whether it says itself what it is about, so that a caller need not say it again. `name` is that of a topic, a
-    /// group or a transaction, or a partition as it is displayed.
-    pub fn names(&self, name: &str) -> bool {
+    /// Returns whether the message already contains `name`, so that a caller need not repeat it.
+    /// `name` is that of a topic, a group or a transaction, or a partition as it is displayed.
+    pub fn names/*>mentions*/(&self, name: &str) -> bool {
+        // Messages put names in quotes. A displayed partition already has them around its topic.
         let is_partition = name.contains('\'') && self.context.contains(name);
         is_partition || self.context.contains(&format!("'{name}'"))
     }
 
-    /// The broker's code, if it was the broker that refused.
+    /// Returns Kafka's error code, if the broker refused the request.
     pub fn code(&self) -> Option<ErrorCode> {
         match self.kind {
             Kind::Broker(code) => Some(code),
@@ -128,8 +134,9 @@ impl Error {
     }
 }
 
-/// `Ok` for code 0, else a refusal.
-pub(crate) fn check(
+/// Converts a response's error code and message to a `Result`. `context` names the operation, and
+/// is called only for an error.
+pub(crate) fn check/*>check_code*/(
     code: ErrorCode,
     message: Option<&str>,
     context: impl FnOnce() -> String,
@@ -184,7 +191,7 @@ impl From<ConnectError> for Error {
 
 impl From<corelog_wire::Error> for Error {
     fn from(error: corelog_wire::Error) -> Self {
-        Self::with(Kind::Protocol, "read the broker's answer", error)
+        Self::with(Kind::Protocol, "decode the broker's response", error)
     }
 }
 

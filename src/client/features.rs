@@ -1,4 +1,4 @@
-//! Features whose level all brokers of a cluster share, and the versions of the program that know them.
+//! Cluster-wide feature levels, and the version of corelog that each broker runs.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -15,21 +15,22 @@ use crate::error::check;
 use crate::offsets::milliseconds;
 use crate::{Client, Error};
 
-/// A feature as one broker tells it.
+/// The supported and finalized levels of one feature, as one broker reports them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Feature {
-    /// The levels that this broker can take part in.
-    pub known: RangeInclusive<i16>,
-    /// The level of the whole cluster. None if it has none.
+pub struct Feature/*>BrokerFeature*/ {
+    /// The feature levels that this broker supports.
+    pub known/*>supported*/: RangeInclusive<i16>,
+    /// The feature level in effect in the cluster, or `None` if none is finalized.
     pub finalized: Option<i16>,
 }
 
 impl Client {
-    /// What a broker says of a feature. None if it doesn't know it.
+    /// Returns the levels of the feature `name` on broker `node`, or `None` if the broker doesn't
+    /// support the feature.
     ///
     /// # Errors
     /// If this broker cannot be asked.
-    pub async fn feature(&self, node: NodeId, name: &str) -> Result<Option<Feature>, Error> {
+    pub async fn feature/*>describe_feature*/(&self, node: NodeId, name: &str) -> Result<Option<Feature>, Error> {
         let reply = self.call_node(node, ANY_VERSION, &SOFTWARE, Duration::ZERO);
         let reply = reply.await?;
         let response: ApiVersionsResponse<'_> = reply.read()?;
@@ -45,11 +46,11 @@ impl Client {
             }))
     }
 
-    /// Which version of corelog a broker runs. None if it doesn't tell.
+    /// Returns the version of corelog that a broker runs, or `None` if it reports none.
     ///
     /// # Errors
     /// If this broker cannot be asked.
-    pub async fn program_version(&self, node: NodeId) -> Result<Option<String>, Error> {
+    pub async fn program_version/*>corelog_version*/(&self, node: NodeId) -> Result<Option<String>, Error> {
         let request = DescribeClusterRequest {
             corelog_health: true,
             ..Default::default()
@@ -60,7 +61,8 @@ impl Client {
         Ok(Some(response.corelog_version.to_owned()).filter(|version| !version.is_empty()))
     }
 
-    /// With 1, ACLs hold on all nodes of corelog. With 0, each node goes by its settings.
+    /// Sets the feature `corelog.acl.enforcement`. At level 1, all nodes enforce ACLs. At level 0,
+    /// each node follows its own settings.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
@@ -85,15 +87,16 @@ impl Client {
         .await
     }
 
-    /// Raises a feature of the whole cluster to a level, or only asks whether it could be raised. `node` is a broker that
-    /// knows the feature.
+    /// Raises a feature to `level` in the whole cluster, or only checks that this is possible.
+    /// `node` must be a broker that supports the feature.
     ///
     /// # Errors
     /// If the cluster refuses, or this broker cannot be asked.
     pub async fn finalize_feature(
         &self,
         node: NodeId,
-        (name, level): (&str, i16),
+        name: &str,
+        level: i16,
         validate_only: bool,
     ) -> Result<(), Error> {
         let wait = self.options().request_timeout;
@@ -109,10 +112,10 @@ impl Client {
         };
         let reply = self.call_node(node, ANY_VERSION, &request, wait).await?;
         let response: UpdateFeaturesResponse<'_> = reply.read()?;
-        let what = || format!("finalize feature level {level} of {name}");
-        check(response.error_code, response.error_message, what)?;
+        let context = || format!("finalize feature level {level} of {name}");
+        check(response.error_code, response.error_message, context)?;
         for result in response.results.iter() {
-            check(result.error_code, result.error_message, what)?;
+            check(result.error_code, result.error_message, context)?;
         }
         Ok(())
     }

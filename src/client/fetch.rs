@@ -1,4 +1,4 @@
-//! One fetch request to one leader.
+//! Builds and sends the fetch request for one leader.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -11,32 +11,39 @@ use crate::offsets::milliseconds;
 use crate::pool::Pool;
 use crate::{Client, ConsumerOptions, Error, Isolation, Reply, TopicPartition};
 
-/// One partition of a fetch.
+/// The first version of Fetch that has record batches and isolation levels.
+const FETCH_VERSION_MIN: i16 = 4;
+/// The last version of Fetch that identifies topics by name.
+const FETCH_BY_NAME_VERSION_MAX: i16 = 12;
+
+/// One partition of a fetch request, with the offset to read from.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct Wanted/*>PartitionToFetch*/ {
     pub partition: Arc<TopicPartition>,
-    /// `TopicId::ZERO` if it is not known.
+    /// The topic's id, or `TopicId::ZERO` if it is not known.
     pub topic_id: TopicId,
-    pub from: Offset,
-    /// A broker that knows another epoch refuses.
-    pub epoch: LeaderEpoch,
+    pub from/*>fetch_offset*/: Offset,
+    /// The expected leader epoch. A broker that has another one refuses the fetch.
+    pub epoch/*>leader_epoch*/: LeaderEpoch,
 }
 
-/// The bounds of one fetch. The answer's first batch may exceed them.
+/// The limits of one fetch request. The first batch of the response may exceed them.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
     /// How long the broker may wait for `bytes_min`.
     pub wait: Duration,
+    /// The bytes that the broker collects before it responds.
     pub bytes_min: i32,
+    /// The size limit of the whole response.
     pub bytes_max: i32,
     pub partition_bytes_max: i32,
     pub isolation: Isolation,
-    /// Also reads the deleted records that corelog retains for a mirror's way back.
-    pub is_way_back: bool,
+    /// Whether to also read the deleted records that corelog retains for reverse mirroring.
+    pub is_way_back/*>is_reverse_mirroring*/: bool,
 }
 
 impl FetchLimits {
-    /// The limits of a fetch that doesn't wait for new records.
+    /// Returns the limits of a fetch that doesn't wait for new records.
     pub(crate) fn immediate(isolation: Isolation, bytes_max: u32) -> Self {
         let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
         Self {
@@ -50,13 +57,13 @@ impl FetchLimits {
     }
 }
 
-/// Asks `node` for what is wanted.
-pub(crate) async fn fetch(
+/// Sends a consumer's fetch request for `targets` to broker `node`, and waits for the response.
+pub(crate) async fn fetch/*>send_fetch*/(
     client: &Client,
     pool: &Pool,
     options: &ConsumerOptions,
     node: NodeId,
-    wanted: Vec<Wanted>,
+    targets: Vec<Wanted>,
 ) -> Result<Reply, Error> {
     let connection = client.connection(node, pool).await?;
     let limits = FetchLimits {
@@ -67,44 +74,50 @@ pub(crate) async fn fetch(
         isolation: options.isolation,
         is_way_back: false,
     };
-    let (range, request) = fetch_request(&wanted, limits);
-    connection.call(range, &request, limits.wait).await
+    let (versions, request) = fetch_request(&targets, limits);
+    connection.call(versions, &request, limits.wait).await
 }
 
-/// The request and its versions. It names topics by their ids where all are known.
-pub(crate) fn fetch_request(
-    wanted: &[Wanted],
+/// Builds a fetch request, and returns it with the versions that can carry it. Versions that
+/// identify topics by id are allowed only if all ids are known.
+pub(crate) fn fetch_request/*>build_fetch_request*/(
+    targets: &[Wanted],
     limits: FetchLimits,
 ) -> (RangeInclusive<i16>, FetchRequest<'_>) {
-    let by_id = wanted.iter().all(|wanted| wanted.topic_id != TopicId::ZERO);
-    let range = if by_id { 4..=i16::MAX } else { 4..=12 };
+    let by_id = targets.iter().all(|target| target.topic_id != TopicId::ZERO);
+    let versions = if by_id {
+        FETCH_VERSION_MIN..=i16::MAX
+    } else {
+        FETCH_VERSION_MIN..=FETCH_BY_NAME_VERSION_MAX
+    };
     let mut request = FetchRequest {
         max_wait_ms: milliseconds(limits.wait),
         min_bytes: limits.bytes_min,
         max_bytes: limits.bytes_max,
         isolation_level: limits.isolation.number(),
-        topics: fetch_topics(wanted, limits.partition_bytes_max),
+        topics: fetch_topics(targets, limits.partition_bytes_max),
         ..Default::default()
     };
     if limits.is_way_back {
+        // Version 15 moved the replica id into `replica_state`, so set both.
         request.replica_id = FetchRequest::WAY_BACK_REPLICA_ID;
         request.replica_state.replica_id = FetchRequest::WAY_BACK_REPLICA_ID;
     }
-    (range, request)
+    (versions, request)
 }
 
-/// The partitions in the order given, which is the order in which a broker fills its answer. So a
-/// topic may appear more than once, as in the requests of Kafka's consumer.
-fn fetch_topics(wanted: &[Wanted], partition_max_bytes: i32) -> Array<'_, FetchTopic<'_>> {
-    let partition = |wanted: &Wanted| FetchPartition {
-        partition: wanted.partition.partition.0,
-        current_leader_epoch: wanted.epoch.0,
-        fetch_offset: wanted.from.0,
+/// Builds the topic list of a fetch request. It keeps the order of `targets`, in which the broker
+/// fills its response. So a topic may appear more than once, as with Kafka's consumer.
+fn fetch_topics/*>build_fetch_topics*/(targets: &[Wanted], partition_max_bytes: i32) -> Array<'_, FetchTopic<'_>> {
+    let partition = |target: &Wanted| FetchPartition {
+        partition: target.partition.partition.0,
+        current_leader_epoch: target.epoch.0,
+        fetch_offset: target.from.0,
         partition_max_bytes,
         ..Default::default()
     };
-    wanted
-        .chunk_by(|one, next| one.partition.topic == next.partition.topic)
+    targets
+        .chunk_by(|previous, next| previous.partition.topic == next.partition.topic)
         .map(|run| FetchTopic {
             topic: &run[0].partition.topic,
             topic_id: run[0].topic_id,

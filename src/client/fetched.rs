@@ -1,4 +1,4 @@
-//! The batches of one partition in one Fetch answer, read one at a time.
+//! Decodes one partition's batches from a fetch response, one batch at a time.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use corelog_record::{
 
 use crate::{Error, Isolation, TopicPartition};
 
-/// A record, with its bytes shared with what was fetched.
+/// A record that a consumer has read. Its key, value and headers share the buffer of its batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConsumedRecord {
     pub partition: Arc<TopicPartition>,
@@ -19,28 +19,30 @@ pub struct ConsumedRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<(Bytes, Option<Bytes>)>,
-    /// Of the record's batch, as are the following.
+    /// The leader epoch in the header of the record's batch.
     pub leader_epoch: LeaderEpoch,
+    /// The attributes of the record's batch, such as its codec.
     pub attributes: Attributes,
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
 }
 
-/// What is left of an answer. Only one batch at a time is decompressed.
+/// One partition's unread batches from a fetch response. Only one batch at a time is decompressed.
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub(crate) struct Fetched/*>FetchedBatches*/ {
     pub(crate) partition: Arc<TopicPartition>,
-    /// Whole batches, maybe with a partial one at the end.
+    /// Complete batches, possibly followed by a partial one.
     bytes: Bytes,
+    /// The aborted transactions that the response lists for these batches.
     aborted: Aborted,
     isolation: Isolation,
 }
 
-/// One batch, read.
-pub(crate) struct Batch {
+/// The records of one batch that are visible to the consumer.
+pub(crate) struct Batch/*>DecodedBatch*/ {
     pub(crate) records: Vec<ConsumedRecord>,
-    /// Where to go on.
-    pub(crate) next: Offset,
+    /// The consumer's position after this batch.
+    pub(crate) next/*>next_offset*/: Offset,
 }
 
 impl Fetched {
@@ -58,11 +60,11 @@ impl Fetched {
         }
     }
 
-    /// The offset after the last whole batch; none without a whole batch.
+    /// Returns the offset after the last complete batch, or `None` if no batch is complete.
     ///
     /// # Errors
-    /// If what was fetched is not made of batches.
-    pub(crate) fn end(&self) -> Result<Option<Offset>, Error> {
+    /// If the bytes are not valid batches.
+    pub(crate) fn end/*>end_offset*/(&self) -> Result<Option<Offset>, Error> {
         let mut end = None;
         for batch in batches(&self.bytes) {
             end = Some(batch?.0.next_offset());
@@ -70,15 +72,17 @@ impl Fetched {
         Ok(end)
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    /// Returns the size of the batches that have not been decoded yet.
+    pub(crate) fn bytes/*>remaining_bytes*/(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The next batch's records from `position` on; none once all whole batches were read.
+    /// Decodes the next batch, and returns its records from `position` on. Returns `None` once all
+    /// complete batches are read.
     ///
     /// # Errors
-    /// If the batch is damaged, or decompresses to more than `decompressed_bytes_max`.
-    pub(crate) fn next(
+    /// If the batch is corrupt, or decompresses to more than `decompressed_bytes_max`.
+    pub(crate) fn next/*>next_batch*/(
         &mut self,
         position: Offset,
         decompressed_bytes_max: usize,
@@ -101,17 +105,22 @@ impl Fetched {
         Ok(Some(Batch { records, next }))
     }
 
-    fn hides(&mut self, header: &BatchHeader, section: &Bytes) -> Result<bool, Error> {
-        let control = header.attributes.is_control();
-        let mark = match RecordIter::new(header, section).next() {
-            Some(record) if control => record?.key,
+    /// Returns whether the consumer skips a batch: a control batch, or an aborted one under
+    /// [`Isolation::Committed`]. `section` holds the batch's decompressed records.
+    fn hides/*>is_hidden*/(&mut self, header: &BatchHeader, section: &Bytes) -> Result<bool, Error> {
+        let is_control = header.attributes.is_control();
+        let marker_key = match RecordIter::new(header, section).next() {
+            Some(record) if is_control => record?.key,
             _ => None,
         };
-        let aborted = self.isolation == Isolation::Committed && self.aborted.hides(header, mark);
-        Ok(control || aborted)
+        // Control batches are passed on too, because a marker ends its producer's aborted range.
+        let is_aborted = self.isolation == Isolation::Committed && self.aborted.hides(header, marker_key);
+        Ok(is_control || is_aborted)
     }
 
-    fn collect(
+    /// Appends a batch's records from `position` on to `records`. `section` holds them
+    /// decompressed.
+    fn collect/*>decode_records*/(
         &self,
         header: &BatchHeader,
         section: &Bytes,

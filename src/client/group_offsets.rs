@@ -1,6 +1,7 @@
-//! What groups have committed.
+//! Reads, commits and deletes the offsets of consumer groups and share groups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use corelog_base::{NodeId, Offset};
@@ -22,82 +23,86 @@ use crate::error::check;
 use crate::groups::place;
 use crate::{Client, Error, GroupMember, Isolation, Reply, TopicPartition};
 
-/// Outcomes by partition.
+/// The versions of OffsetFetch and OffsetCommit in use. Version 10 identifies topics by id only.
+const OFFSET_API_VERSIONS: RangeInclusive<i16> = 2..=9;
+
+/// The success or error of each partition in a request.
 pub type PartitionOutcomes = Vec<(TopicPartition, Result<(), Error>)>;
 
-/// A committed offset, and the string that its consumer has stored with it.
-pub type Commit = (Offset, String);
+/// A committed offset, and the metadata string that the consumer stored with it.
+pub type Commit/*>OffsetAndMetadata*/ = (Offset, String);
 
-/// A coordinator's answer about the offsets of one group.
+/// The offsets of one group, as its coordinator reports them.
 #[derive(Clone, Default, Debug)]
 pub struct GroupOffsets {
-    /// The broker that has answered.
+    /// The broker that responded.
     pub coordinator: Option<NodeId>,
-    /// For a share group, its start offsets without metadata.
+    /// The committed offsets. A share group has its start offsets here, with empty metadata.
     pub commits: BTreeMap<TopicPartition, Commit>,
     /// The partitions whose offset an open transaction may change. `commits` lacks them.
     pub unstable: BTreeSet<TopicPartition>,
-    /// The number of offsets that a share group has yet to acknowledge, where the broker reports it.
+    /// The number of offsets per partition that a share group has yet to acknowledge, if the broker
+    /// reports it.
     pub share_lags: BTreeMap<TopicPartition, i64>,
 }
 
-/// The indexes of partitions, by topic.
+/// Groups partition indexes by topic, sorted by topic name.
 fn indexes_by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (&str, Vec<i32>)> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for at in partitions {
-        topics.entry(&at.topic).or_default().push(at.partition.0);
+    for partition in partitions {
+        topics.entry(&partition.topic).or_default().push(partition.partition.0);
     }
     topics.into_iter()
 }
 
-/// Topics with their partitions, in order.
-fn by_topic<T>(
+/// Groups per-partition values by topic, each with its partition index.
+fn by_topic/*>values_by_topic*/<T>(
     partitions: impl IntoIterator<Item = (TopicPartition, T)>,
 ) -> BTreeMap<String, Vec<(i32, T)>> {
     let mut topics: BTreeMap<String, Vec<(i32, T)>> = BTreeMap::new();
-    for (partition, with) in partitions {
-        let of = topics.entry(partition.topic).or_default();
-        of.push((partition.partition.0, with));
+    for (partition, value) in partitions {
+        let values = topics.entry(partition.topic).or_default();
+        values.push((partition.partition.0, value));
     }
     topics
 }
 
 impl Client {
-    /// Everything that a group has committed.
+    /// Returns all offsets that a group has committed.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, or does not tell one of the offsets.
-    pub async fn committed(&self, group: &str) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+    /// If the cluster cannot be reached, or refuses one of the offsets.
+    pub async fn committed/*>committed_offsets*/(&self, group: &str) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
         let commits = self.commits(group).await?.into_iter();
-        Ok(commits.map(|(at, (offset, _))| (at, offset)).collect())
+        Ok(commits.map(|(partition, (offset, _))| (partition, offset)).collect())
     }
 
-    /// As [`Client::committed`], with the metadata strings.
+    /// Returns all offsets that a group has committed, with their metadata strings.
     ///
     /// # Errors
-    /// The same.
-    pub async fn commits(&self, group: &str) -> Result<BTreeMap<TopicPartition, Commit>, Error> {
+    /// As [`Client::committed`].
+    pub async fn commits/*>committed_offsets_with_metadata*/(&self, group: &str) -> Result<BTreeMap<TopicPartition, Commit>, Error> {
         Ok(self
             .group_offsets(group, None, Isolation::Uncommitted)
             .await?
             .commits)
     }
 
-    /// A group's offsets in the named partitions, or else in all that the client may describe.
-    /// Only `Isolation::Committed` finds unstable offsets.
+    /// Returns a group's offsets in `partitions`, or else in all partitions that the client may
+    /// describe. Unstable offsets are reported only with `Isolation::Committed`.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses one of the offsets.
     pub async fn group_offsets(
         &self,
         group: &str,
-        named: Option<&[TopicPartition]>,
+        partitions: Option<&[TopicPartition]>,
         isolation: Isolation,
     ) -> Result<GroupOffsets, Error> {
-        let asked = OffsetFetchRequestGroup {
+        let request_group = OffsetFetchRequestGroup {
             group_id: group,
-            topics: named.map(|named| {
-                indexes_by_topic(named)
+            topics: partitions.map(|partitions| {
+                indexes_by_topic(partitions)
                     .map(|(name, indexes)| OffsetFetchRequestTopics {
                         name,
                         partition_indexes: indexes.into(),
@@ -107,30 +112,31 @@ impl Client {
             }),
             ..Default::default()
         };
+        // Version 8 moved the group and its topics into a list. Fill in both forms, because the
+        // version depends on the coordinator.
         let request = OffsetFetchRequest {
             group_id: group,
-            topics: named.map(|named| {
-                indexes_by_topic(named)
+            topics: partitions.map(|partitions| {
+                indexes_by_topic(partitions)
                     .map(|(name, indexes)| OffsetFetchRequestTopic {
                         name,
                         partition_indexes: indexes.into(),
                     })
                     .collect()
             }),
-            groups: vec![asked].into(),
+            groups: vec![request_group].into(),
             require_stable: isolation == Isolation::Committed,
         };
-        // Version 10 names topics by id only.
         let mut backoff = Backoff::new(self);
         loop {
-            let asked = async {
+            let attempt = async {
                 let node = self.coordinator_once(group, crate::groups::GROUPS).await?;
                 let reply = self
-                    .call_node(node, 2..=9, &request, Duration::ZERO)
+                    .call_node(node, OFFSET_API_VERSIONS, &request, Duration::ZERO)
                     .await?;
                 offsets(group, node, &reply)
             };
-            let error = match asked.await {
+            let error = match attempt.await {
                 Ok(offsets) => return Ok(offsets),
                 Err(error) => error,
             };
@@ -138,32 +144,32 @@ impl Client {
         }
     }
 
-    /// From where on a share group has records to read, in each partition that it has begun.
+    /// Returns a share group's start offset in each partition that it has begun to read.
     ///
     /// # Errors
     /// If the cluster cannot be asked; `Unsupported` from brokers without share groups.
-    pub async fn share_starts(
+    pub async fn share_starts/*>share_start_offsets*/(
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
         let starts = self.share_offsets(group, None).await?.commits.into_iter();
-        Ok(starts.map(|(at, (start, _))| (at, start)).collect())
+        Ok(starts.map(|(partition, (start, _))| (partition, start)).collect())
     }
 
-    /// A share group's start offsets and lags in the named partitions, or else in all that the
-    /// client may describe.
+    /// Returns a share group's start offsets and lags in `partitions`, or else in all partitions
+    /// that the client may describe.
     ///
     /// # Errors
     /// As [`Client::share_starts`].
     pub async fn share_offsets(
         &self,
         group: &str,
-        named: Option<&[TopicPartition]>,
+        partitions: Option<&[TopicPartition]>,
     ) -> Result<GroupOffsets, Error> {
-        let asked = DescribeShareGroupOffsetsRequestGroup {
+        let request_group = DescribeShareGroupOffsetsRequestGroup {
             group_id: group,
-            topics: named.map(|named| {
-                indexes_by_topic(named)
+            topics: partitions.map(|partitions| {
+                indexes_by_topic(partitions)
                     .map(
                         |(topic_name, indexes)| DescribeShareGroupOffsetsRequestTopic {
                             topic_name,
@@ -174,42 +180,43 @@ impl Client {
             }),
         };
         let request = DescribeShareGroupOffsetsRequest {
-            groups: vec![asked].into(),
+            groups: vec![request_group].into(),
         };
-        let code = |reply: &Reply| {
-            let found: DescribeShareGroupOffsetsResponse<'_> = reply.read()?;
-            let first = found.groups.first();
+        let error_code = |reply: &Reply| {
+            let response: DescribeShareGroupOffsetsResponse<'_> = reply.read()?;
+            let first = response.groups.first();
             Ok(first.map_or(ErrorCode::NONE, |group| group.error_code))
         };
-        let (node, reply) = self.ask_group(group, &request, code).await?;
-        let found: DescribeShareGroupOffsetsResponse<'_> = reply.read()?;
+        let (node, reply) = self.ask_group(group, &request, error_code).await?;
+        let response: DescribeShareGroupOffsetsResponse<'_> = reply.read()?;
         let mut starts = GroupOffsets {
             coordinator: Some(node),
             ..Default::default()
         };
-        let group = found.groups.first().unwrap_or_default();
+        let group = response.groups.first().unwrap_or_default();
         for topic in group.topics.iter() {
             for partition in topic.partitions.iter() {
-                let at = place(topic.topic_name, partition.partition_index);
-                check(partition.error_code, None, || format!("start in {at}"))?;
+                let topic_partition = place(topic.topic_name, partition.partition_index);
+                check(partition.error_code, None, || format!("start in {topic_partition}"))?;
                 if partition.start_offset >= 0 {
                     if partition.lag >= 0 {
-                        starts.share_lags.insert(at.clone(), partition.lag);
+                        starts.share_lags.insert(topic_partition.clone(), partition.lag);
                     }
                     starts
                         .commits
-                        .insert(at, (Offset(partition.start_offset), String::new()));
+                        .insert(topic_partition, (Offset(partition.start_offset), String::new()));
                 }
             }
         }
         Ok(starts)
     }
 
-    /// Sets the start offsets of a share group. The group forgets what it has acknowledged in these partitions.
+    /// Sets the start offsets of a share group, which discards its acknowledgements in these
+    /// partitions.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or the group has members.
-    pub async fn set_share_starts(
+    pub async fn set_share_starts/*>set_share_start_offsets*/(
         &self,
         group: &str,
         starts: Vec<(TopicPartition, Offset)>,
@@ -233,20 +240,20 @@ impl Client {
             group_id: group,
             topics: rows.into(),
         };
-        let code = |reply: &Reply| {
+        let error_code = |reply: &Reply| {
             Ok(reply
                 .read::<AlterShareGroupOffsetsResponse<'_>>()?
                 .error_code)
         };
-        let (_, reply) = self.ask_group(group, &request, code).await?;
-        let altered: AlterShareGroupOffsetsResponse<'_> = reply.read()?;
+        let (_, reply) = self.ask_group(group, &request, error_code).await?;
+        let response: AlterShareGroupOffsetsResponse<'_> = reply.read()?;
         let mut outcomes = Vec::new();
-        for topic in altered.responses.iter() {
+        for topic in response.responses.iter() {
             for partition in topic.partitions.iter() {
-                let at = place(topic.topic_name, partition.partition_index);
-                let what = || format!("set the start of group '{group}' in {at}");
-                let done = check(partition.error_code, partition.error_message, what);
-                outcomes.push((at, done));
+                let topic_partition = place(topic.topic_name, partition.partition_index);
+                let context = || format!("set the start of group '{group}' in {topic_partition}");
+                let outcome = check(partition.error_code, partition.error_message, context);
+                outcomes.push((topic_partition, outcome));
             }
         }
         Ok(outcomes)
@@ -256,25 +263,25 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be asked or refuses, or the group has members.
-    pub async fn delete_share_starts(&self, group: &str, topic: &str) -> Result<(), Error> {
+    pub async fn delete_share_starts/*>delete_share_offsets*/(&self, group: &str, topic: &str) -> Result<(), Error> {
         let request = DeleteShareGroupOffsetsRequest {
             group_id: group,
             topics: vec![DeleteShareGroupOffsetsRequestTopic { topic_name: topic }].into(),
         };
-        let code = |reply: &Reply| {
+        let error_code = |reply: &Reply| {
             Ok(reply
                 .read::<DeleteShareGroupOffsetsResponse<'_>>()?
                 .error_code)
         };
-        let (_, reply) = self.ask_group(group, &request, code).await?;
-        let deleted: DeleteShareGroupOffsetsResponse<'_> = reply.read()?;
-        let result = deleted.responses.first().unwrap_or_default();
+        let (_, reply) = self.ask_group(group, &request, error_code).await?;
+        let response: DeleteShareGroupOffsetsResponse<'_> = reply.read()?;
+        let result = response.responses.first().unwrap_or_default();
         check(result.error_code, result.error_message, || {
             format!("delete the offsets of group '{group}' in '{topic}'")
         })
     }
 
-    /// Commits offsets, for a member or from outside of the group.
+    /// Commits offsets as `member`, or from outside the group if that is `None`.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
@@ -286,16 +293,17 @@ impl Client {
     ) -> Result<PartitionOutcomes, Error> {
         let commits = offsets
             .into_iter()
-            .map(|(at, offset)| (at, (offset, String::new())))
+            .map(|(partition, offset)| (partition, (offset, String::new())))
             .collect();
         self.commit(group, member, commits).await
     }
 
-    /// As [`Client::commit_offsets`], with metadata strings. The leader epoch is always -1, which is right in any cluster.
+    /// Commits like [`Client::commit_offsets`], with metadata strings. The leader epoch is always
+    /// -1 (unknown), which is valid in any cluster.
     ///
     /// # Errors
-    /// The same.
-    pub async fn commit(
+    /// As [`Client::commit_offsets`].
+    pub async fn commit/*>commit_offsets_with_metadata*/(
         &self,
         group: &str,
         member: Option<&GroupMember>,
@@ -326,14 +334,14 @@ impl Client {
         };
         let mut backoff = Backoff::new(self);
         loop {
-            let asked = async {
+            let attempt = async {
                 let node = self.coordinator_once(group, crate::groups::GROUPS).await?;
                 let reply = self
-                    .call_node(node, 2..=9, &request, Duration::ZERO)
+                    .call_node(node, OFFSET_API_VERSIONS, &request, Duration::ZERO)
                     .await?;
                 committed(group, &reply)
             };
-            let error = match asked.await {
+            let error = match attempt.await {
                 Ok(outcomes) => return Ok(outcomes),
                 Err(error) => error,
             };
@@ -341,7 +349,7 @@ impl Client {
         }
     }
 
-    /// Forgets committed offsets.
+    /// Deletes a group's committed offsets in these partitions.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or the group has members that could use any of them.
@@ -366,92 +374,95 @@ impl Client {
             group_id: group,
             topics: topics.collect(),
         };
-        let code = |reply: &Reply| Ok(reply.read::<OffsetDeleteResponse<'_>>()?.error_code);
-        let (_, reply) = self.ask_group(group, &request, code).await?;
-        let deleted: OffsetDeleteResponse<'_> = reply.read()?;
+        let error_code = |reply: &Reply| Ok(reply.read::<OffsetDeleteResponse<'_>>()?.error_code);
+        let (_, reply) = self.ask_group(group, &request, error_code).await?;
+        let response: OffsetDeleteResponse<'_> = reply.read()?;
         let mut outcomes = Vec::new();
-        for topic in deleted.topics.iter() {
+        for topic in response.topics.iter() {
             for partition in topic.partitions.iter() {
-                let at = place(topic.name, partition.partition_index);
-                let done = check(partition.error_code, None, || format!("offset of {at}"));
-                outcomes.push((at, done));
+                let topic_partition = place(topic.name, partition.partition_index);
+                let outcome = check(partition.error_code, None, || format!("offset of {topic_partition}"));
+                outcomes.push((topic_partition, outcome));
             }
         }
         Ok(outcomes)
     }
 }
 
-fn offsets(group: &str, coordinator: NodeId, reply: &Reply) -> Result<GroupOffsets, Error> {
-    let found: OffsetFetchResponse<'_> = reply.read()?;
-    let mut all = GroupOffsets {
+/// Decodes an OffsetFetch response of any version. Omits partitions without a committed offset.
+fn offsets/*>decode_group_offsets*/(group: &str, coordinator: NodeId, reply: &Reply) -> Result<GroupOffsets, Error> {
+    let response: OffsetFetchResponse<'_> = reply.read()?;
+    let mut decoded = GroupOffsets {
         coordinator: Some(coordinator),
         ..Default::default()
     };
-    let mut take =
+    let mut add_partition =
         |topic: &str, index: i32, code: ErrorCode, offset: i64, metadata: Option<&str>| {
-            let at = place(topic, index);
+            let topic_partition = place(topic, index);
             if code == ErrorCode::UNSTABLE_OFFSET_COMMIT {
-                all.unstable.insert(at);
+                decoded.unstable.insert(topic_partition);
                 return Ok(());
             }
-            check(code, None, || format!("offset of group '{group}' in {at}"))?;
+            check(code, None, || format!("offset of group '{group}' in {topic_partition}"))?;
             if offset >= 0 {
-                all.commits.insert(
-                    at,
+                decoded.commits.insert(
+                    topic_partition,
                     (Offset(offset), metadata.unwrap_or_default().to_owned()),
                 );
             }
             Ok::<(), Error>(())
         };
-    check(found.error_code, None, || {
+    check(response.error_code, None, || {
         format!("offsets of group '{group}'")
     })?;
-    for topic in found.topics.iter() {
-        for p in topic.partitions.iter() {
-            take(
+    // Versions before 8 fill `topics`, and later ones fill `groups`.
+    for topic in response.topics.iter() {
+        for partition in topic.partitions.iter() {
+            add_partition(
                 topic.name,
-                p.partition_index,
-                p.error_code,
-                p.committed_offset,
-                p.metadata,
+                partition.partition_index,
+                partition.error_code,
+                partition.committed_offset,
+                partition.metadata,
             )?;
         }
     }
-    for of in found.groups.iter() {
-        check(of.error_code, None, || {
+    for response_group in response.groups.iter() {
+        check(response_group.error_code, None, || {
             format!("offsets of group '{group}'")
         })?;
-        for topic in of.topics.iter() {
-            for p in topic.partitions.iter() {
-                take(
+        for topic in response_group.topics.iter() {
+            for partition in topic.partitions.iter() {
+                add_partition(
                     topic.name,
-                    p.partition_index,
-                    p.error_code,
-                    p.committed_offset,
-                    p.metadata,
+                    partition.partition_index,
+                    partition.error_code,
+                    partition.committed_offset,
+                    partition.metadata,
                 )?;
             }
         }
     }
-    Ok(all)
+    Ok(decoded)
 }
 
-/// Outcomes of a commit; what may pass is an error of the whole, so that it is tried again.
-fn committed(group: &str, reply: &Reply) -> Result<PartitionOutcomes, Error> {
-    let done: OffsetCommitResponse<'_> = reply.read()?;
+/// Decodes an OffsetCommit response. A partition's retriable error fails the whole request, so that
+/// the caller retries it. An unknown topic or partition only fails that partition.
+fn committed/*>decode_commit_outcomes*/(group: &str, reply: &Reply) -> Result<PartitionOutcomes, Error> {
+    let response: OffsetCommitResponse<'_> = reply.read()?;
     let mut outcomes = Vec::new();
-    for topic in done.topics.iter() {
+    for topic in response.topics.iter() {
         for partition in topic.partitions.iter() {
-            let at = place(topic.name, partition.partition_index);
+            let topic_partition = place(topic.name, partition.partition_index);
             let code = partition.error_code;
-            let outcome = check(code, None, || format!("commit {at} in group '{group}'"));
+            let outcome = check(code, None, || format!("commit {topic_partition} in group '{group}'"));
             match outcome {
                 Err(error)
                     if code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && error.is_retriable() =>
                 {
                     return Err(error);
                 }
-                outcome => outcomes.push((at, outcome)),
+                outcome => outcomes.push((topic_partition, outcome)),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Groups: who coordinates them, and who is in them.
+//! Finds the coordinators of groups, lists, describes and deletes groups, and sends heartbeats.
 
 use std::time::Duration;
 
@@ -17,69 +17,81 @@ use crate::each::whole;
 use crate::error::check;
 use crate::{AnyRequest, Broker, Client, Error, Kind, Reply, TopicFilter, TopicPartition};
 
-/// Of a key that a coordinator is looked for.
-pub(crate) const GROUPS: i8 = 0;
+/// The key type with which FindCoordinator looks up a group.
+pub(crate) const GROUPS/*>KEY_TYPE_GROUP*/: i8 = 0;
 
-/// A group in a list.
+/// How long the coordinator waits for this member to give up its partitions in a rebalance.
+const REBALANCE_TIMEOUT_MS: i32 = 60_000;
+/// The shortest heartbeat interval that this client uses, whatever the coordinator requests.
+const HEARTBEAT_INTERVAL_MS_MIN: u64 = 100;
+
+/// A group as ListGroups reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedGroup {
     pub id: String,
     pub protocol_type: String,
-    /// Empty from brokers before 2.6.
+    /// The group's state, such as `Stable`. Empty from brokers before Kafka 2.6.
     pub state: String,
-    /// `classic`, `consumer`, `share` or `streams`; empty from brokers before 3.7.
+    /// The group's type: `classic`, `consumer`, `share` or `streams`. Empty from brokers before
+    /// Kafka 3.7.
     pub kind: String,
     pub coordinator: NodeId,
 }
 
-/// A group with its members.
+/// The state and members of a group of any type.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedGroup {
-    /// `Dead` if there is no such group.
+    /// The group's state, such as `Stable`. It is `Dead` if the group doesn't exist.
     pub state: String,
-    /// `classic`, `consumer`, `share` or `streams`.
+    /// The group's type: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
-    /// The protocol that its members chose, or the assignor.
+    /// The protocol that the members of a classic group chose, or else the assignor's name.
     pub protocol: String,
     pub coordinator: NodeId,
     pub members: Vec<DescribedMember>,
 }
 
+/// A member of a group, with its assigned partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedMember {
     pub id: String,
-    pub instance: Option<String>,
-    pub client: String,
+    /// The `group.instance.id` of a static member.
+    pub instance/*>instance_id*/: Option<String>,
+    pub client/*>client_id*/: String,
     pub host: String,
     pub assigned: Vec<TopicPartition>,
 }
 
-/// Who commits.
+/// The identity with which a member commits offsets and sends heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupMember {
     pub id: String,
-    /// Its epoch, or its generation.
+    /// The member epoch, or the generation in a classic group.
     pub epoch: i32,
 }
 
-/// What a member of a group is told by a heartbeat.
+/// The coordinator's response to a member's heartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GroupBeat {
+pub struct GroupBeat/*>GroupHeartbeatReply*/ {
+    /// The member epoch to use from now on.
     pub epoch: i32,
+    /// The time until the next heartbeat is due.
     pub interval: Duration,
-    /// None if it has not changed.
+    /// The member's new assignment, or `None` if it has not changed.
     pub assigned: Option<Vec<TopicPartition>>,
 }
 
-/// What an older broker means that knows the request, and refuses its version.
-const NO_SUCH_GROUPS: &str =
+/// The message for an older broker that lists ConsumerGroupHeartbeat, but responds with
+/// `UNSUPPORTED_VERSION`.
+const NO_SUCH_GROUPS/*>CONSUMER_PROTOCOL_UNSUPPORTED*/: &str =
     "the broker has no groups of the `consumer` protocol; Apache Kafka has them from 4.0 on";
 
-/// The state of a group that is not there.
-const DEAD: &str = "Dead";
+/// The state that Kafka reports for a group that doesn't exist.
+const DEAD/*>GROUP_STATE_DEAD*/: &str = "Dead";
 
-/// The broker knows no group of this type by the name, or nothing of the type.
-fn is_of_another_type(error: &Error) -> bool {
+/// Returns whether a describe request failed because the broker has no such group of the requested
+/// type, or doesn't support the type.
+fn is_of_another_type/*>may_be_other_group_type*/(error: &Error) -> bool {
     error.kind == Kind::Unsupported
         || matches!(
             error.code(),
@@ -92,58 +104,60 @@ pub(crate) fn place(topic: &str, partition: i32) -> TopicPartition {
 }
 
 impl Client {
-    /// Who coordinates a group.
+    /// Returns the broker that coordinates a group.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, or nobody does.
+    /// If the cluster cannot be reached, or no coordinator is available.
     pub async fn group_coordinator(&self, group: &str) -> Result<NodeId, Error> {
         self.answered(|| self.coordinator_once(group, GROUPS)).await
     }
 
-    /// `key_type` says whether the key is a group's or a transactional id.
-    pub(crate) async fn coordinator_once(&self, key: &str, key_type: i8) -> Result<NodeId, Error> {
+    /// Sends one FindCoordinator request. `key_type` specifies whether `key` is a group id or a
+    /// transactional id.
+    pub(crate) async fn coordinator_once/*>find_coordinator_once*/(&self, key: &str, key_type: i8) -> Result<NodeId, Error> {
         let request = FindCoordinatorRequest {
             key,
             key_type,
             coordinator_keys: vec![key].into(),
         };
         let reply = self.call_any(&request).await?;
-        let found: FindCoordinatorResponse<'_> = reply.read()?;
-        let (code, node) = match found.coordinators.first() {
+        let response: FindCoordinatorResponse<'_> = reply.read()?;
+        // From version 4 on, the result is in a list.
+        let (code, node) = match response.coordinators.first() {
             Some(first) => (first.error_code, first.node_id),
-            None => (found.error_code, found.node_id),
+            None => (response.error_code, response.node_id),
         };
         check(code, None, || format!("find the coordinator of '{key}'"))?;
         Ok(NodeId(node))
     }
 
-    /// Asks the coordinator of a group, again as long as that may help. `code` is of the whole
-    /// answer.
-    pub(crate) async fn ask_group(
+    /// Sends a request to a group's coordinator, with retries, and returns the coordinator and its
+    /// reply. `error_code` extracts the code that applies to the whole response.
+    pub(crate) async fn ask_group/*>call_group_coordinator*/(
         &self,
         group: &str,
         request: &dyn AnyRequest,
-        code: impl Fn(&Reply) -> Result<ErrorCode, Error>,
+        error_code: impl Fn(&Reply) -> Result<ErrorCode, Error>,
     ) -> Result<(NodeId, Reply), Error> {
         let mut backoff = Backoff::new(self);
         loop {
-            let asked = async {
+            let attempt = async {
                 let node = self.coordinator_once(group, GROUPS).await?;
                 let versions = crate::client::ANY_VERSION;
                 let wait = Duration::ZERO;
                 let reply = self.call_node(node, versions, request, wait).await?;
-                check(code(&reply)?, None, || format!("group '{group}'"))?;
+                check(error_code(&reply)?, None, || format!("group '{group}'"))?;
                 Ok((node, reply))
             };
-            let error = match asked.await {
-                Ok(done) => return Ok(done),
+            let error = match attempt.await {
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             self.recover(&mut backoff, error).await?;
         }
     }
 
-    /// Every group of the cluster, by id.
+    /// Lists every group of the cluster, sorted by id.
     ///
     /// # Errors
     /// If a broker cannot be asked.
@@ -151,11 +165,12 @@ impl Client {
         whole(self.list_known_groups().await?)
     }
 
-    /// The groups of the brokers that can be asked, by id, and the brokers that can't.
+    /// Lists the groups of the brokers that respond, sorted by id. Also returns each broker that
+    /// failed, with its error.
     ///
     /// # Errors
-    /// If no broker can be asked who the others are.
-    pub async fn list_known_groups(
+    /// If the list of brokers cannot be fetched.
+    pub async fn list_known_groups/*>list_reachable_groups*/(
         &self,
     ) -> Result<(Vec<ListedGroup>, Vec<(Broker, Error)>), Error> {
         let (mut groups, failed) = self.ask_each(|node| self.list_groups_of(node)).await?;
@@ -163,15 +178,16 @@ impl Client {
         Ok((groups, failed))
     }
 
-    async fn list_groups_of(&self, node: NodeId) -> Result<Vec<ListedGroup>, Error> {
+    /// Lists the groups that broker `node` coordinates, without retries.
+    async fn list_groups_of/*>list_groups_of_broker*/(&self, node: NodeId) -> Result<Vec<ListedGroup>, Error> {
         let request = ListGroupsRequest::default();
         let versions = crate::client::ANY_VERSION;
         let reply = self
             .call_node(node, versions, &request, Duration::ZERO)
             .await?;
-        let listed: ListGroupsResponse<'_> = reply.read()?;
-        check(listed.error_code, None, || "list groups".to_owned())?;
-        let groups = listed.groups.iter().map(|group| ListedGroup {
+        let response: ListGroupsResponse<'_> = reply.read()?;
+        check(response.error_code, None, || "list groups".to_owned())?;
+        let groups = response.groups.iter().map(|group| ListedGroup {
             id: group.group_id.to_owned(),
             protocol_type: group.protocol_type.to_owned(),
             state: group.group_state.to_owned(),
@@ -181,7 +197,8 @@ impl Client {
         Ok(groups.collect())
     }
 
-    /// A group of either protocol of consumers, or of another type.
+    /// Describes a group of any type. Each type has its own API, so it tries them in turn:
+    /// consumer, classic, share and streams.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
@@ -190,15 +207,15 @@ impl Client {
             group_ids: vec![group].into(),
             ..Default::default()
         };
-        let code = |reply: &Reply| {
+        let error_code = |reply: &Reply| {
             let described: ConsumerGroupDescribeResponse<'_> = reply.read()?;
             Ok(described
                 .groups
                 .first()
                 .map_or(ErrorCode::NONE, |group| group.error_code))
         };
-        let (coordinator, reply) = match self.ask_group(group, &request, code).await {
-            Ok(found) => found,
+        let (coordinator, reply) = match self.ask_group(group, &request, error_code).await {
+            Ok(response) => response,
             Err(error) if is_of_another_type(&error) => return self.describe_other(group).await,
             Err(error) => return Err(error),
         };
@@ -229,8 +246,9 @@ impl Client {
         })
     }
 
-    /// A group that is none of the newer protocol of consumers.
-    async fn describe_other(&self, group: &str) -> Result<DescribedGroup, Error> {
+    /// Describes a group that doesn't use the consumer protocol of KIP-848. A group that doesn't
+    /// exist is returned as a classic group in the state `Dead`.
+    async fn describe_other/*>describe_other_group_types*/(&self, group: &str) -> Result<DescribedGroup, Error> {
         let classic = self.describe_classic(group).await?;
         if classic.state != DEAD {
             return Ok(classic);
@@ -245,35 +263,36 @@ impl Client {
         }
     }
 
-    /// A group of Kafka Streams. Its members have what their active tasks read.
-    async fn describe_streams(&self, group: &str) -> Result<DescribedGroup, Error> {
+    /// Describes a Kafka Streams group. A member's assignment is the input partitions of its active
+    /// tasks.
+    async fn describe_streams/*>describe_streams_group*/(&self, group: &str) -> Result<DescribedGroup, Error> {
         let request = StreamsGroupDescribeRequest {
             group_ids: vec![group].into(),
             ..Default::default()
         };
-        let code = |reply: &Reply| {
+        let error_code = |reply: &Reply| {
             let described: StreamsGroupDescribeResponse<'_> = reply.read()?;
             let first = described.groups.first();
             Ok(first.map_or(ErrorCode::NONE, |group| group.error_code))
         };
-        let (coordinator, reply) = self.ask_group(group, &request, code).await?;
+        let (coordinator, reply) = self.ask_group(group, &request, error_code).await?;
         let described: StreamsGroupDescribeResponse<'_> = reply.read()?;
         let described = described.groups.first().unwrap_or_default();
         let topology = described.topology.as_ref();
-        let parts = topology.and_then(|topology| topology.subtopologies.as_ref());
-        let inputs = |id: &str| {
-            let part = parts.into_iter().flat_map(|parts| parts.iter());
-            let part = part.filter(|part| part.subtopology_id == id).last();
-            part.map_or_else(Vec::new, |part| {
-                let between = part.repartition_source_topics.iter();
-                let sources = part.source_topics.iter();
-                sources.chain(between.map(|topic| topic.name)).collect()
+        let subtopologies = topology.and_then(|topology| topology.subtopologies.as_ref());
+        let input_topics = |id: &str| {
+            let subtopology = subtopologies.into_iter().flat_map(|subtopologies| subtopologies.iter());
+            let subtopology = subtopology.filter(|subtopology| subtopology.subtopology_id == id).last();
+            subtopology.map_or_else(Vec::new, |subtopology| {
+                let repartition_topics = subtopology.repartition_source_topics.iter();
+                let sources = subtopology.source_topics.iter();
+                sources.chain(repartition_topics.map(|topic| topic.name)).collect()
             })
         };
         let members = described.members.iter().map(|member| {
             let mut assigned = Vec::new();
             for tasks in member.assignment.active_tasks.iter() {
-                for topic in inputs(tasks.subtopology_id) {
+                for topic in input_topics(tasks.subtopology_id) {
                     assigned.extend(tasks.partitions.iter().map(|index| place(topic, index)));
                 }
             }
@@ -294,24 +313,25 @@ impl Client {
         })
     }
 
-    async fn describe_share(&self, group: &str) -> Result<DescribedGroup, Error> {
+    /// Describes a group with ShareGroupDescribe.
+    async fn describe_share/*>describe_share_group*/(&self, group: &str) -> Result<DescribedGroup, Error> {
         let request = ShareGroupDescribeRequest {
             group_ids: vec![group].into(),
             ..Default::default()
         };
-        let code = |reply: &Reply| {
+        let error_code = |reply: &Reply| {
             let described: ShareGroupDescribeResponse<'_> = reply.read()?;
             let first = described.groups.first();
             Ok(first.map_or(ErrorCode::NONE, |group| group.error_code))
         };
-        let (coordinator, reply) = self.ask_group(group, &request, code).await?;
+        let (coordinator, reply) = self.ask_group(group, &request, error_code).await?;
         let described: ShareGroupDescribeResponse<'_> = reply.read()?;
         let described = described.groups.first().unwrap_or_default();
         let members = described.members.iter().map(|member| {
             let topics = member.assignment.topic_partitions.iter();
             let assigned = topics.flat_map(|topic| {
-                let each = topic.partitions.iter();
-                each.map(|index| place(topic.topic_name, index))
+                let indexes = topic.partitions.iter();
+                indexes.map(|index| place(topic.topic_name, index))
                     .collect::<Vec<_>>()
             });
             DescribedMember {
@@ -331,33 +351,34 @@ impl Client {
         })
     }
 
-    async fn describe_classic(&self, group: &str) -> Result<DescribedGroup, Error> {
+    /// Describes a group with DescribeGroups. Assignments are decoded only for consumers.
+    async fn describe_classic/*>describe_classic_group*/(&self, group: &str) -> Result<DescribedGroup, Error> {
         let request = DescribeGroupsRequest {
             groups: vec![group].into(),
             ..Default::default()
         };
-        let code = |reply: &Reply| {
+        let error_code = |reply: &Reply| {
             let described: DescribeGroupsResponse<'_> = reply.read()?;
             let code = described
                 .groups
                 .first()
                 .map_or(ErrorCode::NONE, |group| group.error_code);
-            // Told as a state.
+            // A missing group is reported to the caller by its state, `Dead`.
             Ok(match code {
                 ErrorCode::GROUP_ID_NOT_FOUND => ErrorCode::NONE,
                 code => code,
             })
         };
-        let (coordinator, reply) = self.ask_group(group, &request, code).await?;
+        let (coordinator, reply) = self.ask_group(group, &request, error_code).await?;
         let described: DescribeGroupsResponse<'_> = reply.read()?;
         let described = described.groups.first().unwrap_or_default();
-        let consumers = described.protocol_type == "consumer";
+        let is_consumer_group = described.protocol_type == "consumer";
         let members = described.members.iter().map(|member| DescribedMember {
             id: member.member_id.to_owned(),
             instance: member.group_instance_id.map(str::to_owned),
             client: member.client_id.to_owned(),
             host: member.client_host.to_owned(),
-            assigned: if consumers {
+            assigned: if is_consumer_group {
                 assigned(member.member_assignment)
             } else {
                 Vec::new()
@@ -380,20 +401,21 @@ impl Client {
         let request = DeleteGroupsRequest {
             groups_names: vec![group].into(),
         };
-        let code = |reply: &Reply| {
-            let deleted: DeleteGroupsResponse<'_> = reply.read()?;
-            Ok(deleted
+        let error_code = |reply: &Reply| {
+            let response: DeleteGroupsResponse<'_> = reply.read()?;
+            Ok(response
                 .results
                 .first()
                 .map_or(ErrorCode::NONE, |result| result.error_code))
         };
-        self.ask_group(group, &request, code).await.map(drop)
+        self.ask_group(group, &request, error_code).await.map(drop)
     }
 
-    /// One heartbeat of a member of KIP-848: epoch 0 joins, -1 leaves. Not tried again.
+    /// Sends one ConsumerGroupHeartbeat (KIP-848), without retries. Epoch 0 joins the group, and -1
+    /// leaves it. `topics` is the subscription, and `owned` the member's current partitions.
     ///
     /// # Errors
-    /// What the coordinator says; `Unsupported` from brokers before 4.0.
+    /// The coordinator's error, or `Unsupported` from brokers before Kafka 4.0.
     pub async fn group_heartbeat(
         &self,
         group: &str,
@@ -411,7 +433,7 @@ impl Client {
             group_id: group,
             member_id: &member.id,
             member_epoch: member.epoch,
-            rebalance_timeout_ms: 60_000,
+            rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
             subscribed_topic_names: Some(topics.iter().map(String::as_str).collect()),
             topic_partitions: Some(rows.collect()),
             ..Default::default()
@@ -421,14 +443,14 @@ impl Client {
         let reply = self
             .call_node(node, versions, &request, Duration::ZERO)
             .await?;
-        let told: ConsumerGroupHeartbeatResponse<'_> = reply.read()?;
-        let why = match told.error_code {
+        let response: ConsumerGroupHeartbeatResponse<'_> = reply.read()?;
+        let message = match response.error_code {
             ErrorCode::UNSUPPORTED_VERSION => Some(NO_SUCH_GROUPS),
-            _ => told.error_message,
+            _ => response.error_message,
         };
-        check(told.error_code, why, || format!("group '{group}'"))?;
-        let interval = u64::try_from(told.heartbeat_interval_ms).unwrap_or(0);
-        let assigned = match told.assignment {
+        check(response.error_code, message, || format!("group '{group}'"))?;
+        let interval_ms = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
+        let assigned = match response.assignment {
             Some(assignment) => {
                 let rows = assignment.topic_partitions.iter();
                 let rows = rows.map(|row| (row.topic_id, row.partitions.iter().collect()));
@@ -437,53 +459,56 @@ impl Client {
             None => None,
         };
         Ok(GroupBeat {
-            epoch: told.member_epoch,
-            interval: Duration::from_millis(interval.max(100)),
+            epoch: response.member_epoch,
+            interval: Duration::from_millis(interval_ms.max(HEARTBEAT_INTERVAL_MS_MIN)),
             assigned,
         })
     }
 }
 
 impl Client {
-    /// The names of partitions that a coordinator gave by their topics' ids. It asks the cluster about
-    /// an id that it does not know: the topic was just made, perhaps in place of one of the same name.
-    async fn named(
+    /// Converts an assignment by topic id to partitions by topic name.
+    ///
+    /// An unknown id causes a metadata refresh for `topics`. Such a topic was just created, perhaps
+    /// in place of one with the same name.
+    async fn named/*>resolve_topic_ids*/(
         &self,
         topics: &[String],
-        rows: Vec<(corelog_base::TopicId, Vec<i32>)>,
+        assignment: Vec<(corelog_base::TopicId, Vec<i32>)>,
     ) -> Result<Vec<TopicPartition>, Error> {
-        let known = self.known();
-        let is_known = |id| known.topics.values().any(|topic| topic.id == id);
-        if !rows.iter().all(|(id, _)| is_known(*id)) {
+        let cached = self.known();
+        let is_cached = |id| cached.topics.values().any(|topic| topic.id == id);
+        if !assignment.iter().all(|(id, _)| is_cached(*id)) {
             let names: Vec<&str> = topics.iter().map(String::as_str).collect();
             self.refresh_once(TopicFilter::Named(&names)).await?;
         }
-        let known = self.known();
-        let mut all = Vec::new();
-        for (id, partitions) in rows {
-            // One that is unknown still was deleted since: the coordinator takes it back.
-            let mut topics = known.topics.iter();
+        let cached = self.known();
+        let mut resolved = Vec::new();
+        for (id, partitions) in assignment {
+            // A topic that is still unknown has been deleted since. The coordinator will revoke it.
+            let mut topics = cached.topics.iter();
             let Some((name, _)) = topics.find(|(_, topic)| topic.id == id) else {
                 continue;
             };
-            all.extend(partitions.into_iter().map(|index| place(name, index)));
+            resolved.extend(partitions.into_iter().map(|index| place(name, index)));
         }
-        Ok(all)
+        Ok(resolved)
     }
 }
 
-fn assigned(bytes: &[u8]) -> Vec<TopicPartition> {
-    let Ok(words) = ConsumerProtocolAssignment::decode(bytes) else {
+/// Decodes the assignment of a consumer in a classic group. Malformed bytes give no partitions.
+fn assigned/*>decode_classic_assignment*/(bytes: &[u8]) -> Vec<TopicPartition> {
+    let Ok(assignment) = ConsumerProtocolAssignment::decode(bytes) else {
         return Vec::new();
     };
-    let mut all = Vec::new();
-    for topic in words.assigned_partitions.iter() {
-        all.extend(
+    let mut partitions = Vec::new();
+    for topic in assignment.assigned_partitions.iter() {
+        partitions.extend(
             topic
                 .partitions
                 .iter()
                 .map(|index| place(topic.topic, index)),
         );
     }
-    all
+    partitions
 }

@@ -1,4 +1,4 @@
-//! The two tasks that own a connection's socket, and the calls that wait between them.
+//! The writer and reader tasks that own a connection's socket, and the queue of pending calls.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,43 +16,53 @@ use tokio::time::timeout;
 use crate::network::Socket;
 use crate::{Error, Kind, Options};
 
-/// How much room is made for an answer at a time: its claimed length is not believed.
+/// The most by which the read buffer grows at a time. A frame's length prefix is not trusted.
 const READ_STEP_BYTES: usize = 1 << 20;
+/// The size of the buffer in which small requests are combined into one write.
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
-/// A request on its way to the socket.
+/// The size of the length that precedes each frame.
+const LENGTH_PREFIX_BYTES: usize = 4;
+
+/// An encoded request that waits for the writer task.
 #[derive(Debug)]
-pub(crate) struct Frame {
+pub(crate) struct Frame/*>QueuedRequest*/ {
+    /// The pieces of the frame, to be written in order.
     pub parts: Vec<Bytes>,
-    pub then: Then,
+    pub then/*>completion*/: Then,
 }
 
-/// Who is told what of a request.
+/// The event that completes a request, with the channel that notifies its caller.
 #[derive(Debug)]
-pub(crate) enum Then {
-    Answer(Answer),
-    /// No answer will come (acks=0): that it is written is all that can be known.
+pub(crate) enum Then/*>RequestCompletion*/ {
+    /// The caller waits for the broker's response.
+    Answer/*>Response*/(Answer),
+    /// The caller only waits for the write, because no response will come (`acks=0`).
     Written(oneshot::Sender<()>),
 }
 
-/// Who waits for which answer.
+/// A call that waits for its response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Answer/*>PendingCall*/ {
     pub api: ApiKey,
     pub version: i16,
-    pub correlation: i32,
-    pub to: oneshot::Sender<Result<Bytes, Error>>,
+    pub correlation/*>correlation_id*/: i32,
+    /// Delivers the response's body to the caller.
+    pub to/*>response_sender*/: oneshot::Sender<Result<Bytes, Error>>,
+    /// The call's share of the connection's limit on requests in flight.
     pub _permit: OwnedSemaphorePermit,
 }
 
-/// The calls that wait, in the order of their answers; an error once the connection has ended.
+/// The calls that wait for a response on one connection, in the order of their requests.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting(Mutex<Queue>);
+pub(crate) struct Waiting/*>PendingCalls*/(Mutex<Queue>);
 
+/// The contents of [`Waiting`], behind its lock.
 #[derive(Debug, Default)]
-struct Queue {
-    answers: VecDeque<Answer>,
-    ended: Option<Error>,
+struct Queue/*>PendingCallsState*/ {
+    answers/*>calls*/: VecDeque<Answer>,
+    /// The first error that closed the connection, or `None` while it is open.
+    ended/*>close_reason*/: Option<Error>,
 }
 
 impl Waiting {
@@ -60,58 +70,61 @@ impl Waiting {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, answer: Answer) -> Result<(), Error> {
+    /// Queues a call. If the connection is closed, fails the call and returns the same error.
+    fn push(&self, call: Answer) -> Result<(), Error> {
         let mut queue = self.lock();
         if let Some(error) = &queue.ended {
             let error = error.clone();
-            let _ = answer.to.send(Err(error.clone()));
+            let _ = call.to.send(Err(error.clone()));
             return Err(error);
         }
-        queue.answers.push_back(answer);
+        queue.answers.push_back(call);
         Ok(())
     }
 
-    /// Why the connection has ended, if it has.
-    pub(crate) fn ended(&self) -> Option<Error> {
+    /// Returns the error that closed the connection, or `None` while it is open.
+    pub(crate) fn ended/*>close_reason*/(&self) -> Option<Error> {
         self.lock().ended.clone()
     }
 
-    pub(crate) fn end(&self, error: Error) {
+    /// Marks the connection as closed, and fails all pending calls. The first error is kept.
+    pub(crate) fn end/*>close*/(&self, error: Error) {
         let mut queue = self.lock();
         let error = queue.ended.get_or_insert(error).clone();
-        for answer in queue.answers.drain(..) {
-            let _ = answer.to.send(Err(error.clone()));
+        for call in queue.answers.drain(..) {
+            let _ = call.to.send(Err(error.clone()));
         }
     }
 }
 
-/// Starts the writer and the reader of a socket.
-pub(crate) fn start(
+/// Spawns the writer and the reader of a socket, and returns their handles in this order.
+pub(crate) fn start/*>spawn_tasks*/(
     address: &str,
     Socket { read, write }: Socket,
     queue: mpsc::Receiver<Frame>,
-    waiting: &Arc<Waiting>,
+    pending_calls: &Arc<Waiting>,
     options: &Options,
 ) -> [AbortHandle; 2] {
     let writer = Writer {
         socket: BufWriter::with_capacity(WRITE_BUFFER_BYTES, write),
         queue,
-        waiting: Arc::clone(waiting),
+        waiting: Arc::clone(pending_calls),
         written: Vec::new(),
         time: options.request_timeout,
     };
     let reader = Reader {
         socket: read,
-        waiting: Arc::clone(waiting),
+        waiting: Arc::clone(pending_calls),
         frame_bytes_max: options.frame_bytes_max,
     };
     let name = address.to_string();
-    let write_task = tokio::spawn(ending(name.clone(), Arc::clone(waiting), writer.run()));
-    let read_task = tokio::spawn(ending(name, Arc::clone(waiting), reader.run()));
+    let write_task = tokio::spawn(ending(name.clone(), Arc::clone(pending_calls), writer.run()));
+    let read_task = tokio::spawn(ending(name, Arc::clone(pending_calls), reader.run()));
     [write_task.abort_handle(), read_task.abort_handle()]
 }
 
-pub(crate) fn ended_by(address: &str, error: Option<io::Error>) -> Error {
+/// Creates the `Disconnected` error for the connection to `address`.
+pub(crate) fn ended_by/*>connection_ended_error*/(address: &str, error: Option<io::Error>) -> Error {
     let context = format!("the connection to {address} ended");
     match error {
         Some(error) => Error::with(Kind::Disconnected, context, error),
@@ -119,44 +132,47 @@ pub(crate) fn ended_by(address: &str, error: Option<io::Error>) -> Error {
     }
 }
 
-/// Runs one half; when it ends, so does the connection.
-async fn ending(
+/// Runs the writer or the reader, and closes the connection when that task ends.
+async fn ending/*>run_then_close*/(
     address: String,
-    waiting: Arc<Waiting>,
-    half: impl Future<Output = Result<(), Error>>,
+    pending_calls: Arc<Waiting>,
+    task: impl Future<Output = Result<(), Error>>,
 ) {
-    let error = match half.await {
+    let error = match task.await {
         Ok(()) => ended_by(&address, None),
         Err(error) => error.of(address),
     };
-    waiting.end(error);
+    pending_calls.end(error);
 }
 
-struct Writer {
+/// The task that writes queued requests to the socket.
+struct Writer/*>RequestWriter*/ {
     socket: BufWriter<Box<dyn AsyncWrite + Send + Unpin>>,
     queue: mpsc::Receiver<Frame>,
-    waiting: Arc<Waiting>,
-    /// Whom to tell once all is flushed.
-    written: Vec<oneshot::Sender<()>>,
-    /// A broker that takes nothing for so long is given up, also once nobody waits any more.
-    time: Duration,
+    waiting/*>pending_calls*/: Arc<Waiting>,
+    /// The callers with `acks=0` to notify after the next flush.
+    written/*>flush_waiters*/: Vec<oneshot::Sender<()>>,
+    /// The time limit of one write. It ends the task for a broker that has stopped reading, even if
+    /// no caller waits any more.
+    time/*>write_timeout*/: Duration,
 }
 
 impl Writer {
+    /// Writes requests until the queue is closed or a write fails.
     async fn run(mut self) -> Result<(), Error> {
         while let Some(frame) = self.queue.recv().await {
-            let time = self.time;
-            let written = timeout(time, self.write_queued(frame)).await;
+            let write_timeout = self.time;
+            let written = timeout(write_timeout, self.write_queued(frame)).await;
             written.map_err(|_| broken(io::ErrorKind::TimedOut.into()))??;
-            for written in self.written.drain(..) {
-                // Nobody may wait for it.
-                let _ = written.send(());
+            for waiter in self.written.drain(..) {
+                // The caller may have stopped waiting.
+                let _ = waiter.send(());
             }
         }
         Ok(())
     }
 
-    /// Writes a frame and what waits behind it, as far as the buffer holds them together.
+    /// Writes `first` and the requests queued behind it, up to about one buffer, and flushes.
     async fn write_queued(&mut self, first: Frame) -> Result<(), Error> {
         let mut next = Some(first);
         let mut bytes = 0;
@@ -172,10 +188,11 @@ impl Writer {
         self.socket.flush().await.map_err(broken)
     }
 
+    /// Registers the request's caller, and writes the request without flushing.
     async fn write(&mut self, frame: Frame) -> Result<(), Error> {
         match frame.then {
-            // Whoever waits stands in the queue before the broker can answer.
-            Then::Answer(answer) => self.waiting.push(answer)?,
+            // Register the call before the write, so that the response cannot arrive first.
+            Then::Answer(call) => self.waiting.push(call)?,
             Then::Written(written) => self.written.push(written),
         }
         for part in frame.parts {
@@ -185,43 +202,46 @@ impl Writer {
     }
 }
 
-struct Reader {
+/// The task that reads responses from the socket, and passes each to the oldest pending call.
+struct Reader/*>ResponseReader*/ {
     socket: Box<dyn AsyncRead + Send + Unpin>,
-    waiting: Arc<Waiting>,
+    waiting/*>pending_calls*/: Arc<Waiting>,
     frame_bytes_max: usize,
 }
 
 impl Reader {
+    /// Delivers responses until the socket fails or the broker violates the protocol.
     async fn run(mut self) -> Result<(), Error> {
         let mut buffer = BytesMut::new();
         loop {
             let mut frame = self.frame(&mut buffer).await?;
-            let Some(answer) = self.waiting.lock().answers.pop_front() else {
-                return Err(Error::new(Kind::Protocol, "an answer to nothing came"));
+            let Some(call) = self.waiting.lock().answers.pop_front() else {
+                return Err(Error::new(Kind::Protocol, "received a response without a request"));
             };
-            let header = ResponseHeader::decode(answer.api, answer.version, &frame)
+            let header = ResponseHeader::decode(call.api, call.version, &frame)
                 .map(|(header, body)| (header.correlation_id, body.len()));
             let result = match header {
-                Ok((correlation, body_bytes)) if correlation == answer.correlation => {
+                Ok((correlation_id, body_bytes)) if correlation_id == call.correlation => {
                     frame.advance(frame.len() - body_bytes);
                     Ok(frame)
                 }
-                Ok(_) => Err(Error::new(Kind::Protocol, "the answers are out of order")),
+                Ok(_) => Err(Error::new(Kind::Protocol, "the responses are out of order")),
                 Err(error) => Err(error.into()),
             };
-            let end = result.as_ref().err().cloned();
-            let _ = answer.to.send(result);
-            if let Some(error) = end {
+            let failure = result.as_ref().err().cloned();
+            let _ = call.to.send(result);
+            if let Some(error) = failure {
                 return Err(error);
             }
         }
     }
 
-    /// Reads one whole frame, without its length.
-    async fn frame(&mut self, buffer: &mut BytesMut) -> Result<Bytes, Error> {
-        self.fill(buffer, 4).await?;
-        let mut prefix = [0; 4];
+    /// Reads one complete frame, and returns it without its length prefix.
+    async fn frame/*>read_frame*/(&mut self, buffer: &mut BytesMut) -> Result<Bytes, Error> {
+        self.fill(buffer, LENGTH_PREFIX_BYTES).await?;
+        let mut prefix = [0; LENGTH_PREFIX_BYTES];
         buffer.copy_to_slice(&mut prefix);
+        // A TLS listener responds to plaintext with an alert, which would pass for a huge length.
         if corelog_tls::is_alert(&prefix) {
             return Err(Error::mismatched(
                 Mismatch::NeedsTls,
@@ -233,18 +253,20 @@ impl Reader {
         Ok(buffer.split_to(length).freeze())
     }
 
-    async fn fill(&mut self, buffer: &mut BytesMut, length: usize) -> Result<(), Error> {
+    /// Reads from the socket until `buffer` holds at least `length` bytes.
+    async fn fill/*>fill_buffer*/(&mut self, buffer: &mut BytesMut, length: usize) -> Result<(), Error> {
         while buffer.len() < length {
             buffer.reserve((length - buffer.len()).min(READ_STEP_BYTES));
             if self.socket.read_buf(buffer).await.map_err(broken)? == 0 {
-                let what = "the broker closed the connection";
-                return Err(Error::new(Kind::Disconnected, what));
+                let message = "the broker closed the connection";
+                return Err(Error::new(Kind::Disconnected, message));
             }
         }
         Ok(())
     }
 }
 
-fn broken(error: io::Error) -> Error {
+/// Converts an I/O error of the socket to a `Disconnected` error.
+fn broken/*>socket_error*/(error: io::Error) -> Error {
     Error::with(Kind::Disconnected, "the connection broke", error)
 }

@@ -1,4 +1,4 @@
-//! How the cluster is.
+//! The cluster's health, and whether a node may be stopped.
 
 use corelog_base::{NodeId, TimestampMs};
 use corelog_wire::kafka::{ClusterFinding, DescribeClusterRequest, DescribeClusterResponse};
@@ -7,99 +7,111 @@ use crate::backoff::Backoff;
 use crate::error::check;
 use crate::{Client, Error, Kind, TopicFilter};
 
-/// Whether partitions have their leaders and replicas, as the broker that was asked sees it.
+/// The health of the cluster's nodes and partitions, as one broker reports it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterHealth {
     pub nodes: Vec<NodeHealth>,
-    /// The nodes that take partitions, because nobody has drained them. Empty where brokers don't tell.
-    pub active: Vec<NodeId>,
+    /// The nodes that accept partitions because they are not drained. Empty if not reported.
+    pub active/*>active_nodes*/: Vec<NodeId>,
+    /// The number of partitions in the cluster.
     pub partitions: u32,
-    /// Partitions that nobody leads.
+    /// The number of partitions without a leader.
     pub leaderless: u32,
-    /// Partitions of which a replica is out of sync, cannot be reached, or is still being built.
+    /// The number of partitions with a replica that is out of sync, unreachable, or still being
+    /// built.
     pub under_replicated: u32,
-    /// The first of the partitions that lack something.
-    pub lacking: Vec<LackingPartition>,
-    /// The time by the broker's clock, by which it says since when something is so. None where brokers don't tell.
+    /// The offline and under-replicated partitions. The broker may list only the first ones.
+    pub lacking/*>unhealthy_partitions*/: Vec<LackingPartition>,
+    /// The broker's current time, for comparison with the `since` fields. `None` if not reported.
     pub now: Option<TimestampMs>,
-    /// What nodes have found that makes the cluster unhealthy. Brokers before 0.2.0 don't tell.
+    /// The findings that make the cluster unhealthy. corelog before 0.2.0 reports none.
     pub problems: Vec<Finding>,
-    /// What they have found that doesn't.
+    /// The findings that don't make the cluster unhealthy.
     pub warnings: Vec<Finding>,
-    /// Whether the broker calls the cluster healthy. Brokers before 0.2.0 and Apache Kafka don't tell.
+    /// Whether the broker rates the cluster as healthy. `None` from corelog before 0.2.0 and from
+    /// Apache Kafka.
     pub verdict: Option<bool>,
 }
 
-/// One reason why something would pause while a node is stopped.
+/// One reason why stopping a node would make something unavailable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StopObstacle {
     pub message: String,
-    /// Waiting doesn't end it: the replicas are too few to do without any one.
+    /// Whether waiting cannot remove the obstacle, because there are too few replicas to spare one.
     pub is_by_design: bool,
 }
 
-/// A problem or a warning. Those of one kind that a node has about partitions are one finding.
+/// A problem or warning in the cluster's health. A node combines its partitions with the same kind
+/// of problem into one finding.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
+    /// The identifier of the kind of finding, such as `controller_quorum_lost`.
     pub kind: String,
-    /// None if it is about the cluster.
+    /// The affected node, or `None` if the finding concerns the whole cluster.
     pub node: Option<NodeId>,
-    /// The first ones, by topic and index. The message and the command are those of the very first.
+    /// The first affected partitions, as topic and index. `message` and `command` refer to the very
+    /// first.
     pub partitions: Vec<(String, i32)>,
-    /// Of all, also those that are not named.
+    /// The number of affected partitions, including those that `partitions` omits.
     pub partition_count: u32,
     pub message: String,
-    /// The command that ends it.
+    /// The command that resolves the finding.
     pub command: Option<String>,
 }
 
+/// One node's reachability, and its share of the partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeHealth {
     pub node: NodeId,
     pub is_reachable: bool,
-    /// Since when that is so; none if it has always been, or where brokers don't tell.
+    /// The time at which `is_reachable` last changed. `None` if it never has, or if not reported.
     pub since: Option<TimestampMs>,
-    /// Partitions that it leads.
-    pub leads: u32,
-    /// Replicas that it has.
-    pub holds: u32,
-    /// None where brokers don't tell.
+    /// The number of partitions that the node leads.
+    pub leads/*>leader_count*/: u32,
+    /// The number of replicas on the node.
+    pub holds/*>replica_count*/: u32,
+    /// The node's number of cores, or `None` if not reported.
     pub cores: Option<u32>,
 }
 
-/// A partition that lacks a leader or a replica.
+/// A partition that is offline or under-replicated.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LackingPartition {
+pub struct LackingPartition/*>UnhealthyPartitionInfo*/ {
     pub topic: String,
     pub partition: i32,
     pub leader: Option<NodeId>,
-    pub copies: u32,
-    pub behind: Vec<LackingCopy>,
+    /// The number of assigned replicas, whether in sync or not.
+    pub copies/*>replica_count*/: u32,
+    pub behind/*>out_of_sync*/: Vec<LackingCopy>,
 }
 
+/// A replica that is not in its partition's ISR.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LackingCopy {
+pub struct LackingCopy/*>OutOfSyncReplicaInfo*/ {
     pub node: NodeId,
+    /// The time since which the replica is out of sync, if reported.
     pub since: Option<TimestampMs>,
-    /// It has lost records that it had acknowledged.
-    pub has_forgotten: bool,
+    /// Whether the replica has lost records that it had acknowledged.
+    pub has_forgotten/*>has_lost_state*/: bool,
 }
 
 impl ClusterHealth {
-    /// Every partition has a leader and all its replicas, every node can be reached, and none has found a problem.
+    /// Returns whether every partition has a leader and all its replicas, every node is reachable,
+    /// and no problem was found. The broker's own verdict takes precedence.
     pub fn is_healthy(&self) -> bool {
-        let reachable = self.nodes.iter().all(|node| node.is_reachable);
-        let lacks = self.leaderless > 0 || self.under_replicated > 0;
+        let all_reachable = self.nodes.iter().all(|node| node.is_reachable);
+        let is_degraded = self.leaderless > 0 || self.under_replicated > 0;
         self.verdict
-            .unwrap_or(!lacks && reachable && self.problems.is_empty())
+            .unwrap_or(!is_degraded && all_reachable && self.problems.is_empty())
     }
 
-    pub(crate) fn of(response: &DescribeClusterResponse<'_>) -> Self {
-        let told = &response.corelog_health;
+    /// Extracts the health from corelog's fields of a DescribeCluster response.
+    pub(crate) fn of/*>from_response*/(response: &DescribeClusterResponse<'_>) -> Self {
+        let health = &response.corelog_health;
         let now_ms = response.corelog_now_ms;
         let findings = || response.corelog_findings.iter();
         let time = |ms: i64| Some(TimestampMs(ms)).filter(|time| time.0 >= 0);
-        let nodes = told.nodes.iter().map(|node| NodeHealth {
+        let nodes = health.nodes.iter().map(|node| NodeHealth {
             node: NodeId(node.node_id),
             is_reachable: node.is_reachable,
             since: time(node.since_ms),
@@ -107,7 +119,7 @@ impl ClusterHealth {
             holds: count(node.holds),
             cores: Some(count(node.cores)),
         });
-        let lacking = told.lacking.iter().map(|partition| LackingPartition {
+        let unhealthy = health.lacking.iter().map(|partition| LackingPartition {
             topic: partition.topic.to_owned(),
             partition: partition.partition_index,
             leader: Some(NodeId(partition.leader_id)).filter(|node| node.0 >= 0),
@@ -115,22 +127,22 @@ impl ClusterHealth {
             behind: partition
                 .behind
                 .iter()
-                .map(|copy| LackingCopy {
-                    node: NodeId(copy.node_id),
-                    since: time(copy.since_ms),
-                    has_forgotten: copy.has_forgotten,
+                .map(|replica| LackingCopy {
+                    node: NodeId(replica.node_id),
+                    since: time(replica.since_ms),
+                    has_forgotten: replica.has_forgotten,
                 })
                 .collect(),
         });
-        let active = told.nodes.iter().filter(|node| node.is_active);
+        let active = health.nodes.iter().filter(|node| node.is_active);
         Self {
             verdict: response.verdict(),
             nodes: nodes.collect(),
             active: active.map(|node| NodeId(node.node_id)).collect(),
-            partitions: count(told.partitions),
-            leaderless: count(told.leaderless),
-            under_replicated: count(told.under_replicated),
-            lacking: lacking.collect(),
+            partitions: count(health.partitions),
+            leaderless: count(health.leaderless),
+            under_replicated: count(health.under_replicated),
+            lacking: unhealthy.collect(),
             now: Some(TimestampMs(now_ms)).filter(|now| now.0 > 0),
             problems: findings()
                 .filter(|f| f.is_problem)
@@ -144,26 +156,28 @@ impl ClusterHealth {
     }
 }
 
-fn finding(told: &ClusterFinding<'_>) -> Finding {
-    let partitions = told.partitions.iter();
+/// Converts a finding of a DescribeCluster response to its owned form.
+fn finding/*>finding_from_wire*/(reported: &ClusterFinding<'_>) -> Finding {
+    let partitions = reported.partitions.iter();
     let partitions = partitions.map(|p| (p.topic.to_owned(), p.partition_index));
     Finding {
-        kind: told.kind.to_owned(),
-        node: Some(NodeId(told.node_id)).filter(|node| node.0 >= 0),
+        kind: reported.kind.to_owned(),
+        node: Some(NodeId(reported.node_id)).filter(|node| node.0 >= 0),
         partitions: partitions.collect(),
-        partition_count: count(told.partition_count),
-        message: told.message.to_owned(),
-        command: (!told.command.is_empty()).then(|| told.command.to_owned()),
+        partition_count: count(reported.partition_count),
+        message: reported.message.to_owned(),
+        command: (!reported.command.is_empty()).then(|| reported.command.to_owned()),
     }
 }
 
-fn count(number: i32) -> u32 {
+/// Converts a count to `u32`. A negative one becomes 0.
+fn count/*>count_from_wire*/(number: i32) -> u32 {
     u32::try_from(number).unwrap_or(0)
 }
 
 impl Client {
-    /// How the cluster is. Brokers that are not corelog's are asked by their metadata, which tells no
-    /// times and only nodes that are there.
+    /// Returns the cluster's health. For other brokers than corelog it is derived from the
+    /// metadata, which has no times and lists only live nodes.
     ///
     /// # Errors
     /// If no broker answers.
@@ -172,8 +186,11 @@ impl Client {
         Ok(health)
     }
 
-    /// What stands against stopping a node, by what all nodes say now; empty if nothing does. None if the broker can't
-    /// say: it is not corelog's, it doesn't know the node, or some node runs a version before 0.2.0.
+    /// Returns the reasons not to stop `node`, from the current reports of all nodes. An empty list
+    /// means that it may stop.
+    ///
+    /// Returns `None` if the broker cannot decide: it is not corelog, the node is unknown, or some
+    /// node runs a version before 0.2.0.
     ///
     /// # Errors
     /// If no broker answers.
@@ -188,6 +205,7 @@ impl Client {
         }
     }
 
+    /// Makes one attempt of [`Client::stop_obstacles`].
     async fn stop_obstacles_once(&self, node: NodeId) -> Result<Option<Vec<StopObstacle>>, Error> {
         let request = DescribeClusterRequest {
             corelog_may_stop: node.0,
@@ -196,16 +214,17 @@ impl Client {
         let reply = self.call_any(&request).await?;
         let response: DescribeClusterResponse<'_> = reply.read()?;
         check(response.error_code, response.error_message, || {
-            format!("ask whether node {node} may stop")
+            format!("check whether node {node} may stop")
         })?;
-        let obstacles = response.corelog_obstacles.iter().map(|told| StopObstacle {
-            message: told.message.to_owned(),
-            is_by_design: told.is_by_design,
+        let obstacles = response.corelog_obstacles.iter().map(|obstacle| StopObstacle {
+            message: obstacle.message.to_owned(),
+            is_by_design: obstacle.is_by_design,
         });
         Ok(response.verdict().map(|_| obstacles.collect()))
     }
 
-    pub(crate) async fn health_of_metadata(&self) -> Result<ClusterHealth, Error> {
+    /// Derives the health from the metadata of all topics, for brokers that don't report it.
+    pub(crate) async fn health_of_metadata/*>health_from_metadata*/(&self) -> Result<ClusterHealth, Error> {
         let metadata = self.metadata(TopicFilter::All).await?;
         let mut health = ClusterHealth::default();
         let nodes = metadata.brokers.keys().map(|node| NodeHealth {
@@ -218,29 +237,29 @@ impl Client {
         });
         health.nodes = nodes.collect();
         for (name, topic) in &metadata.topics {
-            for (partition, found) in &topic.partitions {
+            for (index, partition) in &topic.partitions {
                 health.partitions += 1;
                 for node in &mut health.nodes {
-                    node.leads += u32::from(found.leader == Some(node.node));
-                    node.holds += u32::from(found.replicas.contains(&node.node));
+                    node.leads += u32::from(partition.leader == Some(node.node));
+                    node.holds += u32::from(partition.replicas.contains(&node.node));
                 }
-                let behind = found.replicas.iter();
-                let behind = behind.filter(|node| !found.in_sync.contains(node));
-                let behind = behind.map(|node| LackingCopy {
+                let out_of_sync = partition.replicas.iter();
+                let out_of_sync = out_of_sync.filter(|node| !partition.in_sync.contains(node));
+                let out_of_sync = out_of_sync.map(|node| LackingCopy {
                     node: *node,
                     since: None,
                     has_forgotten: false,
                 });
-                let behind: Vec<LackingCopy> = behind.collect();
-                health.leaderless += u32::from(found.leader.is_none());
-                health.under_replicated += u32::from(!behind.is_empty());
-                if found.leader.is_none() || !behind.is_empty() {
+                let out_of_sync: Vec<LackingCopy> = out_of_sync.collect();
+                health.leaderless += u32::from(partition.leader.is_none());
+                health.under_replicated += u32::from(!out_of_sync.is_empty());
+                if partition.leader.is_none() || !out_of_sync.is_empty() {
                     health.lacking.push(LackingPartition {
                         topic: name.clone(),
-                        partition: partition.0,
-                        leader: found.leader,
-                        copies: u32::try_from(found.replicas.len()).unwrap_or(u32::MAX),
-                        behind,
+                        partition: index.0,
+                        leader: partition.leader,
+                        copies: u32::try_from(partition.replicas.len()).unwrap_or(u32::MAX),
+                        behind: out_of_sync,
                     });
                 }
             }

@@ -1,4 +1,4 @@
-//! What becomes of a batch whose leader has changed.
+//! Tests the retries of a batch whose leader has changed.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use super::*;
 use crate::testing::{TOPIC, moved_broker};
 use crate::{Client, NewRecord, Options, Producer, ProducerOptions};
 
-/// The former leader may have written it: a producer that can't repeat a batch safely must not.
+/// The former leader may have written the batch, so a retry without idempotence could duplicate it.
 #[tokio::test]
-async fn who_tries_once_tries_once() {
+async fn a_leader_hint_causes_no_extra_attempt_without_idempotence() {
     let broker = moved_broker().await;
     let addresses = [broker.address];
     let client = Client::connect(&addresses, Options::default());

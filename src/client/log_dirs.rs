@@ -1,4 +1,4 @@
-//! What lies on a broker's disks.
+//! Describes a broker's data directories, and the sizes of the replicas in them.
 
 use std::time::Duration;
 
@@ -16,12 +16,14 @@ use crate::{Client, Error, TopicPartition};
 pub struct LogDir {
     pub path: String,
     pub error: ErrorCode,
-    /// Of the volume; None from brokers before 3.3.
+    /// The size of the directory's volume. `None` from brokers before Kafka 3.3.
     pub total_bytes: Option<u64>,
+    /// The free space on the directory's volume. `None` from brokers before Kafka 3.3.
     pub usable_bytes: Option<u64>,
     pub replicas: Vec<ReplicaSize>,
 }
 
+/// The disk space that one replica takes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicaSize {
     pub partition: TopicPartition,
@@ -29,24 +31,25 @@ pub struct ReplicaSize {
 }
 
 impl Client {
-    /// The data directories of a broker, with the size of each replica in them.
+    /// Returns the data directories of a broker, with the size of each replica in them.
     ///
     /// # Errors
     /// If the broker cannot be asked, or refuses.
     pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDir>, Error> {
         let request = DescribeLogDirsRequest { topics: None };
-        let ask = || self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
-        let reply = self.answered(ask).await?;
+        let attempt = || self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
+        let reply = self.answered(attempt).await?;
         let response: DescribeLogDirsResponse<'_> = reply.read()?;
         check(response.error_code, None, || {
-            format!("ask broker {node} for its data directories")
+            format!("describe the data directories of broker {node}")
         })?;
         let dirs = response.results.iter();
         Ok(dirs.map(|dir| dir_of(&dir)).collect())
     }
 }
 
-fn dir_of(dir: &DescribeLogDirsResult<'_>) -> LogDir {
+/// Converts one directory of a DescribeLogDirs response to its owned form.
+fn dir_of/*>log_dir_from_wire*/(dir: &DescribeLogDirsResult<'_>) -> LogDir {
     let mut replicas = Vec::new();
     for topic in dir.topics.iter() {
         for partition in topic.partitions.iter() {

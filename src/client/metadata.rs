@@ -1,31 +1,33 @@
-//! What the cluster says about its brokers and topics.
+//! The cluster's brokers, topics and partitions, as Metadata responses report them.
 
 use std::collections::BTreeMap;
 
 use corelog_base::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use corelog_wire::kafka::{ErrorCode, MetadataResponse, MetadataResponseTopic};
 
-/// Which topics to ask for.
+/// The topics to include in a metadata request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TopicFilter<'a> {
-    /// Only the brokers.
+    /// No topics, only the brokers.
     None,
     All,
+    /// The topics with these names.
     Named(&'a [&'a str]),
-    /// The named topics; a broker that may, creates those that do not exist.
-    OrCreate(&'a [&'a str]),
+    /// The topics with these names. The broker creates missing ones if it allows auto-creation.
+    OrCreate/*>NamedOrCreate*/(&'a [&'a str]),
 }
 
-/// One answer to a Metadata request, owned.
+/// A cluster's brokers and topics: the owned form of a Metadata response.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Metadata {
     pub cluster_id: Option<String>,
-    /// Where administrative requests go; any broker passes them on where Kafka runs on KRaft.
+    /// The broker for administrative requests. With KRaft this is any broker, which forwards them.
     pub controller: Option<NodeId>,
     pub brokers: BTreeMap<NodeId, Broker>,
     pub topics: BTreeMap<String, TopicMetadata>,
 }
 
+/// A broker's id, advertised address and rack.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Broker {
     pub node: NodeId,
@@ -35,7 +37,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// `HOST:PORT`, with brackets around an IPv6 address.
+    /// Returns `HOST:PORT`, with brackets around an IPv6 address.
     pub fn address(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)
@@ -45,40 +47,47 @@ impl Broker {
     }
 }
 
+/// A topic's id and partitions, or the error that the broker reported for it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct TopicMetadata {
-    /// `TopicId::ZERO` from brokers before 2.8.
+    /// The topic's id, or `TopicId::ZERO` from brokers before Kafka 2.8.
     pub id: TopicId,
     pub error: ErrorCode,
+    /// Whether it is an internal topic, such as `__consumer_offsets`.
     pub internal: bool,
     pub partitions: BTreeMap<PartitionIndex, PartitionMetadata>,
 }
 
+/// A partition's leader and replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionMetadata {
     pub error: ErrorCode,
-    /// None while there is none.
+    /// The leader, or `None` while the partition is offline.
     pub leader: Option<NodeId>,
     pub leader_epoch: LeaderEpoch,
+    /// The assigned replicas. With corelog, this omits those that a move is still adding.
     pub replicas: Vec<NodeId>,
+    /// The in-sync replicas (ISR).
     pub in_sync: Vec<NodeId>,
+    /// The replicas that are offline.
     pub offline: Vec<NodeId>,
 }
 
 impl TopicMetadata {
-    /// Every partition has a leader.
-    pub(crate) fn is_led(&self) -> bool {
+    /// Returns whether every partition has a leader.
+    pub(crate) fn is_led/*>has_all_leaders*/(&self) -> bool {
         self.partitions.values().all(|p| p.leader.is_some())
     }
 }
 
 impl Metadata {
-    /// Every partition of every topic has a leader.
-    pub(crate) fn is_led(&self) -> bool {
+    /// Returns whether every partition of every topic has a leader.
+    pub(crate) fn is_led/*>has_all_leaders*/(&self) -> bool {
         self.topics.values().all(TopicMetadata::is_led)
     }
 
-    pub(crate) fn of(response: &MetadataResponse<'_>) -> Self {
+    /// Copies a Metadata response, and omits topics without a name.
+    pub(crate) fn of/*>from_response*/(response: &MetadataResponse<'_>) -> Self {
         let brokers = response.brokers.iter().map(|broker| Broker {
             node: NodeId(broker.node_id),
             host: broker.host.to_string(),
@@ -97,9 +106,9 @@ impl Metadata {
         }
     }
 
-    /// Takes what is newer: brokers and controller whole, topics one by one. A topic that the answer
-    /// says does not exist is forgotten.
-    pub(crate) fn absorb(&mut self, newer: &Metadata) {
+    /// Replaces the brokers, the controller, and each topic that `newer` lists. Removes the topics
+    /// that `newer` reports as unknown.
+    pub(crate) fn absorb/*>update_from*/(&mut self, newer: &Metadata) {
         self.cluster_id.clone_from(&newer.cluster_id);
         self.controller = newer.controller;
         self.brokers.clone_from(&newer.brokers);
@@ -113,7 +122,8 @@ impl Metadata {
     }
 }
 
-fn topic_of(topic: &MetadataResponseTopic<'_>) -> TopicMetadata {
+/// Converts one topic of a Metadata response to its owned form.
+fn topic_of/*>topic_from_wire*/(topic: &MetadataResponseTopic<'_>) -> TopicMetadata {
     let nodes = |ids: &corelog_wire::kafka::Array<'_, i32>| ids.iter().map(NodeId).collect();
     let partitions = topic.partitions.iter().map(|partition| {
         let metadata = PartitionMetadata {

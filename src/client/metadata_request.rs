@@ -10,13 +10,14 @@ use corelog_wire::kafka::{MetadataRequest, MetadataRequestTopic};
 use crate::error::check;
 use crate::{Connection, Error, Metadata, TopicFilter};
 
-/// Waits for the first that is done, and takes it out.
-pub(crate) async fn first_of<F: Future>(tries: &mut Vec<Pin<Box<F>>>) -> F::Output {
+/// Waits for the first of `futures` to complete, removes it, and returns its output. Never
+/// completes if the list is empty.
+pub(crate) async fn first_of/*>next_completed*/<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> F::Output {
     poll_fn(|context| {
-        for at in 0..tries.len() {
-            if let Poll::Ready(done) = tries[at].as_mut().poll(context) {
-                drop(tries.swap_remove(at));
-                return Poll::Ready(done);
+        for index in 0..futures.len() {
+            if let Poll::Ready(output) = futures[index].as_mut().poll(context) {
+                drop(futures.swap_remove(index));
+                return Poll::Ready(output);
             }
         }
         Poll::Pending
@@ -24,7 +25,8 @@ pub(crate) async fn first_of<F: Future>(tries: &mut Vec<Pin<Box<F>>>) -> F::Outp
     .await
 }
 
-pub(crate) async fn ask(
+/// Sends one Metadata request on `connection`. It doesn't update the client's cache.
+pub(crate) async fn ask/*>request_metadata*/(
     connection: &Connection,
     filter: TopicFilter<'_>,
 ) -> Result<Metadata, Error> {
@@ -44,12 +46,12 @@ pub(crate) async fn ask(
         .await?;
     let response = reply.read::<corelog_wire::kafka::MetadataResponse<'_>>()?;
     check(response.error_code, None, || {
-        format!("ask {} for metadata", connection.address())
+        format!("request metadata from {}", connection.address())
     })?;
     Ok(Metadata::of(&response))
 }
 
-fn named(name: &str) -> MetadataRequestTopic<'_> {
+fn named/*>topic_by_name*/(name: &str) -> MetadataRequestTopic<'_> {
     MetadataRequestTopic {
         name: Some(name),
         ..Default::default()

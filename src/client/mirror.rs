@@ -1,4 +1,4 @@
-//! Mirrored topics: their roles, and the batches that the mirror process appends. Only corelog has these requests.
+//! Creates mirrored topics, changes their roles, and appends the batches of the mirror process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,55 +20,61 @@ use crate::routed::{LeaderCall, Outcome, ask_leaders};
 use crate::topics::creatable;
 use crate::{AnyRequest, Client, Connection, Error, Kind, NewTopic, Reply, TopicPartition};
 
-/// A topic that has a target, in any role.
+/// A topic that takes part in mirroring, in any role.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MirroredTopic {
     pub name: String,
     pub id: TopicId,
-    pub partitions: u32,
+    pub partitions/*>partition_count*/: u32,
+    /// The topic's mirroring record in the metadata, with the role that its partitions follow.
     pub target: MirrorTarget,
 }
 
-/// Batches or a report for one partition.
+/// One partition's part of a MirrorAppend request: batches to append, or a status report.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct MirrorAppend {
-    /// In the cluster that takes the request.
+    /// The topic's id in the cluster that receives the request.
     pub topic: TopicId,
     pub partition: PartitionIndex,
+    /// The generation of the topic's role that the sender expects. See
+    /// [`MirrorTarget::generation`].
     pub generation: u32,
     /// The topic's id in the other cluster.
     pub source: TopicId,
-    /// Whole batches back to back, with their fillers. A mere report has none.
+    /// Complete, consecutive batches, including fillers. Empty if this is only a report.
     pub batches: Vec<Bytes>,
-    /// Trims the log up to this offset, and at most to its end.
+    /// The offset up to which the broker trims the log, but at most to its end.
     pub log_start: Option<Offset>,
+    /// The mirror process's status report for this partition.
     pub report: Option<MirrorReport>,
-    /// Goes with each report to a mirror.
+    /// The progress of mirroring. It accompanies each report to a partition that is a mirror.
     pub progress: Option<MirrorProgress>,
-    /// See [`MirrorStanding::detail`]. None leaves it unchanged.
+    /// The mirror process's opaque report on the topic's groups ([`MirrorStanding::detail`]).
+    /// `None` leaves it unchanged.
     pub detail: Option<Bytes>,
 }
 
-/// A partition's log after an append.
+/// The start and end offsets of a mirrored partition after an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MirrorEnds {
+pub struct MirrorEnds/*>MirrorLogBounds*/ {
     pub log_start: Offset,
-    /// Of the committed records, exclusive.
+    /// The offset after the last committed record.
     pub end: Offset,
 }
 
 impl Client {
-    /// The topics with a target that this client may describe, by name. The controller quorum confirms that the list has
-    /// every change from before the call.
+    /// Lists the topics that take part in mirroring and that this client may describe, sorted by
+    /// name. The controller quorum confirms that the list has every change from before the call.
     ///
     /// # Errors
-    /// `Kind::Unsupported` from Kafka and older versions of corelog; or if the cluster cannot be asked, or refuses.
+    /// `Unsupported` from Kafka and older versions of corelog. Also if the cluster cannot be
+    /// reached, or refuses the request.
     pub async fn mirrored_topics(&self) -> Result<Vec<MirroredTopic>, Error> {
         let mut topics = Vec::new();
-        let mut next = Some(String::new());
-        while let Some(from) = next {
+        let mut next_page = Some(String::new());
+        while let Some(page_start) = next_page {
             let request = AlterMirrorRequest {
-                list_from: Some(&from),
+                list_from: Some(&page_start),
                 ..Default::default()
             };
             let reply = self.ask_mirror(request, "list the mirrored topics").await?;
@@ -81,10 +87,11 @@ impl Client {
                     target: topic.target.to_target().ok_or_else(unknown_number)?,
                 });
             }
-            if response.list_next.is_some_and(|next| next <= from.as_str()) {
+            // A page that doesn't advance would make this loop endless.
+            if response.list_next.is_some_and(|next_page| next_page <= page_start.as_str()) {
                 return Err(mismatch());
             }
-            next = response.list_next.map(str::to_owned);
+            next_page = response.list_next.map(str::to_owned);
         }
         Ok(topics)
     }
@@ -99,17 +106,18 @@ impl Client {
         topics: &[(NewTopic, MirrorTarget)],
     ) -> Result<Vec<Result<(), Error>>, Error> {
         let mut outcomes = Vec::new();
-        for some in topics.chunks(AlterMirrorRequest::PARTS_MAX) {
-            let names = some.iter().map(|(topic, _)| topic.name.clone()).collect();
-            let ask = |names| self.create_mirrors_once(some, names);
-            let by_name = BTreeMap::from_iter(self.within_quota(names, ask).await?);
-            for (topic, _) in some {
+        for chunk in topics.chunks(AlterMirrorRequest::PARTS_MAX) {
+            let names = chunk.iter().map(|(topic, _)| topic.name.clone()).collect();
+            let attempt = |names| self.create_mirrors_once(chunk, names);
+            let by_name = BTreeMap::from_iter(self.within_quota(names, attempt).await?);
+            for (topic, _) in chunk {
                 outcomes.push(by_name.get(&topic.name).cloned().ok_or_else(mismatch)?);
             }
         }
         Ok(outcomes)
     }
 
+    /// Creates those of `topics` that are in `names`, without retrying after a quota error.
     async fn create_mirrors_once(
         &self,
         topics: &[(NewTopic, MirrorTarget)],
@@ -129,8 +137,8 @@ impl Client {
         };
         let reply = self.ask_mirror(request, "create mirrored topics").await?;
         let response: AlterMirrorResponse<'_> = reply.read()?;
-        let outcomes = paired(&creations, response.creations.iter())?.map(|(asked, result)| {
-            let name = asked.topic.name;
+        let outcomes = paired(&creations, response.creations.iter())?.map(|(creation, result)| {
+            let name = creation.topic.name;
             let checked = check(result.error_code, result.error_message, || {
                 format!("create topic '{name}'")
             });
@@ -139,21 +147,24 @@ impl Client {
         Ok(outcomes.collect())
     }
 
-    /// Replaces the topic's target if that has `wanted.revision`, which is 0 for an ordinary topic. Gives the target with
-    /// its new revision and generation. A repeat of the last change succeeds.
+    /// Replaces the topic's mirror target, if its current revision is `target.revision` (0 for an
+    /// ordinary topic). Returns the target with its new revision and generation. Repeating the last
+    /// change succeeds.
     ///
     /// # Errors
-    /// `INVALID_UPDATE_VERSION` if somebody else has changed the target; or if the cluster cannot be asked, or refuses.
+    /// `INVALID_UPDATE_VERSION` if another client has changed the target. Also if the cluster
+    /// cannot be reached, or refuses the request.
     pub async fn alter_mirror(
         &self,
         topic: TopicId,
-        wanted: &MirrorTarget,
+        target: &MirrorTarget,
     ) -> Result<MirrorTarget, Error> {
-        let mut outcomes = self.alter_mirrors(&[(topic, wanted.clone())]).await?;
+        let mut outcomes = self.alter_mirrors(&[(topic, target.clone())]).await?;
         outcomes.pop().ok_or_else(mismatch)?
     }
 
-    /// Replaces many targets as [`Client::alter_mirror`] does. The outcomes are in their order.
+    /// Replaces the mirror targets of many topics, like [`Client::alter_mirror`]. The outcomes are
+    /// in the order of `targets`.
     ///
     /// # Errors
     /// If the cluster cannot be asked. Some targets may have changed then.
@@ -161,29 +172,29 @@ impl Client {
         &self,
         targets: &[(TopicId, MirrorTarget)],
     ) -> Result<Vec<Result<MirrorTarget, Error>>, Error> {
-        let action = |wanted: &MirrorTarget| format!("set the role {}", wanted.role.name());
+        let action = |target: &MirrorTarget| format!("set the role {}", target.role.name());
         let mut outcomes = Vec::new();
-        for some in targets.chunks(AlterMirrorRequest::PARTS_MAX) {
+        for chunk in targets.chunks(AlterMirrorRequest::PARTS_MAX) {
             let request = AlterMirrorRequest {
-                changes: some.iter().map(target_change).collect(),
+                changes: chunk.iter().map(|(topic_id, target)| target_change(*topic_id, target)).collect(),
                 ..Default::default()
             };
-            let reply = self.ask_mirror(request, &action(&some[0].1)).await?;
+            let reply = self.ask_mirror(request, &action(&chunk[0].1)).await?;
             let response: AlterMirrorResponse<'_> = reply.read()?;
-            for ((_, wanted), result) in paired(some, response.changes.iter())? {
-                let checked = check(result.error_code, result.error_message, || action(wanted));
+            for ((_, target), result) in paired(chunk, response.changes.iter())? {
+                let checked = check(result.error_code, result.error_message, || action(target));
                 outcomes.push(checked.map(|()| MirrorTarget {
                     revision: result.revision,
                     generation: result.generation,
-                    ..wanted.clone()
+                    ..target.clone()
                 }));
             }
         }
         Ok(outcomes)
     }
 
-    /// Asks the leaders. Each partition has its own outcome.
-    pub async fn mirror_standings(
+    /// Requests each partition's mirroring status from its leader. Each has its own outcome.
+    pub async fn mirror_standings/*>mirror_statuses*/(
         &self,
         partitions: &[TopicPartition],
     ) -> BTreeMap<TopicPartition, Result<MirrorStanding, Error>> {
@@ -191,18 +202,19 @@ impl Client {
         BTreeMap::from_iter(ask_leaders(self, &Standings, items).await)
     }
 
-    /// Asks until the outcome of each part is known. All changes of this API may be repeated.
-    async fn ask_mirror(
+    /// Sends AlterMirror to the controller, and retries until each part has a final outcome. All
+    /// changes of this API are idempotent. `context` names the operation in errors.
+    async fn ask_mirror/*>call_alter_mirror*/(
         &self,
         mut request: AlterMirrorRequest<'_>,
-        what: &str,
+        context: &str,
     ) -> Result<Reply, Error> {
         let wait = self.options().request_timeout;
         request.timeout_ms = milliseconds(wait);
         let request: &dyn AnyRequest = &request;
         self.answered(move || async move {
             let reply = self.call_controller(request, wait).await?;
-            decided(&reply, what)?;
+            decided(&reply, context)?;
             Ok(reply)
         })
         .await
@@ -210,7 +222,9 @@ impl Client {
 }
 
 impl Connection {
-    /// One try with the leader of these partitions. The outcomes are in the order of the parts. Calls may be pipelined.
+    /// Sends one MirrorAppend request to the leader of these partitions, without retries. `holder`
+    /// identifies the mirror process. The outcomes are in the order of `parts`. Calls may be
+    /// pipelined.
     ///
     /// # Errors
     /// Those of [`Connection::call`], or a refusal of the whole request.
@@ -243,14 +257,15 @@ impl Connection {
     }
 }
 
-fn target_change((topic_id, wanted): &(TopicId, MirrorTarget)) -> MirrorChange<'_> {
+fn target_change/*>target_change_to_wire*/(topic_id: TopicId, target: &MirrorTarget) -> MirrorChange<'_> {
     MirrorChange {
-        topic_id: *topic_id,
-        target: MirrorTargetData::of(wanted),
+        topic_id,
+        target: MirrorTargetData::of(target),
     }
 }
 
-fn append_part(part: &MirrorAppend) -> MirrorAppendPart<'_> {
+/// Converts one partition's append to its entry in the request.
+fn append_part/*>append_to_wire*/(part: &MirrorAppend) -> MirrorAppendPart<'_> {
     MirrorAppendPart {
         topic_id: part.topic,
         partition: part.partition.0,
@@ -267,7 +282,8 @@ fn append_part(part: &MirrorAppend) -> MirrorAppendPart<'_> {
     }
 }
 
-struct Standings;
+/// The request for the mirroring status of partitions.
+struct Standings/*>MirrorStatusCall*/;
 
 impl LeaderCall for Standings {
     type Item = ();
@@ -279,49 +295,50 @@ impl LeaderCall for Standings {
         items: &[(TopicPartition, ())],
     ) -> Result<Vec<Outcome<MirrorStanding>>, Error> {
         let mut outcomes = Vec::new();
-        for some in items.chunks(AlterMirrorRequest::PARTS_MAX) {
+        for chunk in items.chunks(AlterMirrorRequest::PARTS_MAX) {
             let request = AlterMirrorRequest {
-                partitions: some.iter().map(named).collect(),
+                partitions: chunk.iter().map(|(partition, ())| named(partition)).collect(),
                 ..Default::default()
             };
             let reply = connection
                 .call(ANY_VERSION, &request, Duration::ZERO)
                 .await?;
             let response = decided(&reply, "describe mirrored partitions")?;
-            for ((partition, ()), result) in paired(some, response.partitions.iter())? {
+            for ((partition, ()), result) in paired(chunk, response.partitions.iter())? {
                 let checked = check(result.error_code, result.error_message, || {
                     format!("describe {partition}")
                 });
-                let standing =
+                let status =
                     checked.and_then(|()| result.to_standing().ok_or_else(unknown_number));
-                outcomes.push((partition.clone(), standing));
+                outcomes.push((partition.clone(), status));
             }
         }
         Ok(outcomes)
     }
 }
 
-fn named((partition, ()): &(TopicPartition, ())) -> MirrorPartition<'_> {
+fn named/*>partition_to_wire*/(partition: &TopicPartition) -> MirrorPartition<'_> {
     MirrorPartition {
         topic: &partition.topic,
         partition: partition.partition.0,
     }
 }
 
-/// An error if the whole request was refused, or if no controller has decided on one of its changes.
-fn decided<'r>(reply: &'r Reply, what: &str) -> Result<AlterMirrorResponse<'r>, Error> {
+/// Decodes an AlterMirror response. Fails if the whole request was refused, or if no controller has
+/// decided on one of its changes.
+fn decided/*>decode_final_response*/<'r>(reply: &'r Reply, context: &str) -> Result<AlterMirrorResponse<'r>, Error> {
     let response: AlterMirrorResponse<'_> = reply.read()?;
-    check(response.error_code, response.error_message, || what.into())?;
+    check(response.error_code, response.error_message, || context.into())?;
     let created = response.creations.iter().map(|result| result.error_code);
     let changed = response.changes.iter().map(|result| result.error_code);
-    let open = [ErrorCode::NOT_CONTROLLER, ErrorCode::REQUEST_TIMED_OUT];
-    let code = created.chain(changed).find(|code| open.contains(code));
-    check(code.unwrap_or(ErrorCode::NONE), None, || what.into())?;
+    let undecided = [ErrorCode::NOT_CONTROLLER, ErrorCode::REQUEST_TIMED_OUT];
+    let code = created.chain(changed).find(|code| undecided.contains(code));
+    check(code.unwrap_or(ErrorCode::NONE), None, || context.into())?;
     Ok(response)
 }
 
-/// Each part of a request with its result.
-fn paired<P, R: ExactSizeIterator>(
+/// Pairs each part of a request with its result. Fails if their numbers differ.
+fn paired/*>zip_with_results*/<P, R: ExactSizeIterator>(
     parts: &[P],
     results: R,
 ) -> Result<impl Iterator<Item = (&P, R::Item)>, Error> {
@@ -332,12 +349,14 @@ fn paired<P, R: ExactSizeIterator>(
     }
 }
 
-fn mismatch() -> Error {
-    let why = "the broker's answer about mirrored topics doesn't fit the request";
-    Error::new(Kind::Protocol, why)
+/// Creates the error for a response that doesn't match its request.
+fn mismatch/*>response_mismatch_error*/() -> Error {
+    let message = "the broker's response about mirrored topics doesn't match the request";
+    Error::new(Kind::Protocol, message)
 }
 
-fn unknown_number() -> Error {
-    let why = "the broker names a role or state that this version of corelog doesn't know: use a newer one";
-    Error::new(Kind::Protocol, why)
+/// Creates the error for a role or state that only a newer version of corelog can decode.
+fn unknown_number/*>unknown_role_error*/() -> Error {
+    let message = "the broker names a role or state that this version of corelog doesn't know: use a newer one";
+    Error::new(Kind::Protocol, message)
 }

@@ -11,10 +11,12 @@ use corelog_wire::kafka::{
 use crate::groups::place;
 use crate::{Client, Commit, Error, Kind, Reply, TopicPartition};
 
-/// A group's offsets with their authors, and the mirror's notes on its partitions.
+/// A group's offsets with the author of each, and the notes that the mirror process has stored.
 #[derive(Clone, Default, Debug)]
 pub struct AuthoredOffsets {
+    /// Each committed offset, and whether a client or the mirror process wrote it.
     pub offsets: BTreeMap<TopicPartition, (Commit, OffsetAuthor)>,
+    /// The opaque bytes that the mirror process has stored per partition of the group.
     pub notes: BTreeMap<TopicPartition, Vec<u8>>,
 }
 
@@ -26,23 +28,26 @@ pub struct MirroredOffsetChange {
     pub partition: PartitionIndex,
     /// The revision that the topic's target must have.
     pub revision: u32,
-    /// The offset that the group must have.
+    /// The offset that the group must currently have, or `None` if it must have none.
     pub expected: Option<Offset>,
-    /// None deletes the offset.
+    /// The offset to commit. `None` deletes the group's offset.
     pub commit: Option<Commit>,
 }
 
-/// A compare-and-set of the note on one partition. No bytes stand for no note.
+/// A compare-and-set of the mirror's note on one partition of a group. Empty means no note.
 #[derive(Clone, Debug)]
 pub struct OffsetNoteChange {
     pub topic: TopicId,
     pub partition: PartitionIndex,
+    /// The note that must currently be stored.
     pub expected: Vec<u8>,
+    /// The note to store.
     pub note: Vec<u8>,
 }
 
 impl Client {
-    /// Reads a group at its coordinator. None from Kafka, and from corelog below feature level 7.
+    /// Returns a group's offsets with their authors and notes. Returns `None` from Kafka, and from
+    /// corelog below feature level 7.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
@@ -60,23 +65,24 @@ impl Client {
             Err(error) => return Err(error),
         };
         let response: MirrorOffsetsResponse<'_> = reply.read()?;
-        let mut found = AuthoredOffsets::default();
+        let mut authored = AuthoredOffsets::default();
         for row in response.offsets.iter() {
             let commit = (Offset(row.offset), row.metadata.to_owned());
             let author = OffsetAuthor::of_number(row.author).unwrap_or(OffsetAuthor::Unknown);
-            found
+            authored
                 .offsets
                 .insert(place(row.topic, row.partition), (commit, author));
         }
         for row in response.notes.iter() {
-            found
+            authored
                 .notes
                 .insert(place(row.topic, row.partition), row.note.to_vec());
         }
-        Ok(Some(found))
+        Ok(Some(authored))
     }
 
-    /// Applies the changes whose conditions hold. A later read shows which these were.
+    /// Commits or deletes a group's mirrored offsets, each only if its conditions hold. A later
+    /// read shows which changes were applied.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses. Some changes may have been applied.
@@ -85,10 +91,10 @@ impl Client {
         group: &str,
         changes: &[MirroredOffsetChange],
     ) -> Result<(), Error> {
-        for some in changes.chunks(MirrorOffsetsRequest::PARTS_MAX) {
+        for chunk in changes.chunks(MirrorOffsetsRequest::PARTS_MAX) {
             let request = MirrorOffsetsRequest {
                 group_id: group,
-                commits: some.iter().map(commit_part).collect(),
+                commits: chunk.iter().map(commit_part).collect(),
                 ..Default::default()
             };
             self.ask_group(group, &request, error_code).await?;
@@ -96,7 +102,8 @@ impl Client {
         Ok(())
     }
 
-    /// Applies the changes whose conditions hold, and returns whether all did.
+    /// Replaces each of a group's notes that has the expected value, and returns whether all had
+    /// it.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses. Some changes may have been applied.
@@ -106,10 +113,10 @@ impl Client {
         changes: &[OffsetNoteChange],
     ) -> Result<bool, Error> {
         let mut are_all_applied = true;
-        for some in changes.chunks(MirrorOffsetsRequest::PARTS_MAX) {
+        for chunk in changes.chunks(MirrorOffsetsRequest::PARTS_MAX) {
             let request = MirrorOffsetsRequest {
                 group_id: group,
-                notes: some.iter().map(note_part).collect(),
+                notes: chunk.iter().map(note_part).collect(),
                 ..Default::default()
             };
             let (_, reply) = self.ask_group(group, &request, error_code).await?;
@@ -119,11 +126,13 @@ impl Client {
     }
 }
 
-fn error_code(reply: &Reply) -> Result<ErrorCode, Error> {
+/// Returns the top-level error code of a MirrorOffsets response.
+fn error_code/*>decode_error_code*/(reply: &Reply) -> Result<ErrorCode, Error> {
     Ok(reply.read::<MirrorOffsetsResponse<'_>>()?.error_code)
 }
 
-fn commit_part(change: &MirroredOffsetChange) -> MirrorOffsetsCommit<'_> {
+/// Converts an offset change to its entry in the request, where -1 stands for no offset.
+fn commit_part/*>offset_change_to_wire*/(change: &MirroredOffsetChange) -> MirrorOffsetsCommit<'_> {
     let commit = change.commit.as_ref();
     MirrorOffsetsCommit {
         topic_id: change.topic,
@@ -135,7 +144,8 @@ fn commit_part(change: &MirroredOffsetChange) -> MirrorOffsetsCommit<'_> {
     }
 }
 
-fn note_part(change: &OffsetNoteChange) -> MirrorOffsetsNoteChange<'_> {
+/// Converts a note change to its entry in the request.
+fn note_part/*>note_change_to_wire*/(change: &OffsetNoteChange) -> MirrorOffsetsNoteChange<'_> {
     MirrorOffsetsNoteChange {
         topic_id: change.topic,
         partition: change.partition.0,

@@ -1,4 +1,4 @@
-//! Partitions that move to other brokers, and nodes that give theirs away.
+//! Partition reassignments (moves), and the draining and removal of nodes.
 
 use std::time::Duration;
 
@@ -14,43 +14,54 @@ use crate::error::check;
 use crate::offsets::milliseconds;
 use crate::{Client, Error, Kind, Reply, TopicPartition};
 
-/// A partition whose replicas are changing.
+/// A reassignment of one partition that is in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionMove {
     pub partition: TopicPartition,
-    /// Brokers that get a replica.
+    /// The brokers that receive a replica.
     pub adding: Vec<NodeId>,
-    /// Brokers that give theirs up at the end.
+    /// The brokers that lose their replica when the move completes.
     pub removing: Vec<NodeId>,
-    /// `asked`, `drain`, `copies` or `balance`; None where brokers don't tell.
+    /// The cause of the move: `asked`, `drain`, `copies` or `balance`. `None` if not reported.
     pub reason: Option<String>,
 }
 
-/// What becomes of a node's partitions.
+/// The state that an operator requests for a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NodeWish {
-    /// It takes partitions.
+pub enum NodeWish/*>DesiredNodeState*/ {
+    /// The node accepts replicas.
     Active,
-    /// It gives its partitions to others.
+    /// The node's replicas move to other nodes.
     Drained,
-    /// It gives its partitions to others, and then leaves the cluster.
+    /// The node's replicas move to other nodes, and then it leaves the cluster.
     Removed,
 }
 
+impl NodeWish {
+    /// Returns the state's code in corelog's extension of AlterPartitionReassignments.
+    fn to_wire(self) -> i8 {
+        match self {
+            Self::Active => 1,
+            Self::Drained => 2,
+            Self::Removed => 3,
+        }
+    }
+}
+
 impl Client {
-    /// The partitions whose replicas are changing.
+    /// Lists the partition reassignments that are in progress.
     ///
     /// # Errors
     /// If the cluster cannot be asked.
-    pub async fn moves(&self) -> Result<Vec<PartitionMove>, Error> {
+    pub async fn moves/*>list_moves*/(&self) -> Result<Vec<PartitionMove>, Error> {
         let request = ListPartitionReassignmentsRequest::default();
-        let ask = || self.call_controller(&request, Duration::ZERO);
-        let reply = self.answered(ask).await?;
+        let attempt = || self.call_controller(&request, Duration::ZERO);
+        let reply = self.answered(attempt).await?;
         let response: ListPartitionReassignmentsResponse<'_> = reply.read()?;
         check(response.error_code, response.error_message, || {
-            "ask which partitions move".to_owned()
+            "list the partition reassignments".to_owned()
         })?;
-        let nodes = |all: Array<'_, i32>| all.iter().map(NodeId).collect();
+        let nodes = |ids: Array<'_, i32>| ids.iter().map(NodeId).collect();
         let mut moves = Vec::new();
         for topic in response.topics.iter() {
             moves.extend(topic.partitions.iter().map(|partition| PartitionMove {
@@ -60,34 +71,34 @@ impl Client {
                 ),
                 adding: nodes(partition.adding_replicas),
                 removing: nodes(partition.removing_replicas),
-                reason: Some(partition.corelog_reason.to_owned()).filter(|why| !why.is_empty()),
+                reason: Some(partition.corelog_reason.to_owned()).filter(|reason| !reason.is_empty()),
             }));
         }
         Ok(moves)
     }
 
-    /// Lets a partition's replicas stay where they were before they began to move.
+    /// Cancels a partition's reassignment, so that it keeps its original replicas.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, or nothing moves the partition.
+    /// If the cluster cannot be reached, or the partition is not being reassigned.
     pub async fn cancel_move(&self, partition: &TopicPartition) -> Result<(), Error> {
-        let stays = ReassignablePartition {
+        let cancellation = ReassignablePartition {
             partition_index: partition.partition.0,
             replicas: None,
         };
         let topic = ReassignableTopic {
             name: &partition.topic,
-            partitions: vec![stays].into(),
+            partitions: vec![cancellation].into(),
             ..Default::default()
         };
         self.reassign(topic).await
     }
 
-    /// Gives each partition of a topic so many replicas. Returns before they have their records.
+    /// Changes a topic's replication factor. Returns before the new replicas have caught up.
     ///
     /// # Errors
     /// If the cluster cannot be asked, refuses, or is not corelog's.
-    pub async fn set_replicas(&self, topic: &str, replicas: u16) -> Result<(), Error> {
+    pub async fn set_replicas/*>set_replication_factor*/(&self, topic: &str, replicas: u16) -> Result<(), Error> {
         let topic = ReassignableTopic {
             name: topic,
             corelog_copies: i16::try_from(replicas).unwrap_or(i16::MAX),
@@ -96,7 +107,8 @@ impl Client {
         self.reassign(topic).await
     }
 
-    async fn reassign(&self, topic: ReassignableTopic<'_>) -> Result<(), Error> {
+    /// Requests the reassignment of one topic, and returns the first outcome in the response.
+    async fn reassign/*>reassign_topic*/(&self, topic: ReassignableTopic<'_>) -> Result<(), Error> {
         let name = topic.name;
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: milliseconds(self.options().request_timeout),
@@ -113,35 +125,33 @@ impl Client {
         })
     }
 
-    /// Drains a node, lets it take partitions again, or lets it leave. Returns before its partitions have moved.
+    /// Drains, undrains or removes a node. Returns before its partitions have moved.
     ///
     /// # Errors
     /// If the cluster cannot be asked, refuses, or is not corelog's.
-    pub async fn set_node(&self, node: NodeId, wish: NodeWish) -> Result<(), Error> {
-        let wished = ReassignableNode {
+    pub async fn set_node/*>set_node_state*/(&self, node: NodeId, state: NodeWish) -> Result<(), Error> {
+        let change = ReassignableNode {
             node_id: node.0,
-            state: match wish {
-                NodeWish::Active => 1,
-                NodeWish::Drained => 2,
-                NodeWish::Removed => 3,
-            },
+            state: state.to_wire(),
         };
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: milliseconds(self.options().request_timeout),
-            corelog_nodes: vec![wished].into(),
+            corelog_nodes: vec![change].into(),
             ..Default::default()
         };
         let reply = self.alter_moves(&request).await?;
         let response: AlterPartitionReassignmentsResponse<'_> = reply.read()?;
         let outcome = response.corelog_nodes.iter().next().ok_or_else(unknown)?;
-        check(outcome.error_code, outcome.error_message, || match wish {
-            NodeWish::Active => format!("take node {node} back"),
+        check(outcome.error_code, outcome.error_message, || match state {
+            NodeWish::Active => format!("undrain node {node}"),
             NodeWish::Drained => format!("drain node {node}"),
             NodeWish::Removed => format!("remove node {node}"),
         })
     }
 
-    async fn alter_moves(
+    /// Sends AlterPartitionReassignments to the controller. Retries after connection errors and
+    /// `NOT_CONTROLLER`.
+    async fn alter_moves/*>alter_reassignments*/(
         &self,
         request: &AlterPartitionReassignmentsRequest<'_>,
     ) -> Result<Reply, Error> {
@@ -167,10 +177,10 @@ impl Client {
     }
 }
 
-/// The brokers passed over what was asked.
-fn unknown() -> Error {
+/// Creates the error for brokers that have ignored corelog's fields in a request.
+fn unknown/*>unsupported_error*/() -> Error {
     Error::new(
         Kind::Unsupported,
-        "the brokers of this cluster don't know how to do that",
+        "the brokers of this cluster don't support this operation",
     )
 }

@@ -1,4 +1,4 @@
-//! How connections to brokers are made. This is the only place where the client opens a socket.
+//! The interface that opens streams to brokers. The client opens sockets only here.
 
 use std::fmt::Debug;
 use std::io;
@@ -9,25 +9,28 @@ use tokio::net::TcpStream;
 
 /// Opens byte streams to brokers. The simulator brings its own network.
 pub trait Network: Debug + Send + Sync {
-    /// `address` is `HOST:PORT`. The caller limits the time.
+    /// Opens a stream to `address` (`HOST:PORT`). The caller applies the timeout.
     fn connect<'a>(&'a self, address: &'a str) -> Connecting<'a>;
 
-    /// A seed for the random pauses between tries. The simulator repeats its seeds in a replay.
+    /// Returns a seed for the random pauses between retries. The simulator repeats its seeds in a
+    /// replay.
     fn backoff_seed(&self) -> u64 {
         corelog_base::entropy()
     }
 }
 
-pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
+/// The future that [`Network::connect`] returns.
+pub type Connecting/*>ConnectFuture*/<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
 
-/// The two directions of an open stream.
+/// The read half and the write half of an open stream.
 pub struct Socket {
     pub read: Box<dyn AsyncRead + Send + Unpin>,
     pub write: Box<dyn AsyncWrite + Send + Unpin>,
 }
 
+/// The real network: tokio's TCP streams with `TCP_NODELAY`.
 #[derive(Debug)]
-pub(crate) struct Tcp;
+pub(crate) struct Tcp/*>TcpNetwork*/;
 
 impl Network for Tcp {
     fn connect<'a>(&'a self, address: &'a str) -> Connecting<'a> {

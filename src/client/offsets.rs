@@ -1,4 +1,4 @@
-//! Offsets: finding them, and moving a partition's start.
+//! Looks up the offsets of partitions (ListOffsets), and advances their log start (DeleteRecords).
 
 use std::time::Duration;
 
@@ -13,27 +13,33 @@ use crate::error::check;
 use crate::routed::{LeaderCall, Outcome, ask_leaders, by_topic};
 use crate::{Client, Connection, Error, TopicPartition};
 
-/// The replica id of a consumer.
-const CONSUMER: i32 = -1;
+/// The replica id that marks a request as a consumer's.
+const CONSUMER/*>CONSUMER_REPLICA_ID*/: i32 = -1;
 /// The replica id to which Kafka shows a log beyond its high watermark.
-const DEBUGGER: i32 = -2;
+const DEBUGGER/*>DEBUGGING_REPLICA_ID*/: i32 = -2;
 
-/// Which offset to find.
+/// The first version of ListOffsets that can find the record with the largest timestamp.
+const MAX_TIMESTAMP_VERSION_MIN: i16 = 7;
+/// How long a ListOffsets request allows the broker to search.
+const LIST_OFFSETS_TIMEOUT_MS: i32 = 5_000;
+
+/// The offset that a ListOffsets request looks up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OffsetAt {
-    /// The first that can be read.
+pub enum OffsetAt/*>OffsetSpec*/ {
+    /// The log start offset.
     Earliest,
-    /// The next that will be given: the high watermark, or the last stable offset under
+    /// The end of the readable log: the high watermark, or the last stable offset under
     /// [`Isolation::Committed`].
     Latest,
-    /// The record with the largest timestamp. Brokers since 3.0.
+    /// The record with the largest timestamp. Needs Kafka 3.0 or later.
     MaxTimestamp,
     /// The first record at or after a time.
     Time(TimestampMs),
 }
 
 impl OffsetAt {
-    fn number(self) -> i64 {
+    /// Returns the `timestamp` field of ListOffsets, whose negative values have special meanings.
+    fn number/*>to_wire*/(self) -> i64 {
         match self {
             Self::Latest => -1,
             Self::Earliest => -2,
@@ -43,7 +49,7 @@ impl OffsetAt {
     }
 }
 
-/// Whether records of open and aborted transactions are seen.
+/// Whether a read includes the records of open and aborted transactions (`isolation.level`).
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Isolation {
     #[default]
@@ -52,7 +58,8 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    pub(crate) fn number(self) -> i8 {
+    /// Returns the `isolation_level` field of Fetch and ListOffsets.
+    pub(crate) fn number/*>to_wire*/(self) -> i8 {
         match self {
             Self::Uncommitted => 0,
             Self::Committed => 1,
@@ -60,23 +67,25 @@ impl Isolation {
     }
 }
 
-/// An offset that was found.
+/// One partition's result of a ListOffsets request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FoundOffset {
-    /// None if no record matches: all are older than the time asked for.
+pub struct FoundOffset/*>ListedOffset*/ {
+    /// The offset, or `None` if all records are older than the requested time.
     pub offset: Option<Offset>,
-    /// The record's; none for a start or an end.
+    /// The timestamp of the record that was found. `None` for the earliest or latest offset.
     pub timestamp: Option<TimestampMs>,
     pub leader_epoch: LeaderEpoch,
 }
 
-/// What a partition's records were cut to.
+/// One partition's result of a DeleteRecords request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeletedRecords {
-    pub start: Offset,
+    /// The log start offset after the deletion.
+    pub start/*>log_start*/: Offset,
 }
 
-struct ListOffsets {
+/// The ListOffsets request, with the parameters that apply to all partitions.
+struct ListOffsets/*>ListOffsetsCall*/ {
     isolation: Isolation,
     replica_id: i32,
 }
@@ -90,29 +99,29 @@ impl LeaderCall for ListOffsets {
         connection: &Connection,
         items: &[(TopicPartition, OffsetAt)],
     ) -> Result<Vec<Outcome<FoundOffset>>, Error> {
-        let largest = items.iter().any(|(_, at)| *at == OffsetAt::MaxTimestamp);
-        let range = if largest { 7..=i16::MAX } else { ANY_VERSION };
+        let needs_max_timestamp = items.iter().any(|(_, spec)| *spec == OffsetAt::MaxTimestamp);
+        let versions = if needs_max_timestamp { MAX_TIMESTAMP_VERSION_MIN..=i16::MAX } else { ANY_VERSION };
         let topics = by_topic(items);
         let request = ListOffsetsRequest {
             replica_id: self.replica_id,
             isolation_level: self.isolation.number(),
-            timeout_ms: 5_000,
-            topics: topics.iter().map(list_topic).collect(),
+            timeout_ms: LIST_OFFSETS_TIMEOUT_MS,
+            topics: topics.iter().map(|(name, specs)| list_topic(name, specs)).collect(),
         };
-        let reply = connection.call(range, &request, Duration::ZERO).await?;
+        let reply = connection.call(versions, &request, Duration::ZERO).await?;
         let response: ListOffsetsResponse<'_> = reply.read()?;
         let mut outcomes = Vec::with_capacity(items.len());
         for topic in response.topics.iter() {
-            for found in topic.partitions.iter() {
-                let index = PartitionIndex(found.partition_index);
+            for result in topic.partitions.iter() {
+                let index = PartitionIndex(result.partition_index);
                 let partition = TopicPartition::new(topic.name, index);
-                let checked = check(found.error_code, None, || {
+                let checked = check(result.error_code, None, || {
                     format!("find an offset of {partition}")
                 });
                 let offset = FoundOffset {
-                    offset: Some(Offset(found.offset)).filter(|offset| offset.0 >= 0),
-                    timestamp: Some(TimestampMs(found.timestamp)).filter(|time| time.0 >= 0),
-                    leader_epoch: LeaderEpoch(found.leader_epoch),
+                    offset: Some(Offset(result.offset)).filter(|offset| offset.0 >= 0),
+                    timestamp: Some(TimestampMs(result.timestamp)).filter(|time| time.0 >= 0),
+                    leader_epoch: LeaderEpoch(result.leader_epoch),
                 };
                 outcomes.push((partition, checked.map(|()| offset)));
             }
@@ -121,12 +130,14 @@ impl LeaderCall for ListOffsets {
     }
 }
 
-fn list_topic<'a>(
-    (name, partitions): &(&'a str, Vec<(PartitionIndex, &OffsetAt)>),
+/// Builds one topic's entry of a ListOffsets request.
+fn list_topic/*>list_offsets_topic*/<'a>(
+    name: &'a str,
+    partitions: &[(PartitionIndex, &OffsetAt)],
 ) -> ListOffsetsTopic<'a> {
-    let partition = |(index, at): &(PartitionIndex, &OffsetAt)| ListOffsetsPartition {
+    let partition = |(index, spec): &(PartitionIndex, &OffsetAt)| ListOffsetsPartition {
         partition_index: index.0,
-        timestamp: at.number(),
+        timestamp: spec.number(),
         ..Default::default()
     };
     ListOffsetsTopic {
@@ -135,7 +146,10 @@ fn list_topic<'a>(
     }
 }
 
-struct DeleteRecords(Duration);
+/// The DeleteRecords request, with the time for which the broker may wait for its replicas.
+struct DeleteRecords/*>DeleteRecordsCall*/ {
+    timeout: Duration,
+}
 
 impl LeaderCall for DeleteRecords {
     type Item = Option<Offset>;
@@ -148,10 +162,10 @@ impl LeaderCall for DeleteRecords {
     ) -> Result<Vec<Outcome<DeletedRecords>>, Error> {
         let topics = by_topic(items);
         let request = DeleteRecordsRequest {
-            topics: topics.iter().map(delete_topic).collect(),
-            timeout_ms: milliseconds(self.0),
+            topics: topics.iter().map(|(name, offsets)| delete_topic(name, offsets)).collect(),
+            timeout_ms: milliseconds(self.timeout),
         };
-        let reply = connection.call(ANY_VERSION, &request, self.0).await?;
+        let reply = connection.call(ANY_VERSION, &request, self.timeout).await?;
         let response: DeleteRecordsResponse<'_> = reply.read()?;
         let mut outcomes = Vec::with_capacity(items.len());
         for topic in response.topics.iter() {
@@ -159,16 +173,18 @@ impl LeaderCall for DeleteRecords {
                 let index = PartitionIndex(result.partition_index);
                 let partition = TopicPartition::new(topic.name, index);
                 let checked = check(result.error_code, None, || format!("trim {partition}"));
-                let start = Offset(result.low_watermark);
-                outcomes.push((partition, checked.map(|()| DeletedRecords { start })));
+                let log_start = Offset(result.low_watermark);
+                outcomes.push((partition, checked.map(|()| DeletedRecords { start: log_start })));
             }
         }
         Ok(outcomes)
     }
 }
 
-fn delete_topic<'a>(
-    (name, partitions): &(&'a str, Vec<(PartitionIndex, &Option<Offset>)>),
+/// Builds one topic's entry of a DeleteRecords request, where -1 stands for the high watermark.
+fn delete_topic/*>delete_records_topic*/<'a>(
+    name: &'a str,
+    partitions: &[(PartitionIndex, &Option<Offset>)],
 ) -> DeleteRecordsTopic<'a> {
     let partition = |(index, before): &(PartitionIndex, &Option<Offset>)| DeleteRecordsPartition {
         partition_index: index.0,
@@ -180,26 +196,28 @@ fn delete_topic<'a>(
     }
 }
 
-pub(crate) fn milliseconds(time: Duration) -> i32 {
-    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
+/// Converts a duration to the milliseconds of a request field, saturating at `i32::MAX`.
+pub(crate) fn milliseconds/*>to_wire_ms*/(duration: Duration) -> i32 {
+    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
 impl Client {
-    /// Finds one offset a partition. Each partition has its own outcome.
+    /// Looks up one offset per partition at its leader. Each partition has its own outcome.
     pub async fn list_offsets(
         &self,
-        items: Vec<(TopicPartition, OffsetAt)>,
+        queries: Vec<(TopicPartition, OffsetAt)>,
         isolation: Isolation,
     ) -> Vec<(TopicPartition, Result<FoundOffset, Error>)> {
         let call = ListOffsets {
             isolation,
             replica_id: CONSUMER,
         };
-        ask_leaders(self, &call, items).await
+        ask_leaders(self, &call, queries).await
     }
 
-    /// The end of each leader's log. Kafka counts the records above the high watermark, which `acks=1` has acknowledged.
-    pub async fn log_ends(
+    /// Returns the log end offset of each partition's leader. With Kafka this includes the records
+    /// above the high watermark, which `acks=1` has acknowledged.
+    pub async fn log_ends/*>log_end_offsets*/(
         &self,
         partitions: &[TopicPartition],
     ) -> Vec<(TopicPartition, Result<FoundOffset, Error>)> {
@@ -207,7 +225,7 @@ impl Client {
             isolation: Isolation::Uncommitted,
             replica_id: DEBUGGER,
         };
-        let items = partitions.iter().map(|at| (at.clone(), OffsetAt::Latest));
+        let items = partitions.iter().map(|partition| (partition.clone(), OffsetAt::Latest));
         ask_leaders(self, &call, items.collect()).await
     }
 
@@ -216,13 +234,14 @@ impl Client {
         &self,
         items: Vec<(TopicPartition, Option<Offset>)>,
     ) -> Vec<(TopicPartition, Result<DeletedRecords, Error>)> {
-        let call = DeleteRecords(self.options().request_timeout);
+        let call = DeleteRecords { timeout: self.options().request_timeout };
         ask_leaders(self, &call, items).await
     }
 }
 
 impl Connection {
-    /// One try with the leader: the offsets from the high watermark to the log's end.
+    /// Returns the offsets from the high watermark to the log end, without retries. This connection
+    /// must lead to the partition's leader.
     ///
     /// # Errors
     /// Those of [`Connection::call`], or the partition's.
@@ -230,19 +249,22 @@ impl Connection {
         &self,
         partition: &TopicPartition,
     ) -> Result<std::ops::Range<Offset>, Error> {
-        Ok(self.latest(partition, CONSUMER).await?..self.latest(partition, DEBUGGER).await?)
+        let high_watermark = self.latest(partition, CONSUMER).await?;
+        let log_end = self.latest(partition, DEBUGGER).await?;
+        Ok(high_watermark..log_end)
     }
 
-    async fn latest(&self, partition: &TopicPartition, replica_id: i32) -> Result<Offset, Error> {
+    /// Requests the latest offset that the broker shows to `replica_id`.
+    async fn latest/*>latest_offset*/(&self, partition: &TopicPartition, replica_id: i32) -> Result<Offset, Error> {
         let call = ListOffsets {
             isolation: Isolation::Uncommitted,
             replica_id,
         };
         let items = [(partition.clone(), OffsetAt::Latest)];
-        let found = call.ask(self, &items).await?.pop();
-        let found = found.map(|(_, found)| found).transpose()?;
-        found
-            .and_then(|found| found.offset)
-            .ok_or_else(|| crate::raw_write::unanswered(partition))
+        let listed = call.ask(self, &items).await?.pop();
+        let listed = listed.map(|(_, listed)| listed).transpose()?;
+        listed
+            .and_then(|listed| listed.offset)
+            .ok_or_else(|| unanswered(partition))
     }
 }

@@ -1,26 +1,27 @@
-//! How a client behaves.
+//! The options of a client.
 
 use std::time::Duration;
 
-/// Times and bounds of a client and of what is made from it.
+/// The timeouts and limits of a client, which also apply to its producers and consumers.
 #[derive(Clone, Debug)]
-pub struct Options {
-    /// The name that brokers log and account by.
+pub struct Options/*>ClientOptions*/ {
+    /// The `client.id`, which brokers use in logs and for quotas.
     pub client_id: String,
+    /// The time limit for opening a socket, including the TLS handshake.
     pub connect_timeout: Duration,
-    /// How long one answer may take, beyond what the request itself asks the broker to wait.
+    /// How long a response may take, beyond the time that the request allows the broker to wait.
     pub request_timeout: Duration,
-    /// How long a call goes on trying after errors that may pass.
+    /// How long a call keeps retrying after retriable errors.
     pub retry_for: Duration,
-    /// The first pause between tries; each next one doubles, up to `backoff_max`.
+    /// The first pause between attempts. Each further pause doubles, up to `backoff_max`.
     pub backoff_min: Duration,
     pub backoff_max: Duration,
-    /// How many times a topic is asked for again that the cluster says it does not have: after its
-    /// creation, brokers learn of it one after the other.
+    /// How many attempts a call makes for a topic that is reported as unknown. A new topic reaches
+    /// the brokers one by one.
     pub unknown_topic_tries: u32,
-    /// The largest answer that is taken from a broker; a larger one closes the connection.
+    /// The size limit of a response. A larger one closes the connection.
     pub frame_bytes_max: usize,
-    /// Requests that one connection has in flight at most; more wait.
+    /// The most requests in flight on one connection. Further requests wait.
     pub in_flight_max: usize,
 }
 
@@ -44,7 +45,7 @@ impl Default for Options {
 mod tests {
     use super::*;
 
-    /// Programs may name each field, so a new one keeps them from being built.
+    /// Programs may list every field, so adding one would break their build.
     #[test]
     fn options_may_be_written_out() {
         let options = Options {

@@ -1,4 +1,4 @@
-//! Connections to the brokers of a cluster, one a broker, made when first needed.
+//! Pools of connections, with one connection per broker that is opened on first use.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -9,17 +9,19 @@ use tokio::time::Instant;
 use crate::session::Dialer;
 use crate::{Broker, Connection, Error};
 
+/// The most connection pools that a client keeps for reuse.
 const IDLE_POOLS_MAX: usize = 8;
-/// A firewall may have dropped a connection that was idle for longer.
+/// How long an idle pool may be reused. A firewall may have dropped older connections.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A set of connections. Those who poll long have their own, so that nobody waits behind them.
+/// A pool with one connection per broker. A caller that long-polls has its own pool, so that no
+/// other request waits behind it.
 #[derive(Debug, Default)]
-pub(crate) struct Pool(corelog_connect::Pool<NodeId, Connection, Error>);
+pub(crate) struct Pool/*>BrokerConnections*/(corelog_connect::Pool<NodeId, Connection, Error>);
 
 impl Pool {
-    /// The connection to a broker. One that has ended, or leads to an address that the broker has
-    /// left, is replaced.
+    /// Returns the connection to `broker`. Opens a new one if there is none, if it is closed, or if
+    /// the broker's address has changed.
     pub(crate) async fn get(
         &self,
         dialer: Dialer<'_>,
@@ -27,14 +29,15 @@ impl Pool {
     ) -> Result<Connection, Error> {
         let slot = self.0.slot(broker.node);
         let address = broker.address();
-        let is_usable = |open: &Connection| !open.is_ended() && open.address() == address;
+        let is_usable = |connection: &Connection| !connection.is_ended() && connection.address() == address;
         slot.get(is_usable, || dialer.open(&address)).await
     }
 }
 
-/// The pools of finished calls. A call has its pool to itself, so it never waits behind another.
+/// The connection pools of finished calls, kept for reuse. A call has its pool to itself, so it
+/// never waits behind another.
 #[derive(Debug, Default)]
-pub(crate) struct IdlePools(Mutex<Vec<(Pool, Instant)>>);
+pub(crate) struct IdlePools/*>IdleConnectionPools*/(Mutex<Vec<(Pool, Instant)>>);
 
 impl IdlePools {
     /// Takes the pool that was used last, or makes an empty one.
@@ -44,7 +47,7 @@ impl IdlePools {
         idle.pop().map(|(pool, _)| pool).unwrap_or_default()
     }
 
-    /// Keeps a pool that has no request under way.
+    /// Keeps a pool for reuse, unless enough are idle. It must have no request in flight.
     pub(crate) fn put_back(&self, pool: Pool) {
         let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if idle.len() < IDLE_POOLS_MAX {
@@ -67,7 +70,7 @@ mod tests {
 
     #[tokio::test]
     async fn callers_of_a_broker_that_hangs_share_one_try() {
-        // Connections are made, and nobody answers.
+        // The kernel accepts connections, but nothing reads from them.
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let broker = Broker {
             node: NodeId(1),

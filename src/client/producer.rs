@@ -1,4 +1,4 @@
-//! Writing records.
+//! The [`Producer`], which chooses each record's partition and limits the buffered bytes.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -16,18 +16,20 @@ use crate::lane::Lane;
 use crate::pool::Pool;
 use crate::{Client, Error, Kind, TopicFilter, TopicPartition};
 
-/// Whose acknowledgement counts as delivery.
+/// The replicas that must acknowledge a record before it counts as delivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acks {
-    /// Nobody's: a record counts as delivered when it is sent.
+    /// `acks=0`: a record counts as delivered when it is sent.
     None,
+    /// `acks=1`: only the leader.
     Leader,
-    /// All in-sync replicas'.
+    /// `acks=all`: all in-sync replicas.
     All,
 }
 
 impl Acks {
-    pub(crate) fn number(self) -> i16 {
+    /// Returns the `acks` field of a Produce request.
+    pub(crate) fn number/*>to_wire*/(self) -> i16 {
         match self {
             Self::None => 0,
             Self::Leader => 1,
@@ -36,20 +38,21 @@ impl Acks {
     }
 }
 
-/// Bounds and habits of a producer.
+/// The limits and behaviour of a [`Producer`].
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
     pub acks: Acks,
     pub codec: Codec,
-    /// Retries never write twice. Needs `Acks::All`.
+    /// Whether batches carry sequence numbers, so that retries write no duplicates. Needs
+    /// `Acks::All`.
     pub idempotent: bool,
-    /// Records of one batch, uncompressed. One record that is larger goes alone.
+    /// The size limit of one batch before compression. A larger record is sent alone.
     pub batch_bytes_max: usize,
-    /// Records that are not delivered yet, in all; `send` waits for room.
+    /// The size limit of all undelivered records. `send` waits while it is reached.
     pub buffered_bytes_max: u32,
-    /// How long a batch is tried.
+    /// How long a batch is retried before it fails.
     pub delivery_timeout: Duration,
-    /// Lets brokers create a topic that is missing.
+    /// Whether brokers may auto-create a missing topic.
     pub create_topics: bool,
 }
 
@@ -71,28 +74,31 @@ impl Default for ProducerOptions {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct NewRecord {
     pub topic: String,
-    /// None: by the key as Java's client does, or where there is no key, by turns.
+    /// The partition to write to. `None` hashes the key as the Java client does, or uses the sticky
+    /// partitioner if there is no key.
     pub partition: Option<PartitionIndex>,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<(Bytes, Option<Bytes>)>,
-    /// None: now.
+    /// The record's timestamp. `None` uses the current time.
     pub timestamp: Option<TimestampMs>,
 }
 
-/// Where a record went.
+/// The partition, offset and timestamp of a record that was delivered.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Delivered {
+pub struct Delivered/*>DeliveredRecord*/ {
     pub partition: Arc<TopicPartition>,
-    /// None with `Acks::None`, and where the broker knew the batch from an earlier try without
-    /// saying its place.
+    /// The record's offset. `None` with `Acks::None`, and if the broker recognised a retried batch
+    /// as a duplicate without reporting its offset.
     pub offset: Option<Offset>,
+    /// The broker's log append time if it reported one, otherwise the record's own timestamp.
     pub timestamp: TimestampMs,
 }
 
-/// Resolves when a record is delivered or given up. Dropping it changes nothing.
+/// A future that resolves when a record is delivered or has failed. Dropping it doesn't cancel the
+/// record.
 #[derive(Debug)]
-pub struct Delivery(oneshot::Receiver<Result<Delivered, Error>>);
+pub struct Delivery/*>DeliveryFuture*/(oneshot::Receiver<Result<Delivered, Error>>);
 
 impl Future for Delivery {
     type Output = Result<Delivered, Error>;
@@ -104,27 +110,30 @@ impl Future for Delivery {
     }
 }
 
-fn closed() -> Error {
+fn closed/*>producer_closed_error*/() -> Error {
     Error::new(Kind::Closed, "the producer was closed")
 }
 
-/// A record on its way, with its share of the buffer.
+/// A record that the producer has accepted but not yet delivered.
 #[derive(Debug)]
-pub(crate) struct Pending {
+pub(crate) struct Pending/*>PendingRecord*/ {
     pub(crate) record: NewRecord,
     pub(crate) timestamp: TimestampMs,
-    pub(crate) delivered: oneshot::Sender<Result<Delivered, Error>>,
-    pub(crate) _room: OwnedSemaphorePermit,
+    /// Resolves the caller's [`Delivery`].
+    pub(crate) delivered/*>outcome_sender*/: oneshot::Sender<Result<Delivered, Error>>,
+    /// The record's share of the producer's buffer, which is released on drop.
+    pub(crate) _room/*>_buffer_permit*/: OwnedSemaphorePermit,
 }
 
 impl Pending {
-    /// What the record takes in a batch at most.
-    pub(crate) fn bytes(&self) -> usize {
+    /// Returns an upper bound on the record's size in a batch.
+    pub(crate) fn bytes/*>encoded_bytes_max*/(&self) -> usize {
         record_bytes(&self.record)
     }
 }
 
-fn record_bytes(record: &NewRecord) -> usize {
+/// Returns an upper bound on the size of `record` in a batch, before compression.
+fn record_bytes/*>encoded_bytes_max*/(record: &NewRecord) -> usize {
     record_bytes_max(
         record.key.as_deref(),
         record.value.as_deref(),
@@ -132,70 +141,76 @@ fn record_bytes(record: &NewRecord) -> usize {
     )
 }
 
-pub(crate) fn headers(record: &NewRecord) -> Vec<Header<'_>> {
-    let each = record.headers.iter();
-    each.map(|(key, value)| Header {
+/// Returns the record's headers in the borrowed form that the batch builder takes.
+pub(crate) fn headers/*>borrow_headers*/(record: &NewRecord) -> Vec<Header<'_>> {
+    let pairs = record.headers.iter();
+    pairs.map(|(key, value)| Header {
         key,
         value: value.as_deref(),
     })
     .collect()
 }
 
-/// Writes records to any topic. Each partition has its own lane: one batch in flight, and the next
-/// fills meanwhile, so order is kept and batches grow with the load. Clones share the lanes.
+/// Writes records to any topic.
+///
+/// Each partition has its own sender task. One batch is in flight while the next one fills, so the
+/// order is kept and batches grow with the load. Clones share these tasks.
 #[derive(Clone, Debug)]
 pub struct Producer {
     shared: Arc<Shared>,
 }
 
-/// What lanes and callers share.
+/// The state that all clones of a [`Producer`] share.
 #[derive(Debug)]
-struct Shared {
-    parts: Arc<Parts>,
-    lanes: Mutex<BTreeMap<TopicPartition, mpsc::UnboundedSender<Pending>>>,
-    /// One a topic, for records without a key.
-    sticky: Mutex<BTreeMap<String, Sticky>>,
-    /// When each topic's partitions were counted last.
-    counted: Mutex<BTreeMap<String, Instant>>,
-    room: Arc<Semaphore>,
+struct Shared/*>ProducerInner*/ {
+    parts/*>context*/: Arc<Parts>,
+    /// The queue to each partition's sender task.
+    lanes/*>queues*/: Mutex<BTreeMap<TopicPartition, mpsc::UnboundedSender<Pending>>>,
+    /// The partitioner of each topic, for records without a key.
+    sticky/*>sticky_partitioners*/: Mutex<BTreeMap<String, Sticky>>,
+    /// The time at which each topic's partition count was last refreshed.
+    counted/*>metadata_refreshed_at*/: Mutex<BTreeMap<String, Instant>>,
+    /// One permit per free byte of [`ProducerOptions::buffered_bytes_max`].
+    room/*>buffer_permits*/: Arc<Semaphore>,
 }
 
-/// What a lane needs.
+/// The state that a producer shares with the sender tasks of its partitions.
 #[derive(Debug)]
-pub(crate) struct Parts {
+pub(crate) struct Parts/*>ProducerContext*/ {
     pub(crate) client: Client,
     pub(crate) options: ProducerOptions,
     pub(crate) pool: Pool,
+    /// The producer id and first epoch, requested when the first batch needs them.
     pub(crate) identity: OnceCell<Identity>,
 }
 
-/// What makes retries recognisable.
+/// The producer id and epoch, by which a broker recognises retried batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Identity {
+pub(crate) struct Identity/*>ProducerIdentity*/ {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
 }
 
-/// What a record takes in memory beside its bytes.
+/// The memory that a buffered record is charged beyond its encoded size.
 const RECORD_OVERHEAD_BYTES: usize = 128;
-/// After so long a topic is looked at again: where a key goes depends on how many partitions it has.
+/// How long a topic's partition count is used before a refresh. A key's partition depends on it.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// So many partitions are drawn for a record without a key until one has a leader.
-const LEADER_TRIES: usize = 16;
+/// How often another partition is drawn for a record without a key, to find one with a leader.
+const LEADER_TRIES/*>PARTITION_DRAWS_MAX*/: usize = 16;
 
 impl Producer {
-    /// A producer. Nothing is sent before the first record.
+    /// Creates a producer. It sends no request before the first record.
     ///
     /// # Errors
     /// `Invalid` for options that contradict each other.
     pub fn new(client: &Client, options: ProducerOptions) -> Result<Self, Error> {
         if options.idempotent && options.acks != Acks::All {
-            let what = "an idempotent producer needs acks from all replicas";
-            return Err(Error::new(Kind::Invalid, what));
+            let message = "an idempotent producer needs acks from all replicas";
+            return Err(Error::new(Kind::Invalid, message));
         }
-        let room = usize::try_from(options.buffered_bytes_max).unwrap_or(usize::MAX);
-        let parts = Arc::new(Parts {
+        let buffer_bytes = usize::try_from(options.buffered_bytes_max).unwrap_or(usize::MAX);
+        let context = Arc::new(Parts {
             client: client.clone(),
             options,
             pool: Pool::default(),
@@ -203,41 +218,44 @@ impl Producer {
         });
         Ok(Self {
             shared: Arc::new(Shared {
-                parts,
+                parts: context,
                 lanes: Mutex::default(),
                 sticky: Mutex::default(),
                 counted: Mutex::default(),
-                room: Arc::new(Semaphore::new(room.min(Semaphore::MAX_PERMITS))),
+                room: Arc::new(Semaphore::new(buffer_bytes.min(Semaphore::MAX_PERMITS))),
             }),
         })
     }
 
-    /// Hands a record over, waiting for room in the buffer and, the first time, for what is known of
-    /// its topic. Records of one partition are written in the order of these calls.
+    /// Queues a record, and returns a future for its delivery.
+    ///
+    /// Waits for space in the buffer and, on first use of a topic, for its metadata. The records of
+    /// one partition are written in the order of these calls.
     ///
     /// # Errors
-    /// `Invalid` for a record that no buffer holds or a partition that the topic does not have; an
-    /// unknown topic.
+    /// `Invalid` if the record is larger than the buffer, or its partition doesn't exist. The
+    /// broker's error if the topic is unknown.
     pub async fn send(&self, record: NewRecord) -> Result<Delivery, Error> {
         let bytes = record_bytes(&record);
-        let held = u32::try_from(bytes.saturating_add(RECORD_OVERHEAD_BYTES))
+        let charged_bytes = u32::try_from(bytes.saturating_add(RECORD_OVERHEAD_BYTES))
             .ok()
-            .filter(|held| *held <= self.shared.parts.options.buffered_bytes_max)
+            .filter(|charged_bytes| *charged_bytes <= self.shared.parts.options.buffered_bytes_max)
             .ok_or_else(|| Error::new(Kind::Invalid, "the record is larger than the buffer"))?;
         let partition = self.choose(&record, bytes).await?;
-        let room = Arc::clone(&self.shared.room).acquire_many_owned(held).await;
-        let (to, from) = oneshot::channel();
+        let permit = Arc::clone(&self.shared.room).acquire_many_owned(charged_bytes).await;
+        let (sender, receiver) = oneshot::channel();
         let pending = Pending {
             timestamp: record.timestamp.unwrap_or_else(now),
             record,
-            delivered: to,
-            _room: room.map_err(|_| closed())?,
+            delivered: sender,
+            _room: permit.map_err(|_| closed())?,
         };
         self.lane(partition).send(pending).map_err(|_| closed())?;
-        Ok(Delivery(from))
+        Ok(Delivery(receiver))
     }
 
-    async fn choose(&self, record: &NewRecord, bytes: usize) -> Result<TopicPartition, Error> {
+    /// Returns a record's partition: the one that it names, else by its key, else the sticky one.
+    async fn choose/*>choose_partition*/(&self, record: &NewRecord, bytes: usize) -> Result<TopicPartition, Error> {
         let count = self.partition_count(&record.topic).await?;
         let partition = match (record.partition, &record.key) {
             (Some(partition), _) if partition.0 < 0 || partition.0 >= count => {
@@ -254,121 +272,126 @@ impl Producer {
                 let mut sticky = sticky.unwrap_or_else(PoisonError::into_inner);
                 let topic = sticky.entry(record.topic.clone());
                 let sticky = topic.or_insert_with(|| Sticky::new(entropy()));
-                self.next_led(&record.topic, sticky, (bytes, count))
+                self.next_led(&record.topic, sticky, bytes, count)
             }
         };
         Ok(TopicPartition::new(record.topic.clone(), partition))
     }
 
-    /// The next partition by turns: one that has a leader, as far as one is found.
-    fn next_led(
+    /// Returns the partition for a record of `bytes` without a key. Prefers one that has a leader.
+    fn next_led/*>next_sticky_partition*/(
         &self,
         topic: &str,
         sticky: &mut Sticky,
-        (bytes, count): (usize, i32),
+        bytes: usize,
+        partition_count: i32,
     ) -> PartitionIndex {
-        let known = self.shared.parts.client.known();
-        let partitions = known.topics.get(topic).map(|topic| &topic.partitions);
-        let is_led = |index: &PartitionIndex| {
-            let found = partitions.and_then(|partitions| partitions.get(index));
-            found.is_none_or(|partition| partition.leader.is_some())
+        let cached = self.shared.parts.client.known();
+        let partitions = cached.topics.get(topic).map(|topic| &topic.partitions);
+        let has_leader = |index: &PartitionIndex| {
+            let partition = partitions.and_then(|partitions| partitions.get(index));
+            partition.is_none_or(|partition| partition.leader.is_some())
         };
-        let mut next = sticky.next(bytes, count);
+        let mut next = sticky.next(bytes, partition_count);
         for _ in 0..LEADER_TRIES {
-            if is_led(&next) {
+            if has_leader(&next) {
                 break;
             }
             sticky.leave();
-            next = sticky.next(bytes, count);
+            next = sticky.next(bytes, partition_count);
         }
         next
     }
 
-    /// How many partitions the topic has; at least one.
+    /// Returns the topic's number of partitions, which is at least 1. Fetches metadata if the
+    /// cached count is missing or old.
     async fn partition_count(&self, topic: &str) -> Result<i32, Error> {
-        let parts = &self.shared.parts;
-        let counted = |partitions: usize| i32::try_from(partitions).ok().filter(|count| *count > 0);
-        let known = || {
-            let known = parts.client.known();
-            counted(known.topics.get(topic)?.partitions.len())
+        let context = &self.shared.parts;
+        let positive_count = |partitions: usize| i32::try_from(partitions).ok().filter(|count| *count > 0);
+        let cached_count = || {
+            let cached = context.client.known();
+            positive_count(cached.topics.get(topic)?.partitions.len())
         };
         let names = [topic];
-        let is_old = self.is_old(topic);
-        if is_old && known().is_some() {
-            // If this fails, what is known holds on.
-            let _ = parts.client.refresh_once(TopicFilter::Named(&names)).await;
+        let is_refresh_due = self.is_old(topic);
+        if is_refresh_due && cached_count().is_some() {
+            // If the refresh fails, the cached count stays in use.
+            let _ = context.client.refresh_once(TopicFilter::Named(&names)).await;
         }
-        if let Some(count) = known() {
+        if let Some(count) = cached_count() {
             return Ok(count);
         }
-        let filter = if parts.options.create_topics {
+        let filter = if context.options.create_topics {
             TopicFilter::OrCreate(&names)
         } else {
             TopicFilter::Named(&names)
         };
-        // Partitions are counted here: one that has no leader holds up no other.
-        let topics = parts.client.topics_led(filter, Duration::ZERO).await?;
-        let found = topics.get(topic).map(|topic| topic.partitions.len());
-        found
-            .and_then(counted)
+        // Only the count is needed, so don't wait for leaders. An offline partition must not block
+        // the others.
+        let topics = context.client.topics_led(filter, Duration::ZERO).await?;
+        let count = topics.get(topic).map(|topic| topic.partitions.len());
+        count
+            .and_then(positive_count)
             .ok_or_else(|| Error::new(Kind::Protocol, format!("topic '{topic}' has no partitions")))
     }
 
-    /// Whether a topic's partitions are to be counted again. It is said to one caller, who does so.
-    fn is_old(&self, topic: &str) -> bool {
-        let counted = self.shared.counted.lock();
-        let mut counted = counted.unwrap_or_else(PoisonError::into_inner);
+    /// Returns whether the topic's partition count is due for a refresh. Only one caller gets true,
+    /// and that caller does the refresh.
+    fn is_old/*>claim_metadata_refresh*/(&self, topic: &str) -> bool {
+        let refreshed_at = self.shared.counted.lock();
+        let mut refreshed_at = refreshed_at.unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let is_old = |at: &Instant| now.duration_since(*at) >= METADATA_AGE_MAX;
-        let found = counted.get(topic).is_none_or(is_old);
-        if found {
-            counted.insert(topic.to_owned(), now);
+        let is_old = |time: &Instant| now.duration_since(*time) >= METADATA_AGE_MAX;
+        let is_due = refreshed_at.get(topic).is_none_or(is_old);
+        if is_due {
+            refreshed_at.insert(topic.to_owned(), now);
         }
-        found
+        is_due
     }
 
-    fn lane(&self, partition: TopicPartition) -> mpsc::UnboundedSender<Pending> {
-        let lanes = self.shared.lanes.lock();
-        let mut lanes = lanes.unwrap_or_else(PoisonError::into_inner);
-        let lane = lanes.entry(partition.clone()).or_insert_with(|| {
-            // Unbounded in length, bounded in bytes: each record holds its room.
-            let (to, from) = mpsc::unbounded_channel();
-            let parts = Arc::clone(&self.shared.parts);
-            tokio::spawn(Lane::new(parts, partition).run(from));
-            to
+    /// Returns the queue of a partition's sender task, and spawns that task on first use.
+    fn lane/*>partition_queue*/(&self, partition: TopicPartition) -> mpsc::UnboundedSender<Pending> {
+        let queues = self.shared.lanes.lock();
+        let mut queues = queues.unwrap_or_else(PoisonError::into_inner);
+        let queue = queues.entry(partition.clone()).or_insert_with(|| {
+            // The channel needs no bound, because each record holds its share of the buffer.
+            let (sender, receiver) = mpsc::unbounded_channel();
+            let context = Arc::clone(&self.shared.parts);
+            tokio::spawn(Lane::new(context, partition).run(receiver));
+            sender
         });
-        lane.clone()
+        queue.clone()
     }
 
-    /// Waits until every record handed over so far is delivered or given up.
+    /// Waits until every record queued so far is delivered or has failed.
     ///
     /// # Errors
     /// `Closed`.
     pub async fn flush(&self) -> Result<(), Error> {
-        // Room is given in order: all of it is free once all earlier records have left.
-        let all = self.shared.parts.options.buffered_bytes_max;
-        let room = self.shared.room.acquire_many(all).await;
-        room.map(drop).map_err(|_| closed())
+        // The semaphore is fair, so this gets all permits once every earlier record has released
+        // its own.
+        let buffer_bytes = self.shared.parts.options.buffered_bytes_max;
+        let permit = self.shared.room.acquire_many(buffer_bytes).await;
+        permit.map(drop).map_err(|_| closed())
     }
 }
 
 impl Parts {
-    /// The producer's identity, asked for once.
+    /// Returns the producer's shared id and first epoch, and requests them on first use.
     pub(crate) async fn identity(&self) -> Result<Identity, Error> {
-        let found = self.identity.get_or_try_init(|| self.new_identity());
-        found.await.copied()
+        let identity = self.identity.get_or_try_init(|| self.new_identity());
+        identity.await.copied()
     }
 
-    /// Another identity, from any broker.
+    /// Requests a new producer id from any broker.
     pub(crate) async fn new_identity(&self) -> Result<Identity, Error> {
         let ProducerState { id, epoch, .. } = self.client.init_producer().await?;
         Ok(Identity { id, epoch })
     }
 }
 
-/// The wall clock.
-fn now() -> TimestampMs {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let millis = since.map_or(0, |time| time.as_millis());
+fn now/*>wall_clock_now*/() -> TimestampMs {
+    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let millis = since_epoch.map_or(0, |time| time.as_millis());
     TimestampMs(i64::try_from(millis).unwrap_or(i64::MAX))
 }

@@ -11,14 +11,15 @@ use corelog_wire::kafka::{
 use crate::error::check;
 use crate::{Client, Error};
 
-/// Whom a quota limits: a name for each of `user` and `client-id`, or for `ip`. No name is the default of that type.
+/// The clients that a quota limits: a name for `user`, `client-id` or both, or for `ip`. `None`
+/// stands for the default entity of that type.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
-/// Values by Kafka's keys, such as `producer_byte_rate`.
+/// An entity's quotas by Kafka's keys, such as `producer_byte_rate`.
 pub type QuotaValues = BTreeMap<String, f64>;
 
 impl Client {
-    /// All quotas.
+    /// Lists the client quotas of all entities.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
@@ -47,7 +48,7 @@ impl Client {
         Ok(quotas.collect())
     }
 
-    /// Sets values of one entity, and removes the keys that have none.
+    /// Sets quotas of one entity. A key with the value `None` is removed.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.

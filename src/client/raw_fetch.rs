@@ -1,4 +1,4 @@
-//! Batches as the leader stores them, markers and aborted records included.
+//! Fetches batches as the leader stores them, including markers and aborted records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,75 +17,82 @@ use crate::{
     Client, Connection, Error, Isolation, Kind, Metadata, Reply, TopicFilter, TopicPartition,
 };
 
-/// From this version on, Fetch names topics by their ids.
-const BY_ID_FROM: i16 = 13;
+/// The first version of Fetch that identifies topics by id.
+const BY_ID_FROM/*>FETCH_BY_ID_VERSION_MIN*/: i16 = 13;
 /// The last version of Fetch in which a leader cannot name a preferred read replica.
-const LEADER_ONLY_UNTIL: i16 = 10;
+const LEADER_ONLY_UNTIL/*>LEADER_ONLY_VERSION_MAX*/: i16 = 10;
 /// The bytes per partition in successive requests for first batches. Most batches are small.
 const FIRST_BATCH_BYTES: [i32; 3] = [16 << 10, 128 << 10, 2 << 20];
+/// The size limit of a whole response when fetching the first batches of many partitions.
 const FIRST_BATCHES_BYTES_MAX: u32 = 16 << 20;
-/// Every message format has its version at this position.
-const MAGIC_AT: usize = 16;
+/// The position of the magic byte, which is the same in every message format.
+const MAGIC_AT/*>MAGIC_POSITION*/: usize = 16;
 
-/// One partition of an answer.
+/// One partition of a fetch response, with its batches undecoded.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct RawFetched {
-    /// Complete batches, back to back, with unchecked CRCs. The first may start before the offset that was asked for.
-    /// An answer without batches doesn't prove that the log has none.
+pub struct RawFetched/*>RawPartitionData*/ {
+    /// Complete, consecutive batches with unchecked CRCs. The first may start before the requested
+    /// offset. A response without batches doesn't prove that the log has none.
     pub batches: Bytes,
     pub log_start: Offset,
-    /// A new leader's may be lower than the last leader's, for a while.
+    /// The leader's high watermark. After an election it may briefly be lower than before.
     pub high_watermark: Offset,
     pub last_stable: Offset,
-    /// The first offsets of aborted transactions, under [`Isolation::Committed`].
+    /// The first offset and producer of each aborted transaction, under [`Isolation::Committed`].
     pub aborted: Vec<(Offset, ProducerId)>,
 }
 
 impl Connection {
-    /// One try, with an outcome for each of `wanted`, which names no partition twice. The outcome is None if the answer
-    /// leaves the partition out, as that of a throttling broker does. It is never that of a later topic of the same name.
-    /// A leader that prefers another replica is made to deliver the batches itself.
+    /// Fetches undecoded batches from this broker without retries, and returns one outcome per
+    /// target. `targets` must name no partition twice.
+    ///
+    /// An outcome is `None` if the response omits the partition, as a throttling broker does. It
+    /// never has the data of a later topic with the same name. A leader that prefers another
+    /// replica is made to deliver the batches itself.
     ///
     /// # Errors
     /// Those of [`Connection::call`], or a refusal of the request.
     pub async fn fetch_raw(
         &self,
-        wanted: &[Wanted],
+        targets: &[Wanted],
         limits: FetchLimits,
     ) -> Result<Vec<Option<Result<RawFetched, Error>>>, Error> {
-        let (range, request) = fetch_request(wanted, limits);
+        let (versions, request) = fetch_request(targets, limits);
+        // This runs at most twice: after a redirect, it uses a version that cannot redirect.
         let (reply, mut outcomes) = loop {
-            let newest = if self.redirects_fetches() {
+            let version_max = if self.redirects_fetches() {
                 LEADER_ONLY_UNTIL
             } else {
-                *range.end()
+                *versions.end()
             };
             let reply = self
-                .call(*range.start()..=newest, &request, limits.wait)
+                .call(*versions.start()..=version_max, &request, limits.wait)
                 .await?;
-            match outcomes(&reply, wanted)? {
+            match outcomes(&reply, targets)? {
                 Some(outcomes) => break (reply, outcomes),
                 None => self.note_redirected_fetch(),
             }
         };
         if reply.version < BY_ID_FROM {
-            self.check_topic_ids(wanted, &mut outcomes).await?;
+            self.check_topic_ids(targets, &mut outcomes).await?;
         }
         Ok(outcomes)
     }
 
-    /// Kafka 3.0 has topic ids, but fetches by name. An id never returns, so one that this broker shows after its answer
-    /// was also the topic's during the fetch.
+    /// Replaces the outcomes of a fetch by name with errors where the topic has another id by now.
+    ///
+    /// Kafka 3.0 has topic ids, but fetches by name. An id is never reused. So if the broker still
+    /// reports the expected id after the fetch, the topic also had it during the fetch.
     async fn check_topic_ids(
         &self,
-        wanted: &[Wanted],
+        targets: &[Wanted],
         outcomes: &mut [Option<Result<RawFetched, Error>>],
     ) -> Result<(), Error> {
-        let names = BTreeSet::from_iter(wanted.iter().map(|one| one.partition.topic.as_str()));
-        let now = ask(self, TopicFilter::Named(&Vec::from_iter(names))).await?;
-        for (one, outcome) in wanted.iter().zip(outcomes) {
-            let code = match now.topics.get(&one.partition.topic) {
-                Some(topic) if one.topic_id == topic.id || one.topic_id == TopicId::ZERO => {
+        let names = BTreeSet::from_iter(targets.iter().map(|target| target.partition.topic.as_str()));
+        let metadata = ask(self, TopicFilter::Named(&Vec::from_iter(names))).await?;
+        for (target, outcome) in targets.iter().zip(outcomes) {
+            let code = match metadata.topics.get(&target.partition.topic) {
+                Some(topic) if target.topic_id == topic.id || target.topic_id == TopicId::ZERO => {
                     continue;
                 }
                 Some(topic) if !topic.error.is_none() => topic.error,
@@ -94,7 +101,7 @@ impl Connection {
             *outcome = Some(Err(Error::broker(
                 code,
                 None,
-                &format!("read {}", one.partition),
+                &format!("read {}", target.partition),
             )));
         }
         Ok(())
@@ -102,29 +109,32 @@ impl Connection {
 }
 
 impl Client {
-    /// Reads from the leader, and doesn't wait for new records. The first batch comes even if it exceeds `bytes_max`.
+    /// Fetches one partition's undecoded batches from its leader, without waiting for new records.
+    /// The first batch is returned even if it exceeds `bytes_max`.
     ///
     /// # Errors
-    /// If the leader cannot be asked, or refuses, as with `OFFSET_OUT_OF_RANGE`. `Record` for message formats 0 and 1.
+    /// If the leader cannot be reached, or refuses, as with `OFFSET_OUT_OF_RANGE`. `Record` for
+    /// message formats 0 and 1.
     pub async fn fetch_raw(
         &self,
         partition: &TopicPartition,
-        from: Offset,
+        fetch_offset: Offset,
         isolation: Isolation,
         bytes_max: u32,
     ) -> Result<RawFetched, Error> {
         let limits = FetchLimits::immediate(isolation, bytes_max);
-        self.fetch_raw_within(partition, from, limits).await
+        self.fetch_raw_within(partition, fetch_offset, limits).await
     }
 
-    /// As [`Client::fetch_raw`], with [`FetchLimits::is_way_back`].
+    /// Fetches like [`Client::fetch_raw`], and includes the deleted records that corelog retains
+    /// for reverse mirroring.
     ///
     /// # Errors
-    /// The same.
-    pub async fn fetch_raw_for_way_back(
+    /// As [`Client::fetch_raw`].
+    pub async fn fetch_raw_for_way_back/*>fetch_raw_for_reverse_mirroring*/(
         &self,
         partition: &TopicPartition,
-        from: Offset,
+        fetch_offset: Offset,
         isolation: Isolation,
         bytes_max: u32,
     ) -> Result<RawFetched, Error> {
@@ -132,19 +142,20 @@ impl Client {
             is_way_back: true,
             ..FetchLimits::immediate(isolation, bytes_max)
         };
-        self.fetch_raw_within(partition, from, limits).await
+        self.fetch_raw_within(partition, fetch_offset, limits).await
     }
 
-    async fn fetch_raw_within(
+    /// Fetches one partition's undecoded batches, and refreshes its leader before each retry.
+    async fn fetch_raw_within/*>fetch_raw_with_retries*/(
         &self,
         partition: &TopicPartition,
-        from: Offset,
+        fetch_offset: Offset,
         limits: FetchLimits,
     ) -> Result<RawFetched, Error> {
         let mut backoff =
             Backoff::new(self).unknown_topic_tries(self.options().unknown_topic_tries);
         loop {
-            match self.fetch_raw_once(partition, from, limits).await {
+            match self.fetch_raw_once(partition, fetch_offset, limits).await {
                 Ok(fetched) => return Ok(fetched),
                 Err(error) => backoff.again(error).await?,
             }
@@ -152,8 +163,8 @@ impl Client {
         }
     }
 
-    /// Reads the header of the first batch at or after each offset, with few requests per leader.
-    /// It is None if the leader delivers no batch, although its answer has space for one.
+    /// Reads the header of the first batch at or after each offset, with few requests per leader. A
+    /// header is `None` if the leader returns no batch although its response has space for one.
     pub async fn fetch_first_headers(
         &self,
         offsets: Vec<(TopicPartition, Offset)>,
@@ -161,26 +172,29 @@ impl Client {
         BTreeMap::from_iter(ask_leaders(self, &FirstHeaders(self), offsets).await)
     }
 
+    /// Sends one fetch to the partition's cached leader. Refreshes metadata first if none is
+    /// cached.
     async fn fetch_raw_once(
         &self,
         partition: &TopicPartition,
-        from: Offset,
+        fetch_offset: Offset,
         limits: FetchLimits,
     ) -> Result<RawFetched, Error> {
         if leader(&self.known(), partition).is_err() {
             self.refresh_once(TopicFilter::Named(&[&partition.topic]))
                 .await?;
         }
-        let known = self.known();
-        let node = leader(&known, partition)?;
-        let wanted = [wanted_at(&known, partition, from)];
+        let cached = self.known();
+        let node = leader(&cached, partition)?;
+        let targets = [wanted_at(&cached, partition, fetch_offset)];
         let connection = self.shared_connection(node).await?;
-        let outcome = connection.fetch_raw(&wanted, limits).await?.pop().flatten();
+        let outcome = connection.fetch_raw(&targets, limits).await?.pop().flatten();
         outcome.unwrap_or_else(|| Err(throttled(partition)))
     }
 }
 
-struct FirstHeaders<'a>(&'a Client);
+/// The fetches that read the header of the first batch at an offset of each partition.
+struct FirstHeaders/*>FirstBatchHeadersCall*/<'a>(&'a Client);
 
 impl LeaderCall for FirstHeaders<'_> {
     type Item = Offset;
@@ -191,32 +205,34 @@ impl LeaderCall for FirstHeaders<'_> {
         connection: &Connection,
         items: &[(TopicPartition, Offset)],
     ) -> Result<Vec<Outcome<Self::Out>>, Error> {
-        let known = self.0.known();
-        let mut left = Vec::from_iter(items.iter().map(|(at, from)| wanted_at(&known, at, *from)));
+        let cached = self.0.known();
+        let mut remaining = Vec::from_iter(items.iter().map(|(partition, fetch_offset)| wanted_at(&cached, partition, *fetch_offset)));
         let mut headers = Vec::new();
         let mut sizes = FIRST_BATCH_BYTES.into_iter();
         let mut limits = FetchLimits::immediate(Isolation::Uncommitted, FIRST_BATCHES_BYTES_MAX);
-        // Each answer settles at least one partition, because its first batch may have any size.
-        while !left.is_empty() {
+        // Each response completes at least one partition, because its first batch may have any
+        // size.
+        while !remaining.is_empty() {
             limits.partition_bytes_max = sizes.next().unwrap_or(limits.partition_bytes_max);
-            let outcomes = connection.fetch_raw(&left, limits).await?;
+            let outcomes = connection.fetch_raw(&remaining, limits).await?;
             let may_be_full = outcomes
                 .iter()
                 .flatten()
                 .flatten()
                 .any(|raw| !raw.batches.is_empty());
-            for (wanted, outcome) in std::mem::take(&mut left).into_iter().zip(outcomes) {
-                match outcome.unwrap_or_else(|| Err(throttled(&wanted.partition))) {
+            for (target, outcome) in std::mem::take(&mut remaining).into_iter().zip(outcomes) {
+                match outcome.unwrap_or_else(|| Err(throttled(&target.partition))) {
+                    // The partition has records, but they may not have fit into this response.
                     Ok(raw)
                         if may_be_full
                             && raw.batches.is_empty()
-                            && wanted.from < raw.high_watermark =>
+                            && target.from < raw.high_watermark =>
                     {
-                        left.push(wanted)
+                        remaining.push(target)
                     }
                     outcome => {
                         let header = outcome.map(|raw| BatchHeader::parse(&raw.batches).ok());
-                        headers.push((Arc::unwrap_or_clone(wanted.partition), header));
+                        headers.push((Arc::unwrap_or_clone(target.partition), header));
                     }
                 }
             }
@@ -225,55 +241,60 @@ impl LeaderCall for FirstHeaders<'_> {
     }
 }
 
-fn wanted_at(known: &Metadata, partition: &TopicPartition, from: Offset) -> Wanted {
-    let topic = known.topics.get(&partition.topic);
-    let found = topic.and_then(|topic| topic.partitions.get(&partition.partition));
+/// Builds a partition's entry for a fetch, with the topic id and leader epoch from `metadata`.
+fn wanted_at/*>partition_to_fetch*/(metadata: &Metadata, partition: &TopicPartition, fetch_offset: Offset) -> Wanted {
+    let topic = metadata.topics.get(&partition.topic);
+    let entry = topic.and_then(|topic| topic.partitions.get(&partition.partition));
     Wanted {
         partition: Arc::new(partition.clone()),
         topic_id: topic.map_or(TopicId::ZERO, |topic| topic.id),
-        from,
-        epoch: found.map_or(LeaderEpoch::UNKNOWN, |found| found.leader_epoch),
+        from: fetch_offset,
+        epoch: entry.map_or(LeaderEpoch::UNKNOWN, |entry| entry.leader_epoch),
     }
 }
 
-fn throttled(partition: &TopicPartition) -> Error {
+/// Creates the retriable error for a partition that a throttling broker omitted from its response.
+fn throttled/*>throttled_error*/(partition: &TopicPartition) -> Error {
     let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
     Error::broker(code, None, &format!("read {partition}"))
 }
 
-/// None if the answer leaves the partition out.
+/// One partition's result of a fetch, or `None` if the response omits the partition.
 type FetchOutcome = Option<Result<RawFetched, Error>>;
 
-/// Reads an answer. Returns None if it names a preferred read replica in place of any batches.
-fn outcomes(reply: &Reply, wanted: &[Wanted]) -> Result<Option<Vec<FetchOutcome>>, Error> {
+/// Decodes a fetch response into one outcome per target. Returns `None` if the broker names a
+/// preferred read replica for any partition.
+fn outcomes/*>decode_fetch_outcomes*/(reply: &Reply, targets: &[Wanted]) -> Result<Option<Vec<FetchOutcome>>, Error> {
     let response: FetchResponse<'_> = reply.read()?;
     check(response.error_code, None, || "fetch".to_owned())?;
-    let mut places = BTreeMap::new();
-    for (place, one) in wanted.iter().enumerate() {
+    let mut target_indexes = BTreeMap::new();
+    for (index, target) in targets.iter().enumerate() {
+        // A response has either a topic's id or its name. The other field keeps its default.
         let (id, name) = if reply.version >= BY_ID_FROM {
-            (one.topic_id, "")
+            (target.topic_id, "")
         } else {
-            (TopicId::ZERO, one.partition.topic.as_str())
+            (TopicId::ZERO, target.partition.topic.as_str())
         };
-        places.insert((one.partition.partition.0, id, name), place);
+        target_indexes.insert((target.partition.partition.0, id, name), index);
     }
-    let mut outcomes = vec![None; wanted.len()];
+    let mut outcomes = vec![None; targets.len()];
     for topic in response.responses.iter() {
         for data in topic.partitions.iter() {
             if reply.version > LEADER_ONLY_UNTIL && data.preferred_read_replica >= 0 {
                 return Ok(None);
             }
-            if let Some(&place) = places.get(&(data.partition_index, topic.topic_id, topic.topic)) {
-                outcomes[place] = Some(outcome(&data, reply, &wanted[place]));
+            if let Some(&index) = target_indexes.get(&(data.partition_index, topic.topic_id, topic.topic)) {
+                outcomes[index] = Some(outcome(&data, reply, &targets[index]));
             }
         }
     }
     Ok(Some(outcomes))
 }
 
-fn outcome(data: &PartitionData<'_>, reply: &Reply, wanted: &Wanted) -> Result<RawFetched, Error> {
+/// Converts one partition of a fetch response. Its batches share the buffer of `reply`.
+fn outcome/*>decode_partition_data*/(data: &PartitionData<'_>, reply: &Reply, target: &Wanted) -> Result<RawFetched, Error> {
     check(data.error_code, None, || {
-        format!("read {}", wanted.partition)
+        format!("read {}", target.partition)
     })?;
     let bytes = data.records.range().map(|range| reply.body.slice(range));
     Ok(RawFetched {
@@ -285,7 +306,8 @@ fn outcome(data: &PartitionData<'_>, reply: &Reply, wanted: &Wanted) -> Result<R
     })
 }
 
-pub(crate) fn aborted_of(data: &PartitionData<'_>) -> Vec<(Offset, ProducerId)> {
+/// Returns the first offset and producer of each aborted transaction in a fetched partition.
+pub(crate) fn aborted_of/*>aborted_transactions*/(data: &PartitionData<'_>) -> Vec<(Offset, ProducerId)> {
     let entries = data
         .aborted_transactions
         .iter()
@@ -295,7 +317,8 @@ pub(crate) fn aborted_of(data: &PartitionData<'_>) -> Vec<(Offset, ProducerId)> 
         .collect()
 }
 
-/// Cuts off a partial batch. An unreadable batch is an error once it is the first.
+/// Returns the complete batches at the start of `bytes`, without a partial batch at the end. An
+/// unreadable batch is an error only if it is the first.
 fn complete_batches(bytes: &Bytes) -> Result<Bytes, Error> {
     // An old message may be shorter than a batch's header, and would pass for a partial batch.
     if let Some(magic @ 0..=1) = bytes.get(MAGIC_AT).copied() {
@@ -328,13 +351,13 @@ mod tests {
         let refused = Err(Some(ErrorCode::UNKNOWN_TOPIC_ID));
         for (topic_id, expected) in [(TOPIC_ID, Ok(Offset(5))), (TopicId([9; 16]), refused)] {
             let partition = Arc::new(TopicPartition::new(TOPIC, PartitionIndex(0)));
-            let wanted = [Wanted {
+            let targets = [Wanted {
                 partition,
                 topic_id,
                 from: Offset(5),
                 epoch: LeaderEpoch(0),
             }];
-            let mut outcomes = connection.fetch_raw(&wanted, limits).await.unwrap();
+            let mut outcomes = connection.fetch_raw(&targets, limits).await.unwrap();
             let end = outcomes.remove(0).unwrap().map(|raw| raw.high_watermark);
             assert_eq!(end.map_err(|error| error.code()), expected);
         }

@@ -1,4 +1,4 @@
-//! Writes for a caller that counts sequences and offsets itself. No write is repeated here.
+//! Writes for a caller that tracks sequences and offsets itself. No write is retried here.
 
 use bytes::Bytes;
 use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
@@ -11,14 +11,14 @@ use tokio::time::sleep_until;
 
 use crate::backoff::Backoff;
 use crate::error::check;
-use crate::lane::message;
+use crate::lane::{PRODUCE_BY_NAME_VERSION_MAX, PRODUCE_ZSTD_VERSION_MIN, message};
 use crate::offsets::milliseconds;
 use crate::routed::{LeaderCall, leader};
 use crate::transactions::AbortMarker;
-use crate::{Broker, Client, Connection, Error, Kind, PartitionProducer, TopicPartition};
+use crate::{Acks, Broker, Client, Connection, Error, Kind, PartitionProducer, TopicPartition};
 
 impl Client {
-    /// A new idempotent producer at sequence 0, from any broker.
+    /// Requests a new idempotent producer id from any broker. The state starts at sequence 0.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
@@ -30,29 +30,29 @@ impl Client {
         };
         let mut backoff = Backoff::new(self);
         loop {
-            let asked = self.call_any(&request).await;
-            match asked.and_then(|reply| producer_of(&reply.read()?)) {
+            let result = self.call_any(&request).await;
+            match result.and_then(|reply| producer_of(&reply.read()?)) {
                 Ok(producer) => return Ok(producer),
                 Err(error) => self.recover(&mut backoff, error).await?,
             }
         }
     }
 
-    /// A partition's leader by [`Client::known`].
+    /// Returns a partition's leader from the cached metadata. Sends no request.
     ///
     /// # Errors
     /// The topic's error, or that the partition is unknown or offline.
-    pub fn known_leader(&self, partition: &TopicPartition) -> Result<Broker, Error> {
-        let known = self.known();
-        let node = leader(&known, partition)?;
-        let gone = || Error::new(Kind::Connect, format!("broker {node} is not known"));
-        known.brokers.get(&node).cloned().ok_or_else(gone)
+    pub fn known_leader/*>cached_leader*/(&self, partition: &TopicPartition) -> Result<Broker, Error> {
+        let cached = self.known();
+        let node = leader(&cached, partition)?;
+        let unknown_broker = || Error::new(Kind::Connect, format!("broker {node} is not known"));
+        cached.brokers.get(&node).cloned().ok_or_else(unknown_broker)
     }
 }
 
 impl Connection {
     /// Waits while the broker throttles this connection, so that the next request leaves at once.
-    pub async fn unthrottled(&self) {
+    pub async fn unthrottled/*>wait_until_unthrottled*/(&self) {
         while let Some(end) = self.throttled_until() {
             sleep_until(end).await;
         }
@@ -79,12 +79,12 @@ impl Connection {
         let wait = self.request_timeout();
         let request = ProduceRequest {
             transactional_id: None,
-            acks: -1,
+            acks: Acks::All.number(),
             timeout_ms: milliseconds(wait),
             topic_data: vec![topic].into(),
         };
-        // These versions take zstd, and topics by name.
-        let reply = self.call(7..=12, &request, wait).await?;
+        let versions = PRODUCE_ZSTD_VERSION_MIN..=PRODUCE_BY_NAME_VERSION_MAX;
+        let reply = self.call(versions, &request, wait).await?;
         let response: ProduceResponse<'_> = reply.read()?;
         let topic = response.responses.first();
         let result = topic.and_then(|topic| topic.partition_responses.first());
@@ -95,8 +95,8 @@ impl Connection {
         Ok(Offset(result.base_offset))
     }
 
-    /// Writes `count` abort markers, each of which takes an offset. Kafka gives one outcome per producer, so only the
-    /// high watermark proves that all are committed.
+    /// Writes `count` abort markers, each of which takes an offset. Kafka reports one outcome per
+    /// producer, so only the high watermark proves that all are committed.
     ///
     /// # Errors
     /// Those of [`Connection::call`], or the partition's. Any number of the markers may still be committed.
@@ -119,14 +119,16 @@ impl Connection {
     }
 }
 
-pub(crate) fn unanswered(partition: &TopicPartition) -> Error {
+/// Creates the error for a response that omits a requested partition.
+pub(crate) fn unanswered/*>missing_partition_error*/(partition: &TopicPartition) -> Error {
     Error::new(
         Kind::Protocol,
-        format!("the broker says nothing of {partition}"),
+        format!("the broker's response omits {partition}"),
     )
 }
 
-fn producer_of(response: &InitProducerIdResponse) -> Result<ProducerState, Error> {
+/// Returns the new producer's state at sequence 0, or the response's error.
+fn producer_of/*>producer_from_response*/(response: &InitProducerIdResponse) -> Result<ProducerState, Error> {
     check(response.error_code, None, || {
         "get a producer id".to_string()
     })?;

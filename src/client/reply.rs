@@ -1,11 +1,11 @@
-//! An answer that has not been read yet.
+//! A response that has not been decoded yet.
 
 use bytes::Bytes;
 use corelog_wire::kafka::Message;
 
 use crate::Error;
 
-/// The body of an answer, and the version that both sides speak. Messages are borrowed from it.
+/// The undecoded body of a response, with its API version. Decoded messages borrow from it.
 #[derive(Clone, Debug)]
 pub struct Reply {
     pub version: i16,
@@ -13,11 +13,11 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Reads the message that answers the request.
+    /// Decodes the body as the response message `M`.
     ///
     /// # Errors
     /// `Kind::Protocol` if the bytes are not that message.
-    pub fn read<'r, M: Message<'r>>(&'r self) -> Result<M, Error> {
+    pub fn read/*>decode*/<'r, M: Message<'r>>(&'r self) -> Result<M, Error> {
         Ok(M::decode(self.version, &self.body)?)
     }
 }

@@ -1,4 +1,4 @@
-//! Calls that each partition's leader must answer.
+//! Splits a request by partition leader, and retries the partitions that fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::backoff::Backoff;
 use crate::pool::Pool;
 use crate::{Client, Connection, Error, Metadata, Options, TopicFilter};
 
-/// A partition by its topic's name.
+/// A partition, identified by its topic's name and its index.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicPartition {
     pub topic: String,
@@ -32,60 +32,61 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// What was asked of a partition, and what came of it.
-pub(crate) type Outcome<T> = (TopicPartition, Result<T, Error>);
+/// A partition with its result of a request.
+pub(crate) type Outcome/*>PartitionResult*/<T> = (TopicPartition, Result<T, Error>);
 
 /// A request that carries many partitions of one leader.
 pub(crate) trait LeaderCall: Sync {
-    type Item: Clone + Send + Sync;
-    type Out: Send;
+    /// The request's argument for one partition.
+    type Item/*>Input*/: Clone + Send + Sync;
+    /// The result for one partition.
+    type Out/*>Output*/: Send;
 
-    /// One try with one leader. An error is every partition's.
-    fn ask(
+    /// Sends the request to one leader, without retries. An `Err` applies to all of `items`.
+    fn ask/*>send*/(
         &self,
         connection: &Connection,
         items: &[(TopicPartition, Self::Item)],
     ) -> impl Future<Output = Result<Vec<Outcome<Self::Out>>, Error>> + Send;
 }
 
-/// Asks each partition's leader; partitions whose leader moved are asked again.
+/// Sends `call` to the leader of each partition, and retries the partitions with retriable errors,
+/// such as a leader change. When the retries are used up, each keeps its last error.
 ///
-/// What does not depend on the call is in functions of its own, which are compiled once.
-///
-/// # Errors
-/// If an error lasts longer than retries do, each partition that is left has it.
-pub(crate) async fn ask_leaders<C: LeaderCall>(
+/// The steps that don't depend on `C` are separate functions, so that they are compiled once.
+pub(crate) async fn ask_leaders/*>call_leaders*/<C: LeaderCall>(
     client: &Client,
     call: &C,
     items: Vec<(TopicPartition, C::Item)>,
 ) -> Vec<Outcome<C::Out>> {
-    let mut tries = Tries::new(client);
+    let mut retries = Tries::new(client);
     let mut outcomes = Vec::with_capacity(items.len());
-    let mut left = items;
-    while !left.is_empty() {
+    let mut remaining = items;
+    while !remaining.is_empty() {
         let mut failed = Vec::new();
-        for outcome in ask_once(client, &tries.pool, call, &left).await {
+        for outcome in ask_once(client, &retries.pool, call, &remaining).await {
             match outcome {
                 (partition, Err(error)) if error.is_retriable() => failed.push((partition, error)),
-                settled => outcomes.push(settled),
+                finished => outcomes.push(finished),
             }
         }
-        let Some(again) = tries.again(&failed).await else {
-            outcomes.extend(failed.into_iter().map(|(partition, e)| (partition, Err(e))));
+        let Some(to_retry) = retries.again(&failed).await else {
+            outcomes.extend(failed.into_iter().map(|(partition, error)| (partition, Err(error))));
             break;
         };
-        left.retain(|(partition, _)| again.contains(partition));
+        remaining.retain(|(partition, _)| to_retry.contains(partition));
     }
-    client.idle_pools().put_back(tries.pool);
+    client.idle_pools().put_back(retries.pool);
     outcomes
 }
 
-/// What is kept from one try to the next.
-struct Tries<'c> {
+/// The state that [`ask_leaders`] keeps from one attempt to the next.
+struct Tries/*>LeaderCallRetries*/<'c> {
     options: &'c Options,
     pool: Pool,
     backoff: Backoff,
-    unknown: u32,
+    /// The number of attempts that have failed with `UNKNOWN_TOPIC_OR_PARTITION`.
+    unknown/*>unknown_topic_count*/: u32,
 }
 
 impl<'c> Tries<'c> {
@@ -98,8 +99,9 @@ impl<'c> Tries<'c> {
         }
     }
 
-    /// Waits before the next try. Who is to be asked again; None if it has lasted too long.
-    async fn again(
+    /// Sleeps until the next attempt, and returns the partitions to retry. Returns `None` if the
+    /// retries are used up.
+    async fn again/*>wait_to_retry*/(
         &mut self,
         failed: &[(TopicPartition, Error)],
     ) -> Option<BTreeSet<TopicPartition>> {
@@ -110,15 +112,16 @@ impl<'c> Tries<'c> {
             }
             self.backoff.again(error.clone()).await.ok()?;
         }
-        Some(failed.iter().map(|(p, _)| p.clone()).collect())
+        Some(failed.iter().map(|(partition, _)| partition.clone()).collect())
     }
 }
 
-fn is_unknown(error: &Error) -> bool {
+fn is_unknown/*>is_unknown_topic*/(error: &Error) -> bool {
     error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-async fn ask_once<C: LeaderCall>(
+/// Sends `call` once to each leader in turn, with the items of the partitions that it leads.
+async fn ask_once/*>call_leaders_once*/<C: LeaderCall>(
     client: &Client,
     pool: &Pool,
     call: &C,
@@ -126,25 +129,26 @@ async fn ask_once<C: LeaderCall>(
 ) -> Vec<Outcome<C::Out>> {
     let partitions = items.iter().map(|(partition, _)| partition).collect();
     let mut outcomes = Vec::new();
-    for (route, places) in routes(client, pool, partitions).await {
-        let group: Vec<_> = places.iter().map(|at| items[*at].clone()).collect();
-        let asked = match route {
+    for (route, indexes) in routes(client, pool, partitions).await {
+        let group: Vec<_> = indexes.iter().map(|index| items[*index].clone()).collect();
+        let result = match route {
             Ok(connection) => call.ask(&connection, &group).await,
             Err(error) => Err(error),
         };
-        match asked {
-            Ok(answers) => outcomes.extend(answers),
+        match result {
+            Ok(results) => outcomes.extend(results),
             Err(error) => {
-                let each = group.into_iter();
-                outcomes.extend(each.map(|(partition, _)| (partition, Err(error.clone()))));
+                let failed = group.into_iter();
+                outcomes.extend(failed.map(|(partition, _)| (partition, Err(error.clone()))));
             }
         }
     }
     outcomes
 }
 
-/// The way to each leader, or why there is none, and the places in the list of those that it leads.
-async fn routes(
+/// Refreshes metadata, and groups `partitions` by leader. Each group has the connection to its
+/// leader or an error, and its indexes in `partitions`.
+async fn routes/*>route_to_leaders*/(
     client: &Client,
     pool: &Pool,
     partitions: Vec<&TopicPartition>,
@@ -156,24 +160,24 @@ async fn routes(
         Err(error) => return vec![(Err(error), (0..partitions.len()).collect())],
     };
     let mut routes = Vec::new();
-    let mut groups: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-    for (at, partition) in partitions.into_iter().enumerate() {
+    let mut by_leader: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+    for (index, partition) in partitions.into_iter().enumerate() {
         match leader(&metadata, partition) {
-            Ok(node) => groups.entry(node).or_default().push(at),
-            Err(error) => routes.push((Err(error), vec![at])),
+            Ok(node) => by_leader.entry(node).or_default().push(index),
+            Err(error) => routes.push((Err(error), vec![index])),
         }
     }
-    for (node, group) in groups {
-        routes.push((client.connection(node, pool).await, group));
+    for (node, indexes) in by_leader {
+        routes.push((client.connection(node, pool).await, indexes));
     }
     routes
 }
 
-/// The leader that metadata names.
+/// Returns the leader of `partition` according to `metadata`.
 ///
 /// # Errors
-/// The topic's or the partition's own error, or that there is none.
-pub(crate) fn leader(metadata: &Metadata, partition: &TopicPartition) -> Result<NodeId, Error> {
+/// The topic's error, `UNKNOWN_TOPIC_OR_PARTITION`, or `LEADER_NOT_AVAILABLE`.
+pub(crate) fn leader/*>find_leader*/(metadata: &Metadata, partition: &TopicPartition) -> Result<NodeId, Error> {
     let refused = |code| Err(Error::broker(code, None, &partition.to_string()));
     let Some(topic) = metadata.topics.get(&partition.topic) else {
         return refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
@@ -181,17 +185,17 @@ pub(crate) fn leader(metadata: &Metadata, partition: &TopicPartition) -> Result<
     if !topic.error.is_none() {
         return refused(topic.error);
     }
-    let Some(found) = topic.partitions.get(&partition.partition) else {
+    let Some(entry) = topic.partitions.get(&partition.partition) else {
         return refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     };
-    match found.leader {
+    match entry.leader {
         Some(node) => Ok(node),
         None => refused(ErrorCode::LEADER_NOT_AVAILABLE),
     }
 }
 
-/// The partitions of a request, by topic, in the order of first mention.
-pub(crate) fn by_topic<T>(items: &[(TopicPartition, T)]) -> Vec<(&str, Vec<(PartitionIndex, &T)>)> {
+/// Groups the items of a request by topic, sorted by topic name.
+pub(crate) fn by_topic/*>group_by_topic*/<T>(items: &[(TopicPartition, T)]) -> Vec<(&str, Vec<(PartitionIndex, &T)>)> {
     let mut topics: BTreeMap<&str, Vec<(PartitionIndex, &T)>> = BTreeMap::new();
     for (partition, item) in items {
         topics

@@ -1,4 +1,4 @@
-//! How a connection begins, and how it stays logged in (KIP-368).
+//! Opens connections with TLS and SASL, and renews their logins (KIP-368).
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,10 @@ use crate::error::check;
 use crate::network::{Network, Socket};
 use crate::{Connection, Error, Kind, Options};
 
-/// All that is needed to open a connection.
+/// The version of SaslHandshake after which the login uses SaslAuthenticate requests.
+const SASL_HANDSHAKE_VERSION: i16 = 1;
+
+/// Opens connections to brokers with a client's network, options and security settings.
 #[derive(Clone, Copy)]
 pub(crate) struct Dialer<'a> {
     pub network: &'a dyn Network,
@@ -24,20 +27,20 @@ pub(crate) struct Dialer<'a> {
     pub security: &'a Security,
 }
 
-/// The login of a connection whose session ends.
+/// A connection's login that expires, and must be renewed.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub(crate) struct Session/*>SaslSession*/ {
     security: Security,
-    /// When the next login is due. A request holds the lock until it is queued, because Kafka closes a connection that
-    /// sends anything else in the middle of a login.
-    due: Arc<Mutex<Option<Instant>>>,
+    /// The time at which the next login is due. A request holds the lock until it is queued,
+    /// because Kafka closes a connection that sends anything else in the middle of a login.
+    due/*>renew_at*/: Arc<Mutex<Option<Instant>>>,
 }
 
-/// The right to queue a request.
-pub(crate) type Turn = OwnedMutexGuard<Option<Instant>>;
+/// A guard that keeps a new login from starting while its holder queues a request.
+pub(crate) type Turn/*>SendPermit*/ = OwnedMutexGuard<Option<Instant>>;
 
 impl Dialer<'_> {
-    /// Connects, learns what the broker speaks, and logs in.
+    /// Connects, negotiates API versions, and logs in.
     pub(crate) async fn open(self, address: &str) -> Result<Connection, Error> {
         let open = |security: Security| async move {
             let security = &security;
@@ -46,6 +49,7 @@ impl Dialer<'_> {
         self.security.open(open, Error::mismatch).await
     }
 
+    /// Makes one attempt to connect and log in, with exactly this dialer's security settings.
     async fn open_once(self, address: &str) -> Result<Connection, Error> {
         let socket = timeout(self.options.connect_timeout, self.socket(address)).await;
         let socket = socket
@@ -55,20 +59,21 @@ impl Dialer<'_> {
         let Some(login) = self.security.login() else {
             return Ok(connection);
         };
-        let due = log_in(&connection, login).await?;
-        let session = due.map(|_| Session {
+        let renew_at = log_in(&connection, login).await?;
+        let session = renew_at.map(|_| Session {
             security: self.security.clone(),
-            due: Arc::new(Mutex::new(due)),
+            due: Arc::new(Mutex::new(renew_at)),
         });
         Ok(connection.with_session(session))
     }
 
-    async fn plain_socket(self, address: &str) -> Result<Socket, Error> {
+    async fn plain_socket/*>open_plain_socket*/(self, address: &str) -> Result<Socket, Error> {
         let socket = self.network.connect(address).await;
         socket.map_err(|error| ConnectError::of_socket(address, error).into())
     }
 
-    async fn socket(self, address: &str) -> Result<Socket, Error> {
+    /// Opens a socket, and performs the TLS handshake if TLS is configured.
+    async fn socket/*>open_socket*/(self, address: &str) -> Result<Socket, Error> {
         let plain = self.plain_socket(address).await?;
         let Some(tls) = self.security.tls() else {
             return Ok(plain);
@@ -86,15 +91,17 @@ impl Dialer<'_> {
             }
             Err(error) => Err(Error::from(match ConnectError::of_tls(address, &error) {
                 Some(refused) => refused,
-                // A plain listener closes the connection, and so does a broker that stops.
+                // A plaintext listener closes the connection, and so does a broker that stops. A
+                // probe distinguishes the two.
                 None if self.answers_plain(address).await => ConnectError::has_no_tls(address),
                 None => ConnectError::of_socket(address, error),
             })),
         }
     }
 
-    /// Asks only for versions, which gives nothing away.
-    async fn answers_plain(self, address: &str) -> bool {
+    /// Returns whether the listener responds without TLS. It only sends ApiVersions, which reveals
+    /// no secret.
+    async fn answers_plain/*>accepts_plaintext*/(self, address: &str) -> bool {
         match self.plain_socket(address).await {
             Ok(socket) => Connection::over(address, socket, self.options)
                 .await
@@ -103,15 +110,17 @@ impl Dialer<'_> {
         }
     }
 
-    /// A listener with SASL closes a connection that doesn't log in, and doesn't say why. This finds out whether
-    /// that was the cause of `error`, which ended the first request to `address`.
-    pub(crate) async fn explained(self, address: &str, error: Error) -> Error {
+    /// Replaces `error`, which ended the first request to `address`, with [`Mismatch::NeedsLogin`]
+    /// if the listener requires SASL. Such a listener closes a connection without a login, and
+    /// reports no reason.
+    pub(crate) async fn explained/*>explain_missing_login*/(self, address: &str, error: Error) -> Error {
         if error.kind != Kind::Disconnected || self.security.login().is_some() {
             return error;
         }
         let Ok(connection) = self.open(address).await else {
             return error;
         };
+        // No mechanism has an empty name, so a SASL listener responds with those that it supports.
         match shake_hands(&connection, "").await {
             Ok(Offer::Others(mechanisms)) => Error::mismatched(
                 Mismatch::NeedsLogin,
@@ -124,60 +133,63 @@ impl Dialer<'_> {
 
 impl Session {
     /// Waits until a request may be queued, and logs in again first if that is due.
-    pub(crate) async fn turn(&self, connection: &Connection) -> Result<Turn, Error> {
-        let mut due = Arc::clone(&self.due).lock_owned().await;
-        if due.is_none_or(|due| Instant::now() < due) {
-            return Ok(due);
+    pub(crate) async fn turn/*>acquire_send_permit*/(&self, connection: &Connection) -> Result<Turn, Error> {
+        let mut renew_at = Arc::clone(&self.due).lock_owned().await;
+        if renew_at.is_none_or(|renew_at| Instant::now() < renew_at) {
+            return Ok(renew_at);
         }
         let connection = connection.clone();
         let security = self.security.clone();
-        // In a task, because a caller that gives up must not leave half a login behind.
+        // The login runs in its own task, so that a cancelled caller cannot leave it half done.
         let renewal = tokio::spawn(async move {
             if let Some(login) = security.login() {
                 let renewed = log_in(&connection, login).await;
-                *due = renewed.inspect_err(|error| connection.end(error.clone()))?;
+                *renew_at = renewed.inspect_err(|error| connection.end(error.clone()))?;
             }
-            Ok(due)
+            Ok(renew_at)
         });
         let renewed = renewal.await;
         renewed.map_err(|error| Error::with(Kind::Closed, "log in again", error))?
     }
 }
 
-/// What a listener says to a mechanism.
-enum Offer {
+/// A listener's response to a proposed SASL mechanism.
+enum Offer/*>SaslHandshakeOutcome*/ {
     Accepted,
-    /// It has only these.
-    Others(String),
+    /// The listener supports only these mechanisms, separated by commas.
+    Others/*>OtherMechanisms*/(String),
+    /// The listener doesn't use SASL.
     NoSasl,
 }
 
-async fn shake_hands(connection: &Connection, mechanism: &str) -> Result<Offer, Error> {
-    if !connection.versions().has(ApiKey::SaslHandshake, 1..=1) {
+/// Proposes `mechanism` to the listener with a SaslHandshake request.
+async fn shake_hands/*>sasl_handshake*/(connection: &Connection, mechanism: &str) -> Result<Offer, Error> {
+    let versions = SASL_HANDSHAKE_VERSION..=SASL_HANDSHAKE_VERSION;
+    if !connection.versions().has(ApiKey::SaslHandshake, versions) {
         return Ok(Offer::NoSasl);
     }
     let request = SaslHandshakeRequest { mechanism };
     let reply = connection
-        .call_at(1, &request, Duration::ZERO, None)
+        .call_at(SASL_HANDSHAKE_VERSION, &request, Duration::ZERO, None)
         .await?;
     let response: SaslHandshakeResponse<'_> = reply.read()?;
     match response.error_code {
         ErrorCode::ILLEGAL_SASL_STATE => Ok(Offer::NoSasl),
         ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
-            let all: Vec<&str> = response.mechanisms.iter().collect();
-            Ok(Offer::Others(all.join(", ")))
+            let mechanisms: Vec<&str> = response.mechanisms.iter().collect();
+            Ok(Offer::Others(mechanisms.join(", ")))
         }
         code => check(code, None, || format!("log in to {}", connection.address()))
             .map(|()| Offer::Accepted),
     }
 }
 
-/// Gives the time at which the next login is due.
+/// Performs a SASL login. Returns when the next login is due, or `None` if it never expires.
 async fn log_in(connection: &Connection, login: &Login) -> Result<Option<Instant>, Error> {
     let mut exchange = Exchange::start(login, connection.address()).await?;
     match shake_hands(connection, login.mechanism()).await? {
         Offer::Accepted => {}
-        Offer::Others(all) => return Err(exchange.only(&all).into()),
+        Offer::Others(mechanisms) => return Err(exchange.only(&mechanisms).into()),
         Offer::NoSasl => return Err(exchange.no_sasl().into()),
     }
     let version = connection

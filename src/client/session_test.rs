@@ -1,4 +1,4 @@
-//! TLS, logins and throttling, against a broker in memory.
+//! Tests TLS, logins and throttling against a mock broker.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,17 +19,21 @@ use tokio_rustls::TlsAcceptor;
 use crate::testing::encode;
 use crate::{Client, Connection, Mismatch, Options, Properties, Security};
 
-/// What a TLS listener answers to bytes that are not TLS.
-const ALERT: [u8; 7] = [0x15, 0x03, 0x03, 0, 2, 2, 10];
+/// The alert with which a TLS listener responds to bytes that are not TLS.
+const ALERT/*>TLS_ALERT*/: [u8; 7] = [0x15, 0x03, 0x03, 0, 2, 2, 10];
 
+/// The first byte of a TLS handshake record.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// A broker's listener with optional TLS and SASL/PLAIN.
 #[derive(Clone, Default)]
-struct Listener {
+struct Listener/*>MockListener*/ {
     tls: Option<Acceptor>,
     has_sasl: bool,
     lifetime_ms: i64,
     throttle_ms: i32,
     /// The requests of all connections.
-    seen: Arc<Mutex<Vec<ApiKey>>>,
+    seen/*>received*/: Arc<Mutex<Vec<ApiKey>>>,
 }
 
 impl Listener {
@@ -48,7 +52,7 @@ impl Listener {
     async fn accept(self, mut stream: TcpStream) -> Option<()> {
         let mut first = [0];
         stream.peek(&mut first).await.ok()?;
-        match (&self.tls, first == [0x16]) {
+        match (&self.tls, first == [TLS_HANDSHAKE]) {
             (None, false) => self.serve(stream).await,
             (None, true) => None,
             (Some(_), false) => {
@@ -69,19 +73,19 @@ impl Listener {
         }
     }
 
-    /// As Kafka does, it closes a connection that asks for anything before its login is done.
+    /// Serves one connection. Like Kafka, it closes the connection on a request before the login.
     async fn serve(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<()> {
-        let mut may_ask = !self.has_sasl;
+        let mut is_authenticated = !self.has_sasl;
         loop {
             let mut frame = vec![0; stream.read_u32().await.ok()? as usize];
             stream.read_exact(&mut frame).await.ok()?;
             let (header, body) = RequestHeader::decode(&frame).unwrap();
             let api = header.api()?;
             self.seen.lock().unwrap().push(api);
-            let answer = match api {
+            let encoded = match api {
                 ApiKey::ApiVersions => versions(&header),
                 ApiKey::SaslHandshake => {
-                    may_ask = false;
+                    is_authenticated = false;
                     let request = SaslHandshakeRequest::decode(header.version, body).unwrap();
                     let error_code = match (self.has_sasl, request.mechanism) {
                         (false, _) => ErrorCode::ILLEGAL_SASL_STATE,
@@ -100,15 +104,15 @@ impl Listener {
                 }
                 ApiKey::SaslAuthenticate => {
                     let request = SaslAuthenticateRequest::decode(header.version, body).unwrap();
-                    may_ask = request.auth_bytes == b"\0ann\0right";
+                    is_authenticated = request.auth_bytes == b"\0ann\0right";
                     let response = SaslAuthenticateResponse {
-                        error_code: ErrorCode(if may_ask { 0 } else { 58 }),
+                        error_code: ErrorCode(if is_authenticated { 0 } else { 58 }),
                         session_lifetime_ms: self.lifetime_ms,
                         ..Default::default()
                     };
                     encode(api, &header, &response)
                 }
-                _ if !may_ask => return None,
+                _ if !is_authenticated => return None,
                 _ => {
                     let response = MetadataResponse {
                         throttle_time_ms: self.throttle_ms,
@@ -117,7 +121,7 @@ impl Listener {
                     encode(api, &header, &response)
                 }
             };
-            stream.write_all(&answer).await.ok()?;
+            stream.write_all(&encoded).await.ok()?;
             stream.flush().await.ok()?;
         }
     }
@@ -132,35 +136,36 @@ impl Listener {
     }
 }
 
-fn versions(header: &RequestHeader<'_>) -> Vec<u8> {
-    let known = [
+fn versions/*>api_versions_response*/(header: &RequestHeader<'_>) -> Vec<u8> {
+    let supported = [
         (ApiKey::Metadata, 9),
         (ApiKey::SaslHandshake, 1),
         (ApiKey::SaslAuthenticate, 2),
     ];
-    let known = known.map(|(api, version)| ApiVersion {
+    let supported = supported.map(|(api, version)| ApiVersion {
         api_key: api.number(),
         min_version: version,
         max_version: version,
     });
     let response = ApiVersionsResponse {
-        api_keys: known[..].into(),
+        api_keys: supported[..].into(),
         ..Default::default()
     };
     encode(ApiKey::ApiVersions, header, &response)
 }
 
-fn security(protocol: &str, more: &[(&str, &str)]) -> Security {
+/// Returns the settings of the user `ann` with the right password, changed by `overrides`.
+fn security(protocol: &str, overrides: &[(&str, &str)]) -> Security {
     let ann = "sasl.mechanism=PLAIN\nsasl.username=ann\nsasl.password=right";
     let mut properties = Properties::parse(ann).unwrap();
     properties.set("security.protocol", protocol);
-    for (key, value) in more {
+    for (key, value) in overrides {
         properties.set(key, *value);
     }
     Security::from_properties(&properties).unwrap()
 }
 
-async fn ask(connection: &Connection) {
+async fn ask/*>request_metadata*/(connection: &Connection) {
     let request = MetadataRequest::default();
     connection
         .call(9..=9, &request, Duration::ZERO)
@@ -168,12 +173,12 @@ async fn ask(connection: &Connection) {
         .unwrap();
 }
 
-/// With TLS for this host, if there is one.
-async fn listen(ours: &TestAuthority, host: Option<&str>, client_auth: ClientAuth) -> String {
+/// Starts a listener, and returns its address. With `host`, it has a TLS certificate for that host.
+async fn listen(authority: &TestAuthority, host: Option<&str>, client_auth: ClientAuth) -> String {
     let tls = host.map(|host| ServerOptions {
         client_auth,
-        trust: Some(ours.trust()),
-        ..ServerOptions::new(ours.issue("broker", &[host]).identity())
+        trust: Some(authority.trust()),
+        ..ServerOptions::new(authority.issue("broker", &[host]).identity())
     });
     let tls = tls.map(|options| Acceptor::new(&options).unwrap());
     let has_sasl = tls.is_some() && client_auth == ClientAuth::None;
@@ -186,17 +191,17 @@ async fn listen(ours: &TestAuthority, host: Option<&str>, client_auth: ClientAut
     .await
 }
 
-/// A mismatch is named, and is not worth another try.
-async fn check(address: &str, protocol: &str, more: &[(&str, &str)], expected: Option<Mismatch>) {
-    let security = security(protocol, more);
+/// Connects, and checks that the error is the `expected` mismatch and is not retriable.
+async fn check(address: &str, protocol: &str, overrides: &[(&str, &str)], expected: Option<Mismatch>) {
+    let security = security(protocol, overrides);
     let error = Client::connect_secure(&[address], Options::default(), security)
         .await
         .err();
-    let found = error
+    let actual = error
         .as_ref()
         .map(|error| (error.mismatch(), error.is_retriable()));
     assert_eq!(
-        found,
+        actual,
         expected.map(|_| (expected, false)),
         "{protocol}: {error:?}"
     );
@@ -205,10 +210,10 @@ async fn check(address: &str, protocol: &str, more: &[(&str, &str)], expected: O
 #[tokio::test]
 async fn settings_that_do_not_fit_the_listener() {
     use Mismatch::*;
-    let ours = TestAuthority::new("ours");
-    let plain = listen(&ours, None, ClientAuth::None).await;
-    let secure = listen(&ours, Some("127.0.0.1"), ClientAuth::None).await;
-    let pem = ours.pem();
+    let trusted = TestAuthority::new("ours");
+    let plain = listen(&trusted, None, ClientAuth::None).await;
+    let secure = listen(&trusted, Some("127.0.0.1"), ClientAuth::None).await;
+    let pem = trusted.pem();
     let ca = ("ssl.ca.pem", &*pem);
     check(&secure, "SASL_SSL", &[ca], None).await;
     check(&secure, "PLAINTEXT", &[], Some(NeedsTls)).await;
@@ -234,11 +239,11 @@ async fn settings_that_do_not_fit_the_listener() {
 #[tokio::test]
 async fn certificates_that_are_not_trusted() {
     use Mismatch::*;
-    let ours = TestAuthority::new("ours");
+    let trusted = TestAuthority::new("ours");
     let other = TestAuthority::new("other");
-    let misnamed = listen(&ours, Some("elsewhere"), ClientAuth::None).await;
-    let mutual = listen(&ours, Some("127.0.0.1"), ClientAuth::Required).await;
-    let pem = ours.pem();
+    let misnamed = listen(&trusted, Some("elsewhere"), ClientAuth::None).await;
+    let mutual = listen(&trusted, Some("127.0.0.1"), ClientAuth::Required).await;
+    let pem = trusted.pem();
     let other_pem = other.pem();
     let ca = ("ssl.ca.pem", &*pem);
     let any_host = ("ssl.endpoint.identification.algorithm", "");
@@ -252,14 +257,14 @@ async fn certificates_that_are_not_trusted() {
     )
     .await;
     check(&mutual, "SSL", &[ca], Some(ClientCertificate)).await;
-    for (authority, expected) in [(ours, None), (other, Some(ClientCertificate))] {
+    for (authority, expected) in [(trusted, None), (other, Some(ClientCertificate))] {
         let issued = authority.issue("ann", &[]);
-        let more = [
+        let overrides = [
             ca,
             ("ssl.key.pem", &issued.key_pem),
             ("ssl.certificate.pem", &issued.chain_pem),
         ];
-        check(&mutual, "SSL", &more, expected).await;
+        check(&mutual, "SSL", &overrides, expected).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! How the cluster is doing, and why.
+//! Fetches the cluster's status, as the status page and `corelog top` show it.
 
 use corelog_metrics::{Detail, Status};
 use corelog_wire::kafka::{DescribeClusterRequest, DescribeClusterResponse};
@@ -8,7 +8,8 @@ use crate::error::check;
 use crate::{Client, Error, Kind};
 
 impl Client {
-    /// What the status page shows. None from Apache Kafka, and from brokers before 0.2.0.
+    /// Returns the data of the status page. Returns `None` from Apache Kafka, and from corelog
+    /// before 0.2.0.
     ///
     /// # Errors
     /// If no broker answers, or if the principal may not describe the cluster.
@@ -23,6 +24,7 @@ impl Client {
         }
     }
 
+    /// Makes one attempt of [`Client::status`].
     async fn status_once(&self, detail: Detail) -> Result<Option<Status>, Error> {
         let request = DescribeClusterRequest {
             corelog_status: detail as i8,
@@ -31,11 +33,11 @@ impl Client {
         let reply = self.call_any(&request).await?;
         let response: DescribeClusterResponse<'_> = reply.read()?;
         check(response.error_code, response.error_message, || {
-            "ask for the cluster's status".to_owned()
+            "request the cluster's status".to_owned()
         })?;
-        let told = Some(response.corelog_status).filter(|text| !text.is_empty());
-        let status = told.map(Status::from_json).transpose();
+        let json = Some(response.corelog_status).filter(|text| !text.is_empty());
+        let status = json.map(Status::from_json).transpose();
         status
-            .map_err(|why| Error::new(Kind::Protocol, format!("read the cluster's status: {why}")))
+            .map_err(|reason| Error::new(Kind::Protocol, format!("read the cluster's status: {reason}")))
     }
 }

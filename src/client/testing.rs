@@ -1,4 +1,4 @@
-//! For tests: what a broker in memory says.
+//! Mock brokers for this crate's tests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,15 +17,16 @@ use tokio::net::{TcpListener, TcpStream};
 pub(crate) const TOPIC: &str = "t";
 pub(crate) const TOPIC_ID: TopicId = TopicId([7; 16]);
 
-/// The next request; None once the client has gone.
-pub(crate) async fn next(socket: &mut TcpStream) -> Option<Vec<u8>> {
+/// Reads the next request frame. Returns `None` once the client has disconnected.
+pub(crate) async fn next/*>read_request*/(socket: &mut TcpStream) -> Option<Vec<u8>> {
     let length = socket.read_u32().await.ok()?;
     let mut frame = vec![0; usize::try_from(length).ok()?];
     socket.read_exact(&mut frame).await.ok()?;
     Some(frame)
 }
 
-pub(crate) fn encode<'m>(
+/// Encodes `message` as the response to the request with `header`.
+pub(crate) fn encode/*>encode_response*/<'m>(
     api: ApiKey,
     header: &RequestHeader<'_>,
     message: &impl Message<'m>,
@@ -35,57 +36,59 @@ pub(crate) fn encode<'m>(
     encoder.finish().unwrap().concat()
 }
 
-/// Says that each API is known at one version.
-pub(crate) async fn tell_versions(socket: &mut TcpStream, frame: &[u8]) {
+/// Responds to the ApiVersions request in `frame`, with one version per API.
+pub(crate) async fn tell_versions/*>send_api_versions*/(socket: &mut TcpStream, frame: &[u8]) {
     let (header, _) = RequestHeader::decode(frame).unwrap();
-    let known = [
+    let supported = [
         (ApiKey::ListOffsets, 1),
         // As in Kafka 3.0, only Metadata has topic ids.
         (ApiKey::Metadata, 11),
         (ApiKey::Fetch, 12),
-        // The first that names a new leader.
+        // The first version that names a new leader.
         (ApiKey::Produce, 10),
     ];
-    let known = known.map(|(api, version)| ApiVersion {
+    let supported = supported.map(|(api, version)| ApiVersion {
         api_key: api.number(),
         min_version: version,
         max_version: version,
     });
     let response = ApiVersionsResponse {
-        api_keys: known[..].into(),
+        api_keys: supported[..].into(),
         ..Default::default()
     };
-    let answer = encode(ApiKey::ApiVersions, &header, &response);
-    socket.write_all(&answer).await.unwrap();
+    let encoded = encode(ApiKey::ApiVersions, &header, &response);
+    socket.write_all(&encoded).await.unwrap();
 }
 
-/// A broker of one partition with five old records. A new one comes whenever it has told an offset.
+/// Starts a broker whose only partition has five old records, and returns its address. The
+/// partition gains a record after each ListOffsets request.
 pub(crate) async fn busy_broker() -> String {
     broker(1).await
 }
 
-/// A broker that knows no leader of its partition.
-pub(crate) async fn lonely_broker() -> String {
+/// Starts a broker that reports no leader for its partition, and returns its address.
+pub(crate) async fn lonely_broker/*>leaderless_broker*/() -> String {
     broker(-1).await
 }
 
-/// How often a broker was asked to write that says each time that it leads since a moment ago.
-pub(crate) struct Moved {
+/// A broker that refuses every Produce request, and names itself as the leader of a newer epoch.
+pub(crate) struct Moved/*>RedirectingBroker*/ {
     pub(crate) address: String,
-    pub(crate) asked: Arc<AtomicI64>,
+    pub(crate) asked/*>request_count*/: Arc<AtomicI64>,
 }
 
-pub(crate) async fn moved_broker() -> Moved {
-    let asked = Arc::<AtomicI64>::default();
-    let address = listen(1, Arc::clone(&asked)).await;
-    Moved { address, asked }
+pub(crate) async fn moved_broker/*>redirecting_broker*/() -> Moved {
+    let request_count = Arc::<AtomicI64>::default();
+    let address = listen(1, Arc::clone(&request_count)).await;
+    Moved { address, asked: request_count }
 }
 
-async fn broker(leader: i32) -> String {
+async fn broker/*>start_broker*/(leader: i32) -> String {
     listen(leader, Arc::default()).await
 }
 
-async fn listen(leader: i32, fresh: Arc<AtomicI64>) -> String {
+/// Starts a broker, and returns its address. It counts Produce and ListOffsets requests.
+async fn listen(leader: i32, request_count: Arc<AtomicI64>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -93,44 +96,47 @@ async fn listen(leader: i32, fresh: Arc<AtomicI64>) -> String {
             tokio::spawn(serve(
                 socket,
                 metadata(address.port(), leader),
-                Arc::clone(&fresh),
+                Arc::clone(&request_count),
             ));
         }
     });
     address.to_string()
 }
 
-async fn serve(mut socket: TcpStream, known: MetadataResponse<'static>, fresh: Arc<AtomicI64>) {
+async fn serve(mut socket: TcpStream, cluster: MetadataResponse<'static>, request_count: Arc<AtomicI64>) {
     while let Some(frame) = next(&mut socket).await {
         let (header, body) = RequestHeader::decode(&frame).unwrap();
         if header.key == ApiKey::ApiVersions.number() {
             tell_versions(&mut socket, &frame).await;
             continue;
         }
-        let answer = match ApiKey::of(header.key) {
-            Some(ApiKey::Metadata) => encode(ApiKey::Metadata, &header, &known),
+        let encoded = match ApiKey::of(header.key) {
+            Some(ApiKey::Metadata) => encode(ApiKey::Metadata, &header, &cluster),
             Some(ApiKey::Fetch) => encode(ApiKey::Fetch, &header, &nothing_new()),
             Some(ApiKey::Produce) => {
-                let epoch = fresh.fetch_add(1, Ordering::Relaxed) + 1;
+                let epoch = request_count.fetch_add(1, Ordering::Relaxed) + 1;
                 encode(ApiKey::Produce, &header, &moved(epoch.try_into().unwrap()))
             }
             _ => {
                 let request = ListOffsetsRequest::decode(header.version, body).unwrap();
                 let topic = request.topics.first().unwrap();
                 let time = topic.partitions.first().unwrap().timestamp;
-                let offset = match (time, fresh.fetch_add(1, Ordering::Relaxed)) {
-                    (-1, fresh) => 5 + fresh,
+                // -1 requests the latest offset. A search by time finds nothing on the first
+                // request, and later finds the first new record.
+                let offset = match (time, request_count.fetch_add(1, Ordering::Relaxed)) {
+                    (-1, request_count) => 5 + request_count,
                     (_, 0) => -1,
                     (_, _) => 5,
                 };
                 encode(ApiKey::ListOffsets, &header, &listed(offset))
             }
         };
-        socket.write_all(&answer).await.unwrap();
+        socket.write_all(&encoded).await.unwrap();
     }
 }
 
-pub(crate) fn metadata(port: u16, leader: i32) -> MetadataResponse<'static> {
+/// Builds the metadata of a cluster with broker 1 and one partition.
+pub(crate) fn metadata/*>metadata_response*/(port: u16, leader: i32) -> MetadataResponse<'static> {
     let broker = MetadataResponseBroker {
         node_id: 1,
         host: "127.0.0.1",
@@ -154,8 +160,8 @@ pub(crate) fn metadata(port: u16, leader: i32) -> MetadataResponse<'static> {
     }
 }
 
-/// The broker that was asked leads since `epoch`, and not when it was asked.
-fn moved(epoch: i32) -> ProduceResponse<'static> {
+/// Builds a refusal of a Produce request that names broker 1 as the leader of `epoch`.
+fn moved/*>not_leader_response*/(epoch: i32) -> ProduceResponse<'static> {
     let partition = PartitionProduceResponse {
         error_code: ErrorCode::NOT_LEADER_OR_FOLLOWER,
         current_leader: LeaderIdAndEpoch {
@@ -175,7 +181,7 @@ fn moved(epoch: i32) -> ProduceResponse<'static> {
     }
 }
 
-fn nothing_new() -> FetchResponse<'static> {
+fn nothing_new/*>empty_fetch_response*/() -> FetchResponse<'static> {
     let partition = PartitionData {
         high_watermark: 5,
         ..Default::default()
@@ -191,7 +197,7 @@ fn nothing_new() -> FetchResponse<'static> {
     }
 }
 
-pub(crate) fn listed(offset: i64) -> ListOffsetsResponse<'static> {
+pub(crate) fn listed/*>list_offsets_response*/(offset: i64) -> ListOffsetsResponse<'static> {
     let partition = ListOffsetsPartitionResponse {
         offset,
         ..Default::default()
@@ -206,7 +212,7 @@ pub(crate) fn listed(offset: i64) -> ListOffsetsResponse<'static> {
     }
 }
 
-/// With these, a client that waits for a broker that hangs does so for longer than any test.
+/// Returns options whose timeouts are longer than any test.
 pub(crate) fn never_times_out() -> crate::Options {
     let hour = std::time::Duration::from_secs(3600);
     crate::Options {

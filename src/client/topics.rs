@@ -1,4 +1,4 @@
-//! Creating, growing and deleting topics.
+//! Creates and deletes topics, and adds partitions to them.
 
 use std::collections::BTreeSet;
 
@@ -19,20 +19,22 @@ use crate::{Client, Error, TopicFilter};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewTopic {
     pub name: String,
-    /// None: the broker's default (brokers since 2.4).
+    /// The number of partitions. `None` uses the broker's default, from Kafka 2.4 on.
     pub partitions: Option<i32>,
-    /// None: the broker's default (brokers since 2.4).
+    /// The replication factor. `None` uses the broker's default, from Kafka 2.4 on.
     pub replicas: Option<i16>,
+    /// The topic's settings, as keys and values.
     pub configs: Vec<(String, String)>,
 }
 
 /// A topic that was created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CreatedTopic {
-    /// `TopicId::ZERO` from brokers before 2.8.
+    /// The topic's id, or `TopicId::ZERO` from brokers before Kafka 2.8.
     pub id: TopicId,
-    /// None from brokers before 2.4.
+    /// The number of partitions. `None` from brokers before Kafka 2.4.
     pub partitions: Option<i32>,
+    /// The replication factor. `None` from brokers before Kafka 2.4.
     pub replicas: Option<i16>,
 }
 
@@ -47,14 +49,16 @@ impl Client {
         validate_only: bool,
     ) -> Result<Vec<(String, Result<CreatedTopic, Error>)>, Error> {
         let names = topics.iter().map(|topic| topic.name.clone()).collect();
-        let ask = |names: BTreeSet<String>| async move {
-            let asked = topics.iter().filter(|topic| names.contains(&topic.name));
-            self.create_once(asked.collect(), validate_only).await
+        let attempt = |names: BTreeSet<String>| async move {
+            let requested = topics.iter().filter(|topic| names.contains(&topic.name));
+            self.create_once(requested.collect(), validate_only).await
         };
-        self.within_quota(names, ask).await
+        self.within_quota(names, attempt).await
     }
 
-    async fn create_once(
+    /// Sends CreateTopics to the controller. Retries after connection errors and `NOT_CONTROLLER`,
+    /// but not after a quota error.
+    async fn create_once/*>send_create_topics*/(
         &self,
         topics: Vec<&NewTopic>,
         validate_only: bool,
@@ -103,16 +107,19 @@ impl Client {
         &self,
         names: &[&str],
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
-        let ask = |left: BTreeSet<String>| async move {
-            let asked = names.iter().copied().filter(|name| left.contains(*name));
-            let asked: Vec<&str> = asked.collect();
-            self.delete_once(&asked).await
+        let attempt = |remaining: BTreeSet<String>| async move {
+            let requested = names.iter().copied().filter(|name| remaining.contains(*name));
+            let requested: Vec<&str> = requested.collect();
+            self.delete_once(&requested).await
         };
-        let all = names.iter().map(|name| (*name).to_owned()).collect();
-        self.within_quota(all, ask).await
+        let all_names = names.iter().map(|name| (*name).to_owned()).collect();
+        self.within_quota(all_names, attempt).await
     }
 
-    async fn delete_once(&self, names: &[&str]) -> Result<Vec<(String, Result<(), Error>)>, Error> {
+    /// Sends DeleteTopics to the controller. Retries after connection errors and `NOT_CONTROLLER`,
+    /// but not after a quota error.
+    async fn delete_once/*>send_delete_topics*/(&self, names: &[&str]) -> Result<Vec<(String, Result<(), Error>)>, Error> {
+        // Version 6 replaced `topic_names` with `topics`, so fill in both.
         let request = DeleteTopicsRequest {
             topics: names.iter().map(|name| by_name(name)).collect(),
             topic_names: names.iter().copied().collect(),
@@ -147,7 +154,8 @@ impl Client {
         Ok(self.each_explained(outcomes).await)
     }
 
-    async fn each_explained<T>(
+    /// Adds the cause and the remedy to each topic's error that is due to a lost controller quorum.
+    async fn each_explained/*>explain_lost_quorum_in_outcomes*/<T>(
         &self,
         outcomes: Vec<(String, Result<T, Error>)>,
     ) -> Vec<(String, Result<T, Error>)> {
@@ -155,7 +163,7 @@ impl Client {
         for (name, outcome) in outcomes {
             explained.push(match outcome {
                 Err(error) => (name, Err(self.explained(error).await)),
-                done => (name, done),
+                success => (name, success),
             });
         }
         explained
@@ -202,35 +210,39 @@ impl Client {
         }
     }
 
-    /// Asks until there is an answer, or an error that doesn't pass.
+    /// Runs `attempt` until it succeeds, with a pause and a metadata refresh before each retry.
     ///
     /// # Errors
-    /// That one, or the last one once its time is up.
-    pub(crate) async fn answered<T, F>(&self, ask: impl Fn() -> F) -> Result<T, Error>
+    /// The first error that is not retriable, or the last error once the time for retries is up.
+    pub(crate) async fn answered/*>with_retries*/<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
         let mut backoff = Backoff::new(self);
         loop {
-            match ask().await {
-                Ok(answer) => return Ok(answer),
+            match attempt().await {
+                Ok(value) => return Ok(value),
                 Err(error) => self.recover(&mut backoff, error).await?,
             }
         }
     }
 
-    /// Waits before the next try, and looks where the controller is.
-    pub(crate) async fn recover(&self, backoff: &mut Backoff, error: Error) -> Result<(), Error> {
+    /// Sleeps until the next attempt, and refreshes the cached brokers and controller.
+    ///
+    /// # Errors
+    /// Returns `error` if it is not retriable, or if the time for retries is up.
+    pub(crate) async fn recover/*>prepare_retry*/(&self, backoff: &mut Backoff, error: Error) -> Result<(), Error> {
         if let Err(error) = backoff.again(error).await {
             return Err(self.explained(error).await);
         }
-        // If this fails, so does the next try, which then says why.
+        // If the refresh fails, so does the next attempt, which then reports the reason.
         let _ = self.refresh_once(TopicFilter::None).await;
         Ok(())
     }
 }
 
-fn partitions_created(response: &CreatePartitionsResponse<'_>, topic: &str) -> Result<(), Error> {
+/// Returns the first error in a CreatePartitions response for `topic`.
+fn partitions_created/*>check_partitions_created*/(response: &CreatePartitionsResponse<'_>, topic: &str) -> Result<(), Error> {
     for result in response.results.iter() {
         check(result.error_code, result.error_message, || {
             format!("add partitions to topic '{topic}'")
@@ -239,20 +251,21 @@ fn partitions_created(response: &CreatePartitionsResponse<'_>, topic: &str) -> R
     Ok(())
 }
 
-/// The whole request must go elsewhere: the controller has moved.
-fn moved(mut codes: impl Iterator<Item = ErrorCode>) -> Option<Error> {
+/// Returns an error if any code is `NOT_CONTROLLER`. The whole request must then be sent again.
+fn moved/*>not_controller_error*/(mut codes: impl Iterator<Item = ErrorCode>) -> Option<Error> {
     let moved = codes.any(|code| code == ErrorCode::NOT_CONTROLLER);
     moved.then(|| Error::broker(ErrorCode::NOT_CONTROLLER, None, "the controller has moved"))
 }
 
-fn by_name(name: &str) -> DeleteTopicState<'_> {
+fn by_name/*>topic_to_delete*/(name: &str) -> DeleteTopicState<'_> {
     DeleteTopicState {
         name: Some(name),
         topic_id: TopicId::ZERO,
     }
 }
 
-pub(crate) fn creatable(topic: &NewTopic) -> CreatableTopic<'_> {
+/// Converts a topic to its entry in CreateTopics, where -1 selects the broker's default.
+pub(crate) fn creatable/*>new_topic_to_wire*/(topic: &NewTopic) -> CreatableTopic<'_> {
     let configs = topic.configs.iter();
     CreatableTopic {
         name: &topic.name,

@@ -1,4 +1,4 @@
-//! Transactions: what coordinators and partitions know of them, and how they are ended from outside.
+//! Lists and describes transactions and producers, and aborts transactions for an operator.
 
 use std::time::Duration;
 
@@ -18,48 +18,50 @@ use crate::offsets::milliseconds;
 use crate::routed::{LeaderCall, Outcome, ask_leaders, by_topic};
 use crate::{Client, Connection, Error, Kind, TopicPartition};
 
-/// Of a key that a coordinator is looked for.
-pub(crate) const TRANSACTIONS: i8 = 1;
-/// For an id that only takes over, and writes nothing.
+/// The key type with which FindCoordinator looks up a transactional id.
+pub(crate) const TRANSACTIONS/*>KEY_TYPE_TRANSACTION*/: i8 = 1;
+/// The transaction timeout of a producer that only fences its predecessor, and writes nothing.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A transactional id in a list.
+/// A transactional id as ListTransactions reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedTransaction {
     pub id: String,
     pub producer: ProducerId,
-    /// Kafka's name: `Ongoing`, `CompleteCommit` and others.
+    /// Kafka's name of the transaction's state, such as `Ongoing` or `CompleteCommit`.
     pub state: String,
     pub coordinator: NodeId,
 }
 
-/// A transactional id, as its coordinator knows it.
+/// The state of a transactional id at its coordinator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedTransaction {
     pub state: String,
     pub producer: ProducerId,
     pub epoch: i16,
     pub timeout: Duration,
-    /// None if none is open.
+    /// The start time of the open transaction, or `None` if none is open.
     pub started: Option<TimestampMs>,
+    /// The partitions that take part in the current transaction.
     pub partitions: Vec<TopicPartition>,
     pub coordinator: NodeId,
 }
 
-/// A producer, as a partition knows it.
+/// A producer's state in one partition, as DescribeProducers reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PartitionProducer {
     pub producer: ProducerId,
     pub epoch: i16,
-    /// Of the last marker; -1 if there was none.
+    /// The coordinator epoch of the producer's last marker, or -1 if it has none.
     pub coordinator_epoch: i32,
     pub last_timestamp: TimestampMs,
-    /// Where its open transaction begins; None if none is open.
-    pub open_from: Option<Offset>,
+    /// The first offset of the producer's open transaction, or `None` if none is open.
+    pub open_from/*>transaction_start*/: Option<Offset>,
 }
 
 impl Client {
-    /// Every transactional id of the cluster, by id; only those in these states, if any is named.
+    /// Lists the cluster's transactional ids, sorted by id. Unless `states` is empty, it lists only
+    /// those in one of these states.
     ///
     /// # Errors
     /// If a broker cannot be asked.
@@ -67,13 +69,14 @@ impl Client {
         &self,
         states: &[String],
     ) -> Result<Vec<ListedTransaction>, Error> {
-        let answers = self.ask_each(|node| self.list_transactions_of(node, states));
-        let mut all = whole(answers.await?)?;
-        all.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok(all)
+        let listing = self.ask_each(|node| self.list_transactions_of(node, states));
+        let mut transactions = whole(listing.await?)?;
+        transactions.sort_by(|a, b| a.id.cmp(&b.id));
+        Ok(transactions)
     }
 
-    async fn list_transactions_of(
+    /// Lists the transactional ids that broker `node` coordinates, without retries.
+    async fn list_transactions_of/*>list_transactions_of_broker*/(
         &self,
         node: NodeId,
         states: &[String],
@@ -82,40 +85,41 @@ impl Client {
             state_filters: states.iter().map(String::as_str).collect(),
             ..Default::default()
         };
-        let asked = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
-        let reply = asked.await?;
-        let listed: ListTransactionsResponse<'_> = reply.read()?;
-        check(listed.error_code, None, || "list transactions".to_owned())?;
-        let unknown: Vec<&str> = listed.unknown_state_filters.iter().collect();
+        let call = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
+        let reply = call.await?;
+        let response: ListTransactionsResponse<'_> = reply.read()?;
+        check(response.error_code, None, || "list transactions".to_owned())?;
+        let unknown: Vec<&str> = response.unknown_state_filters.iter().collect();
         if !unknown.is_empty() {
-            let what = format!("no transaction has the state {}", unknown.join(", "));
-            return Err(Error::new(Kind::Invalid, what));
+            let message = format!("no transaction has the state {}", unknown.join(", "));
+            return Err(Error::new(Kind::Invalid, message));
         }
-        let all = listed.transaction_states.iter();
-        let all = all.map(|transaction| ListedTransaction {
+        let transactions = response.transaction_states.iter();
+        let transactions = transactions.map(|transaction| ListedTransaction {
             id: transaction.transactional_id.to_owned(),
             producer: ProducerId(transaction.producer_id),
             state: transaction.transaction_state.to_owned(),
             coordinator: node,
         });
-        Ok(all.collect())
+        Ok(transactions.collect())
     }
 
-    /// What the coordinator knows of a transactional id.
+    /// Returns the state of a transactional id from its coordinator.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, or there is none.
+    /// If the cluster cannot be reached, or the id doesn't exist.
     pub async fn describe_transaction(&self, id: &str) -> Result<DescribedTransaction, Error> {
         self.answered(|| self.describe_transaction_once(id)).await
     }
 
+    /// Makes one attempt of [`Client::describe_transaction`].
     async fn describe_transaction_once(&self, id: &str) -> Result<DescribedTransaction, Error> {
         let coordinator = self.coordinator_once(id, TRANSACTIONS).await?;
         let request = DescribeTransactionsRequest {
             transactional_ids: vec![id].into(),
         };
-        let asked = self.call_node(coordinator, ANY_VERSION, &request, Duration::ZERO);
-        let reply = asked.await?;
+        let call = self.call_node(coordinator, ANY_VERSION, &request, Duration::ZERO);
+        let reply = call.await?;
         let response: DescribeTransactionsResponse<'_> = reply.read()?;
         let state = response.transaction_states.first().unwrap_or_default();
         check(state.error_code, None, || {
@@ -126,19 +130,19 @@ impl Client {
             let indexes = topic.partitions.iter();
             partitions.extend(indexes.map(|index| place(topic.topic, index)));
         }
-        let timeout = u64::try_from(state.transaction_timeout_ms).unwrap_or(0);
+        let timeout_ms = u64::try_from(state.transaction_timeout_ms).unwrap_or(0);
         Ok(DescribedTransaction {
             state: state.transaction_state.to_owned(),
             producer: ProducerId(state.producer_id),
             epoch: state.producer_epoch,
-            timeout: Duration::from_millis(timeout),
-            started: Some(TimestampMs(state.transaction_start_time_ms)).filter(|at| at.0 >= 0),
+            timeout: Duration::from_millis(timeout_ms),
+            started: Some(TimestampMs(state.transaction_start_time_ms)).filter(|time| time.0 >= 0),
             partitions,
             coordinator,
         })
     }
 
-    /// Takes a transactional id over: an open transaction is aborted, and whoever wrote it is fenced.
+    /// Takes over a transactional id, which aborts its open transaction and fences its producer.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
@@ -146,7 +150,9 @@ impl Client {
         self.answered(|| self.fence_once(id)).await
     }
 
-    async fn fence_once(&self, id: &str) -> Result<(), Error> {
+    /// Sends one InitProducerId request for `id` to its coordinator, which raises the producer
+    /// epoch.
+    async fn fence_once/*>fence_transactional_id_once*/(&self, id: &str) -> Result<(), Error> {
         let coordinator = self.coordinator_once(id, TRANSACTIONS).await?;
         let request = InitProducerIdRequest {
             transactional_id: Some(id),
@@ -155,15 +161,15 @@ impl Client {
             ..Default::default()
         };
         let wait = self.options().request_timeout;
-        let asked = self.call_node(coordinator, ANY_VERSION, &request, wait);
-        let reply = asked.await?;
+        let call = self.call_node(coordinator, ANY_VERSION, &request, wait);
+        let reply = call.await?;
         let response: InitProducerIdResponse = reply.read()?;
         check(response.error_code, None, || {
             format!("take over the transactional id '{id}'")
         })
     }
 
-    /// The producers that partitions know, each from its leader.
+    /// Returns the active producers of each partition, from its leader.
     pub async fn describe_producers(
         &self,
         partitions: Vec<TopicPartition>,
@@ -172,12 +178,12 @@ impl Client {
         ask_leaders(self, &DescribeProducers, items.collect()).await
     }
 
-    /// Ends a producer's open transaction in one partition by a marker that aborts it, whatever its
-    /// coordinator says: for one that its coordinator knows nothing of.
+    /// Writes an abort marker for a producer's open transaction in one partition, bypassing the
+    /// coordinator. This is meant for a transaction of which the coordinator has no record.
     ///
     /// # Errors
     /// If the leader cannot be asked, or refuses.
-    pub async fn abort_in_partition(
+    pub async fn abort_in_partition/*>abort_hanging_transaction*/(
         &self,
         partition: &TopicPartition,
         producer: PartitionProducer,
@@ -188,7 +194,8 @@ impl Client {
     }
 }
 
-struct DescribeProducers;
+/// The request for the active producers of partitions.
+struct DescribeProducers/*>DescribeProducersCall*/;
 
 impl LeaderCall for DescribeProducers {
     type Item = ();
@@ -210,17 +217,17 @@ impl LeaderCall for DescribeProducers {
         let request = DescribeProducersRequest {
             topics: topics.collect(),
         };
-        let asked = connection.call(ANY_VERSION, &request, Duration::ZERO);
-        let reply = asked.await?;
+        let call = connection.call(ANY_VERSION, &request, Duration::ZERO);
+        let reply = call.await?;
         let response: DescribeProducersResponse<'_> = reply.read()?;
         let mut outcomes = Vec::new();
         for topic in response.topics.iter() {
-            for found in topic.partitions.iter() {
-                let partition = place(topic.name, found.partition_index);
-                let checked = check(found.error_code, found.error_message, || {
+            for result in topic.partitions.iter() {
+                let partition = place(topic.name, result.partition_index);
+                let checked = check(result.error_code, result.error_message, || {
                     format!("the producers of {partition}")
                 });
-                let producers = found.active_producers.iter();
+                let producers = result.active_producers.iter();
                 let producers = producers.map(|producer| PartitionProducer {
                     producer: ProducerId(producer.producer_id),
                     epoch: i16::try_from(producer.producer_epoch).unwrap_or(-1),
@@ -236,7 +243,8 @@ impl LeaderCall for DescribeProducers {
     }
 }
 
-pub(crate) struct AbortMarker;
+/// The WriteTxnMarkers request that writes one abort marker per item.
+pub(crate) struct AbortMarker/*>AbortMarkersCall*/;
 
 impl LeaderCall for AbortMarker {
     type Item = PartitionProducer;
@@ -265,8 +273,8 @@ impl LeaderCall for AbortMarker {
         let request = WriteTxnMarkersRequest {
             markers: markers.collect(),
         };
-        let asked = connection.call(ANY_VERSION, &request, Duration::ZERO);
-        let reply = asked.await?;
+        let call = connection.call(ANY_VERSION, &request, Duration::ZERO);
+        let reply = call.await?;
         let response: WriteTxnMarkersResponse<'_> = reply.read()?;
         let mut outcomes = Vec::new();
         for marker in response.markers.iter() {

@@ -1,4 +1,4 @@
-//! What a client waits out.
+//! The last error that made a client wait or retry.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -6,26 +6,27 @@ use tokio::time::Instant;
 
 use crate::Error;
 
-/// The last error after which a call is tried again, for whoever wants to say why something takes long.
+/// The last error after which a call was retried, so that a program can report why it is waiting.
 /// Clones share it.
 #[derive(Clone, Default, Debug)]
-pub struct Trouble(Arc<Mutex<Option<(Instant, Error)>>>);
+pub struct Trouble/*>LastRetryError*/(Arc<Mutex<Option<(Instant, Error)>>>);
 
 impl Trouble {
-    pub(crate) fn note(&self, error: &Error) {
+    /// Records `error` as having occurred now.
+    pub(crate) fn note/*>record*/(&self, error: &Error) {
         self.note_until(Instant::now(), error);
     }
 
-    /// Trouble that is known to last until `end`.
-    pub(crate) fn note_until(&self, end: Instant, error: &Error) {
+    /// Records an error that lasts until `end`, such as throttling.
+    pub(crate) fn note_until/*>record_until*/(&self, end: Instant, error: &Error) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *last = Some((end, error.clone()));
     }
 
-    /// None if no call has failed since then.
+    /// Returns the last error, if it occurred or still lasted at `time` or later.
     pub fn since(&self, time: Instant) -> Option<Error> {
         let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (at, error) = last.as_ref()?;
-        (*at >= time).then(|| error.clone())
+        let (lasted_until, error) = last.as_ref()?;
+        (*lasted_until >= time).then(|| error.clone())
     }
 }

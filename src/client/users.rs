@@ -14,16 +14,17 @@ use corelog_wire::kafka::{
 use crate::error::check;
 use crate::{Client, Error};
 
+/// A user with SCRAM credentials.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub struct User {
+pub struct User/*>ScramUserInfo*/ {
     pub name: String,
-    /// The hash of each of its SCRAM mechanisms, with the iterations.
+    /// The hash function and iteration count of each of the user's SCRAM mechanisms.
     pub credentials: Vec<(Hash, i32)>,
 }
 
 impl Client {
-    /// All users, in the order of their names.
+    /// Lists all SCRAM users, sorted by name.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
@@ -31,7 +32,7 @@ impl Client {
         self.describe_users(None).await
     }
 
-    /// None if there is no such user.
+    /// Describes one SCRAM user. Returns `None` if it doesn't exist.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
@@ -39,8 +40,10 @@ impl Client {
         Ok(self.describe_users(Some(name)).await?.pop())
     }
 
+    /// Describes the user `name`, or all users, sorted by name. Omits unknown mechanisms.
     async fn describe_users(&self, name: Option<&str>) -> Result<Vec<User>, Error> {
-        // Kafka 4.4 never answers a forbidden request that has null here. An empty list also means all users.
+        // Kafka 4.4 never responds to an unauthorized request that has null here. An empty list
+        // also means all users.
         let users = Some(name.map(|name| ScramUser { name }).into_iter().collect());
         let request = DescribeUserScramCredentialsRequest { users };
         let reply = self.answered(|| self.call_any(&request)).await?;
@@ -55,9 +58,9 @@ impl Client {
                 format!("describe user '{}'", result.user)
             })?;
             let infos = result.credential_infos.iter();
-            let known = infos
+            let supported = infos
                 .filter_map(|info| Some((Hash::from_number(info.mechanism)?, info.iterations)));
-            let mut credentials: Vec<_> = known.collect();
+            let mut credentials: Vec<_> = supported.collect();
             credentials.sort_by_key(|(hash, _)| hash.number());
             let name = result.user.to_owned();
             users.push(User { name, credentials });
@@ -66,19 +69,21 @@ impl Client {
         Ok(users)
     }
 
-    /// Creates a user, or changes its password, for the SCRAM mechanisms with these hashes. The password itself is not
-    /// sent, but what is sent is enough to log in: use TLS.
+    /// Creates a user, or changes its password, for the SCRAM mechanisms with these hashes. The
+    /// password itself is not sent, but the salted password is enough to log in, so use TLS.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, or refuses. The first mechanisms may be done by then.
+    /// If the cluster cannot be reached, or refuses the request. Some mechanisms may already have
+    /// the new password.
     pub async fn set_password(
         &self,
         name: &str,
         password: &SecretString,
         hashes: &[Hash],
     ) -> Result<(), Error> {
-        let what = format!("set the password of user '{name}'");
-        // The common salt tells corelog that the credentials are of one password, and end together.
+        let context = format!("set the password of user '{name}'");
+        // By the common salt, corelog recognises that the credentials belong to one password, and
+        // end together.
         let salt = random_salt();
         let derive = |hash: &Hash| {
             (
@@ -100,14 +105,14 @@ impl Client {
             upsertions: upsertions.clone().collect(),
             ..Default::default()
         };
-        match self.alter_credentials(&request, &what).await {
+        match self.alter_credentials(&request, &context).await {
             Err(error) if error.code() == Some(ErrorCode::DUPLICATE_RESOURCE) => {}
             outcome => return outcome,
         }
         // Kafka and earlier versions of corelog take one credential per user and request.
         for upsertion in upsertions {
             request.upsertions = vec![upsertion].into();
-            self.alter_credentials(&request, &what).await?;
+            self.alter_credentials(&request, &context).await?;
         }
         Ok(())
     }
@@ -117,7 +122,7 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
     pub async fn delete_user(&self, user: &User) -> Result<(), Error> {
-        let what = format!("delete user '{}'", user.name);
+        let context = format!("delete user '{}'", user.name);
         for (hash, _) in &user.credentials {
             let deletion = ScramCredentialDeletion {
                 name: &user.name,
@@ -127,22 +132,24 @@ impl Client {
                 deletions: vec![deletion].into(),
                 ..Default::default()
             };
-            self.alter_credentials(&request, &what).await?;
+            self.alter_credentials(&request, &context).await?;
         }
         Ok(())
     }
 
+    /// Sends `request` to the controller with retries, and returns the first error in the response.
+    /// `context` names the operation in that error.
     async fn alter_credentials(
         &self,
         request: &AlterUserScramCredentialsRequest<'_>,
-        what: &str,
+        context: &str,
     ) -> Result<(), Error> {
         self.answered(|| async {
             let reply = self.call_controller(request, Duration::ZERO).await?;
             let response: AlterUserScramCredentialsResponse<'_> = reply.read()?;
             let mut results = response.results.iter();
             results.try_for_each(|result| {
-                check(result.error_code, result.error_message, || what.to_owned())
+                check(result.error_code, result.error_message, || context.to_owned())
             })
         })
         .await

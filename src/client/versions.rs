@@ -1,4 +1,4 @@
-//! What a broker speaks, and what we speak with it.
+//! Chooses the API version that both a broker and this client support.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -7,12 +7,12 @@ use corelog_wire::kafka::{ApiKey, ApiVersionsResponse};
 
 use crate::{Error, Kind};
 
-/// The ranges of versions of one broker.
+/// The lowest and highest version that one broker supports, by API key.
 #[derive(Clone, Debug, Default)]
-pub struct Versions(BTreeMap<i16, (i16, i16)>);
+pub struct Versions/*>BrokerApiVersions*/(BTreeMap<i16, (i16, i16)>);
 
 impl Versions {
-    pub(crate) fn of(response: &ApiVersionsResponse<'_>) -> Self {
+    pub(crate) fn of/*>from_response*/(response: &ApiVersionsResponse<'_>) -> Self {
         let entries = response.api_keys.iter();
         Self(
             entries
@@ -21,30 +21,31 @@ impl Versions {
         )
     }
 
-    /// Whether the broker serves the API in some version of `range`.
-    pub fn has(&self, api: ApiKey, range: RangeInclusive<i16>) -> bool {
+    /// Returns whether both sides support the API in some version of `range`.
+    pub fn has/*>supports*/(&self, api: ApiKey, range: RangeInclusive<i16>) -> bool {
         self.best(api, range).is_some()
     }
 
-    fn best(&self, api: ApiKey, range: RangeInclusive<i16>) -> Option<i16> {
+    /// Returns the highest version in `range` that both sides support, if there is one.
+    fn best/*>highest_common*/(&self, api: ApiKey, range: RangeInclusive<i16>) -> Option<i16> {
         let (min, max) = *self.0.get(&api.number())?;
-        let ours = api.versions();
-        let low = min.max(*ours.start()).max(*range.start());
-        let high = max.min(*ours.end()).min(*range.end());
+        let client_range = api.versions();
+        let low = min.max(*client_range.start()).max(*range.start());
+        let high = max.min(*client_range.end()).min(*range.end());
         (low <= high).then_some(high)
     }
 
-    /// The highest version of `range` that both sides know.
+    /// Returns the highest version in `range` that both sides support.
     ///
     /// # Errors
     /// `Kind::Unsupported` if there is none.
     pub fn pick(&self, api: ApiKey, range: RangeInclusive<i16>) -> Result<i16, Error> {
         self.best(api, range).ok_or_else(|| {
-            let theirs = match self.0.get(&api.number()) {
-                Some((min, max)) => format!("it speaks versions {min} to {max}"),
-                None => "it does not have it".to_string(),
+            let reason = match self.0.get(&api.number()) {
+                Some((min, max)) => format!("it supports only versions {min} to {max}"),
+                None => "it does not support this API".to_string(),
             };
-            let context = format!("the broker cannot be asked with {api:?}: {theirs}");
+            let context = format!("cannot send {api:?} to the broker: {reason}");
             Error::new(Kind::Unsupported, context)
         })
     }
