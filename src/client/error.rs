@@ -6,6 +6,8 @@ use std::sync::Arc;
 use corelog_connect::{ConnectError, Failure, Mismatch};
 use corelog_wire::kafka::ErrorCode;
 
+use crate::TopicPartition;
+
 /// The category of an [`Error`], for callers to branch on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind/*>ErrorKind*/ {
@@ -145,6 +147,14 @@ pub(crate) fn check/*>check_code*/(
         return Ok(());
     }
     Err(Error::broker(code, message, &context()))
+}
+
+/// Creates the error for a response that omits a requested partition.
+pub(crate) fn unanswered/*>missing_partition_error*/(partition: &TopicPartition) -> Error {
+    Error::new(
+        Kind::Protocol,
+        format!("the broker's response omits {partition}"),
+    )
 }
 
 impl fmt::Display for Error {

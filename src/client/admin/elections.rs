@@ -1,0 +1,189 @@
+//! Partitions that have lost the quorum of their replicas, and unclean elections.
+
+use corelog_base::PartitionIndex;
+use corelog_wire::kafka::{
+    ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse,
+    ElectLeadersTopicPartitions, ErrorCode, Prospect,
+};
+
+use crate::error::check;
+use crate::protocol::milliseconds;
+use crate::{Client, Error, TopicPartition};
+
+/// Kafka's election type for an unclean leader election.
+const UNCLEAN/*>ELECTION_TYPE_UNCLEAN*/: i8 = 1;
+/// corelog's election type that only describes offline partitions. Other brokers refuse it.
+const LOOKS/*>ELECTION_TYPE_INSPECT*/: i8 = 100;
+/// corelog's election type that restarts a partition without records. Other brokers refuse it.
+const EMPTY/*>ELECTION_TYPE_START_EMPTY*/: i8 = 101;
+
+/// An offline partition, with its remaining replicas and the way to recover it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LostMajority/*>OfflinePartitionReport*/ {
+    pub partition: TopicPartition,
+    /// The broker's description of the remaining replicas, for people to read.
+    pub left/*>description*/: String,
+    /// The broker's assessment of how the partition can get a leader again.
+    pub prospect: Prospect,
+    /// The ids of the nodes whose records an unclean election would give up.
+    pub lost/*>lost_nodes*/: Vec<i32>,
+}
+
+/// The status of an unclean election after one request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[must_use]
+pub enum Election/*>UncleanElectionStatus*/ {
+    /// The partition has a leader.
+    Done,
+    /// The chosen replica is still reading its log, which may outlast one request. Repeat the
+    /// request.
+    Reading/*>ReadingLog*/,
+}
+
+impl LostMajority {
+    /// Converts one partition of an ElectLeaders response.
+    fn of/*>from_wire*/(topic: &str, result: &ElectLeadersPartitionResult<'_>) -> Self {
+        let description = result.error_message.unwrap_or_default();
+        let (prospect, lost) = match Prospect::of(result.corelog_prospect) {
+            // In these states, no node's records would be given up yet.
+            Some(prospect @ (Prospect::Elects | Prospect::AwaitsAnswer)) => (prospect, Vec::new()),
+            Some(prospect) => (prospect, result.corelog_lost.iter().collect()),
+            None => of_released_words(description),
+        };
+        Self {
+            partition: TopicPartition::new(topic, PartitionIndex(result.partition_id)),
+            left: description.to_owned(),
+            prospect,
+            lost,
+        }
+    }
+}
+
+impl Client {
+    /// Lists the offline partitions, with the remaining replicas of each.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, or doesn't run corelog.
+    pub async fn lost_majorities/*>offline_partitions*/(&self) -> Result<Vec<LostMajority>, Error> {
+        let request = ElectLeadersRequest {
+            election_type: LOOKS,
+            timeout_ms: milliseconds(self.options().request_timeout),
+            ..Default::default()
+        };
+        let reply = self.answered(|| self.call_any(&request)).await?;
+        let response: ElectLeadersResponse<'_> = reply.read()?;
+        check(response.error_code, None, || {
+            "list the offline partitions".to_owned()
+        })?;
+        let mut reports = Vec::new();
+        for topic in response.replica_election_results.iter() {
+            let results = topic.partition_result.iter();
+            reports.extend(results.map(|result| LostMajority::of(topic.topic, &result)));
+        }
+        Ok(reports)
+    }
+
+    /// Runs an unclean election: the partition continues with its best remaining replica. Records
+    /// that only other replicas have are lost. Does nothing if the partition has a leader.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, or refuses because enough replicas remain, or none.
+    pub async fn elect_unclean(&self, partition: &TopicPartition) -> Result<Election, Error> {
+        self.elect(partition, UNCLEAN).await
+    }
+
+    /// Restarts a partition that has lost all replicas, with an empty log. Does nothing if the
+    /// partition has a leader.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, doesn't run corelog, or refuses because a replica remains.
+    pub async fn start_empty/*>restart_partition_empty*/(&self, partition: &TopicPartition) -> Result<Election, Error> {
+        self.elect(partition, EMPTY).await
+    }
+
+    /// Sends one ElectLeaders request for `partition`. `ELECTION_NOT_NEEDED` counts as success.
+    async fn elect/*>elect_leader*/(
+        &self,
+        partition: &TopicPartition,
+        election_type: i8,
+    ) -> Result<Election, Error> {
+        let requested = ElectLeadersTopicPartitions {
+            topic: &partition.topic,
+            partitions: vec![partition.partition.0].into(),
+        };
+        let request = ElectLeadersRequest {
+            election_type,
+            topic_partitions: Some(vec![requested].into()),
+            timeout_ms: milliseconds(self.options().request_timeout),
+        };
+        let reply = self.call_any(&request).await?;
+        let response: ElectLeadersResponse<'_> = reply.read()?;
+        let context = || format!("force a leader election in {partition}");
+        check(response.error_code, None, context)?;
+        let topic = response.replica_election_results.first();
+        let result = topic.and_then(|topic| topic.partition_result.first());
+        match result {
+            Some(result) if Prospect::of(result.corelog_prospect) == Some(Prospect::Reading) => {
+                Ok(Election::Reading)
+            }
+            Some(result) if result.error_code != ErrorCode::ELECTION_NOT_NEEDED => {
+                check(result.error_code, result.error_message, context).map(|()| Election::Done)
+            }
+            _ => Ok(Election::Done),
+        }
+    }
+}
+
+/// Extracts the prospect and the lost nodes from the message of corelog before 0.2.0, which has no
+/// fields for them. These messages are released, so they don't change.
+fn of_released_words/*>parse_legacy_description*/(description: &str) -> (Prospect, Vec<i32>) {
+    match description.split_once("; lost: ") {
+        _ if description.contains(" is left: nodes ") => (Prospect::NoReplica, Vec::new()),
+        _ if description.contains("doesn't say what it has") => (Prospect::AwaitsAnswer, Vec::new()),
+        Some((_, nodes)) => {
+            let nodes = nodes.split(", ").filter_map(|node| node.parse().ok());
+            (Prospect::NeedsNodes, nodes.collect())
+        }
+        None => (Prospect::Elects, Vec::new()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_message_is_parsed_only_if_the_broker_reports_no_prospect() {
+        let check = |number: i8, message: &str, prospect, lost: &[i32]| {
+            let result = ElectLeadersPartitionResult {
+                error_message: Some(message),
+                corelog_prospect: number,
+                corelog_lost: vec![7].into(),
+                ..Default::default()
+            };
+            let report = LostMajority::of("t", &result);
+            assert_eq!(
+                (report.prospect, &report.lost[..]),
+                (prospect, lost),
+                "{message}"
+            );
+        };
+        let two_lost = "node 1 has offsets 0 to 9; lost: 2, 3";
+        check(4, two_lost, Prospect::NoReplica, &[7]);
+        check(1, two_lost, Prospect::Elects, &[]);
+        check(0, two_lost, Prospect::NeedsNodes, &[2, 3]);
+        check(
+            0,
+            "no copy is left: nodes 2 can't be reached",
+            Prospect::NoReplica,
+            &[],
+        );
+        check(
+            0,
+            "node 2 is there, but doesn't say what it has",
+            Prospect::AwaitsAnswer,
+            &[],
+        );
+        check(0, "enough copies are there", Prospect::Elects, &[]);
+    }
+}

@@ -1,0 +1,121 @@
+//! Cluster-wide feature levels, and the version of corelog that each broker runs.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use corelog_base::NodeId;
+use corelog_wire::kafka::{
+    ApiVersionsResponse, DescribeClusterRequest, DescribeClusterResponse, FeatureUpdateKey,
+    UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
+
+use crate::connection::SOFTWARE;
+use crate::error::check;
+use crate::protocol::{ANY_VERSION, milliseconds};
+use crate::{Client, Error};
+
+/// The supported and finalized levels of one feature, as one broker reports them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Feature/*>BrokerFeature*/ {
+    /// The feature levels that this broker supports.
+    pub known/*>supported*/: RangeInclusive<i16>,
+    /// The feature level in effect in the cluster, or `None` if none is finalized.
+    pub finalized: Option<i16>,
+}
+
+impl Client {
+    /// Returns the levels of the feature `name` on broker `node`, or `None` if the broker doesn't
+    /// support the feature.
+    ///
+    /// # Errors
+    /// If this broker cannot be reached.
+    pub async fn feature/*>describe_feature*/(&self, node: NodeId, name: &str) -> Result<Option<Feature>, Error> {
+        let reply = self.call_node(node, ANY_VERSION, &SOFTWARE, Duration::ZERO);
+        let reply = reply.await?;
+        let response: ApiVersionsResponse<'_> = reply.read()?;
+        let mut supported = response.supported_features.iter();
+        let mut finalized = response.finalized_features.iter();
+        Ok(supported
+            .find(|feature| feature.name == name)
+            .map(|feature| Feature {
+                known: feature.min_version..=feature.max_version,
+                finalized: finalized
+                    .find(|feature| feature.name == name)
+                    .map(|feature| feature.max_version_level),
+            }))
+    }
+
+    /// Returns the version of corelog that a broker runs, or `None` if it reports none.
+    ///
+    /// # Errors
+    /// If this broker cannot be reached.
+    pub async fn program_version/*>corelog_version*/(&self, node: NodeId) -> Result<Option<String>, Error> {
+        let request = DescribeClusterRequest {
+            corelog_health: true,
+            ..Default::default()
+        };
+        let reply = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
+        let reply = reply.await?;
+        let response: DescribeClusterResponse<'_> = reply.read()?;
+        Ok(Some(response.corelog_version.to_owned()).filter(|version| !version.is_empty()))
+    }
+
+    /// Sets the feature `corelog.acl.enforcement`. At level 1, all nodes enforce ACLs. At level 0,
+    /// each node follows its own settings.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, or refuses the request.
+    pub async fn set_acl_enforcement(&self, level: i16) -> Result<(), Error> {
+        let update = FeatureUpdateKey {
+            feature: "corelog.acl.enforcement",
+            max_version_level: level,
+            ..Default::default()
+        };
+        let request = UpdateFeaturesRequest {
+            timeout_ms: milliseconds(self.options().request_timeout),
+            feature_updates: vec![update].into(),
+            validate_only: false,
+        };
+        self.answered(|| async {
+            let reply = self.call_any(&request).await?;
+            let response: UpdateFeaturesResponse<'_> = reply.read()?;
+            check(response.error_code, response.error_message, || {
+                "set the enforcement of ACLs".to_owned()
+            })
+        })
+        .await
+    }
+
+    /// Raises a feature to `level` in the whole cluster, or only checks that this is possible.
+    /// `node` must be a broker that supports the feature.
+    ///
+    /// # Errors
+    /// If the cluster refuses, or this broker cannot be reached.
+    pub async fn finalize_feature(
+        &self,
+        node: NodeId,
+        name: &str,
+        level: i16,
+        validate_only: bool,
+    ) -> Result<(), Error> {
+        let wait = self.options().request_timeout;
+        let update = FeatureUpdateKey {
+            feature: name,
+            max_version_level: level,
+            ..Default::default()
+        };
+        let request = UpdateFeaturesRequest {
+            timeout_ms: milliseconds(wait),
+            feature_updates: vec![update].into(),
+            validate_only,
+        };
+        let reply = self.call_node(node, ANY_VERSION, &request, wait).await?;
+        let response: UpdateFeaturesResponse<'_> = reply.read()?;
+        let context = || format!("finalize feature level {level} of {name}");
+        check(response.error_code, response.error_message, context)?;
+        for result in response.results.iter() {
+            check(result.error_code, result.error_message, context)?;
+        }
+        Ok(())
+    }
+}

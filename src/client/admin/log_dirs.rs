@@ -1,0 +1,70 @@
+//! Describes a broker's data directories, and the sizes of the replicas in them.
+
+use std::time::Duration;
+
+use corelog_base::{NodeId, PartitionIndex};
+use corelog_wire::kafka::{
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, ErrorCode,
+};
+
+use crate::protocol::ANY_VERSION;
+use crate::error::check;
+use crate::{Client, Error, TopicPartition};
+
+/// One data directory of a broker.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LogDir {
+    pub path: String,
+    pub error: ErrorCode,
+    /// The size of the directory's volume. `None` from brokers before Kafka 3.3.
+    pub total_bytes: Option<u64>,
+    /// The free space on the directory's volume. `None` from brokers before Kafka 3.3.
+    pub usable_bytes: Option<u64>,
+    pub replicas: Vec<ReplicaSize>,
+}
+
+/// The disk space that one replica takes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReplicaSize {
+    pub partition: TopicPartition,
+    pub bytes: u64,
+}
+
+impl Client {
+    /// Returns the data directories of a broker, with the size of each replica in them.
+    ///
+    /// # Errors
+    /// If the broker cannot be reached, or refuses the request.
+    pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDir>, Error> {
+        let request = DescribeLogDirsRequest { topics: None };
+        let attempt = || self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
+        let reply = self.answered(attempt).await?;
+        let response: DescribeLogDirsResponse<'_> = reply.read()?;
+        check(response.error_code, None, || {
+            format!("describe the data directories of broker {node}")
+        })?;
+        let dirs = response.results.iter();
+        Ok(dirs.map(|dir| dir_of(&dir)).collect())
+    }
+}
+
+/// Converts one directory of a DescribeLogDirs response to its owned form.
+fn dir_of/*>log_dir_from_wire*/(dir: &DescribeLogDirsResult<'_>) -> LogDir {
+    let mut replicas = Vec::new();
+    for topic in dir.topics.iter() {
+        for partition in topic.partitions.iter() {
+            let index = PartitionIndex(partition.partition_index);
+            replicas.push(ReplicaSize {
+                partition: TopicPartition::new(topic.name, index),
+                bytes: u64::try_from(partition.partition_size).unwrap_or(0),
+            });
+        }
+    }
+    LogDir {
+        path: dir.log_dir.to_string(),
+        error: dir.error_code,
+        total_bytes: u64::try_from(dir.total_bytes).ok(),
+        usable_bytes: u64::try_from(dir.usable_bytes).ok(),
+        replicas,
+    }
+}

@@ -1,0 +1,38 @@
+//! The administrative methods of [`Client`](crate::Client), with one file per subject.
+//!
+//! A method builds its request, sends it, and converts the response to owned types. `retry.rs` has
+//! the shared retry loops.
+
+mod acls;
+mod cluster;
+mod configs;
+mod elections;
+mod features;
+mod group_offsets;
+mod groups;
+mod health;
+mod log_dirs;
+mod moves;
+mod offsets;
+mod quotas;
+mod retry;
+mod status;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+mod users;
+
+pub use acls::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
+pub use cluster::{ClusterInfo, ClusterNode, ControllerQuorum};
+pub use configs::{ConfigChange, ConfigEntry, ConfigResource};
+pub use elections::{Election, LostMajority};
+pub use features::Feature;
+pub use group_offsets::{Commit, GroupOffsets, PartitionOutcomes};
+pub use groups::{DescribedGroup, DescribedMember, GroupBeat, GroupMember, ListedGroup};
+pub use health::{ClusterHealth, Finding, LackingCopy, LackingPartition, NodeHealth, StopObstacle};
+pub use log_dirs::{LogDir, ReplicaSize};
+pub use moves::{NodeWish, PartitionMove};
+pub use offsets::{DeletedRecords, FoundOffset, Isolation, OffsetAt};
+pub use quotas::{QuotaEntity, QuotaValues};
+pub use topics::{CreatedTopic, NewTopic};
+pub use transactions::{DescribedTransaction, ListedTransaction, PartitionProducer};
+pub use users::User;

@@ -1,0 +1,186 @@
+//! Partition reassignments (moves), and the draining and removal of nodes.
+
+use std::time::Duration;
+
+use corelog_base::{NodeId, PartitionIndex};
+use corelog_wire::kafka::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, Array, ErrorCode,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ReassignableNode,
+    ReassignablePartition, ReassignableTopic,
+};
+
+use crate::routing::backoff::Backoff;
+use crate::error::check;
+use crate::protocol::milliseconds;
+use crate::{Client, Error, Kind, Reply, TopicPartition};
+
+/// A reassignment of one partition that is in progress.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PartitionMove {
+    pub partition: TopicPartition,
+    /// The brokers that receive a replica.
+    pub adding: Vec<NodeId>,
+    /// The brokers that lose their replica when the move completes.
+    pub removing: Vec<NodeId>,
+    /// The cause of the move: `asked`, `drain`, `copies` or `balance`. `None` if not reported.
+    pub reason: Option<String>,
+}
+
+/// The state that an operator requests for a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NodeWish/*>DesiredNodeState*/ {
+    /// The node accepts replicas.
+    Active,
+    /// The node's replicas move to other nodes.
+    Drained,
+    /// The node's replicas move to other nodes, and then it leaves the cluster.
+    Removed,
+}
+
+impl NodeWish {
+    /// Returns the state's code in corelog's extension of AlterPartitionReassignments.
+    fn to_wire(self) -> i8 {
+        match self {
+            Self::Active => 1,
+            Self::Drained => 2,
+            Self::Removed => 3,
+        }
+    }
+}
+
+impl Client {
+    /// Lists the partition reassignments that are in progress.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached.
+    pub async fn moves/*>list_moves*/(&self) -> Result<Vec<PartitionMove>, Error> {
+        let request = ListPartitionReassignmentsRequest::default();
+        let attempt = || self.call_controller(&request, Duration::ZERO);
+        let reply = self.answered(attempt).await?;
+        let response: ListPartitionReassignmentsResponse<'_> = reply.read()?;
+        check(response.error_code, response.error_message, || {
+            "list the partition reassignments".to_owned()
+        })?;
+        let nodes = |ids: Array<'_, i32>| ids.iter().map(NodeId).collect();
+        let mut moves = Vec::new();
+        for topic in response.topics.iter() {
+            moves.extend(topic.partitions.iter().map(|partition| PartitionMove {
+                partition: TopicPartition::new(
+                    topic.name,
+                    PartitionIndex(partition.partition_index),
+                ),
+                adding: nodes(partition.adding_replicas),
+                removing: nodes(partition.removing_replicas),
+                reason: Some(partition.corelog_reason.to_owned()).filter(|reason| !reason.is_empty()),
+            }));
+        }
+        Ok(moves)
+    }
+
+    /// Cancels a partition's reassignment, so that it keeps its original replicas.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, or the partition is not being reassigned.
+    pub async fn cancel_move(&self, partition: &TopicPartition) -> Result<(), Error> {
+        let cancellation = ReassignablePartition {
+            partition_index: partition.partition.0,
+            replicas: None,
+        };
+        let topic = ReassignableTopic {
+            name: &partition.topic,
+            partitions: vec![cancellation].into(),
+            ..Default::default()
+        };
+        self.reassign(topic).await
+    }
+
+    /// Changes a topic's replication factor. Returns before the new replicas have caught up.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, refuses, or doesn't run corelog.
+    pub async fn set_replicas/*>set_replication_factor*/(&self, topic: &str, replicas: u16) -> Result<(), Error> {
+        let topic = ReassignableTopic {
+            name: topic,
+            corelog_copies: i16::try_from(replicas).unwrap_or(i16::MAX),
+            ..Default::default()
+        };
+        self.reassign(topic).await
+    }
+
+    /// Requests the reassignment of one topic, and returns the first outcome in the response.
+    async fn reassign/*>reassign_topic*/(&self, topic: ReassignableTopic<'_>) -> Result<(), Error> {
+        let name = topic.name;
+        let request = AlterPartitionReassignmentsRequest {
+            timeout_ms: milliseconds(self.options().request_timeout),
+            topics: vec![topic].into(),
+            ..Default::default()
+        };
+        let reply = self.alter_moves(&request).await?;
+        let response: AlterPartitionReassignmentsResponse<'_> = reply.read()?;
+        let topics = response.responses.iter();
+        let mut outcomes = topics.flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
+        let outcome = outcomes.next().ok_or_else(unknown)?;
+        check(outcome.error_code, outcome.error_message, || {
+            format!("change the replicas of topic '{name}'")
+        })
+    }
+
+    /// Drains, undrains or removes a node. Returns before its partitions have moved.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, refuses, or doesn't run corelog.
+    pub async fn set_node/*>set_node_state*/(&self, node: NodeId, state: NodeWish) -> Result<(), Error> {
+        let change = ReassignableNode {
+            node_id: node.0,
+            state: state.to_wire(),
+        };
+        let request = AlterPartitionReassignmentsRequest {
+            timeout_ms: milliseconds(self.options().request_timeout),
+            corelog_nodes: vec![change].into(),
+            ..Default::default()
+        };
+        let reply = self.alter_moves(&request).await?;
+        let response: AlterPartitionReassignmentsResponse<'_> = reply.read()?;
+        let outcome = response.corelog_nodes.iter().next().ok_or_else(unknown)?;
+        check(outcome.error_code, outcome.error_message, || match state {
+            NodeWish::Active => format!("undrain node {node}"),
+            NodeWish::Drained => format!("drain node {node}"),
+            NodeWish::Removed => format!("remove node {node}"),
+        })
+    }
+
+    /// Sends AlterPartitionReassignments to the controller. Retries after connection errors and
+    /// `NOT_CONTROLLER`.
+    async fn alter_moves/*>alter_reassignments*/(
+        &self,
+        request: &AlterPartitionReassignmentsRequest<'_>,
+    ) -> Result<Reply, Error> {
+        let mut backoff = Backoff::new(self);
+        loop {
+            let wait = self.options().request_timeout;
+            let error = match self.call_controller(request, wait).await {
+                Err(error) => error,
+                Ok(reply) => {
+                    let response: AlterPartitionReassignmentsResponse<'_> = reply.read()?;
+                    let checked = check(response.error_code, response.error_message, || {
+                        "move partitions".to_owned()
+                    });
+                    match checked {
+                        Ok(()) => return Ok(reply),
+                        Err(error) if error.code() == Some(ErrorCode::NOT_CONTROLLER) => error,
+                        Err(error) => return Err(error),
+                    }
+                }
+            };
+            self.recover(&mut backoff, error).await?;
+        }
+    }
+}
+
+/// Creates the error for brokers that have ignored corelog's fields in a request.
+fn unknown/*>unsupported_error*/() -> Error {
+    Error::new(
+        Kind::Unsupported,
+        "the brokers of this cluster don't support this operation",
+    )
+}

@@ -1,0 +1,265 @@
+//! Looks up the offsets of partitions (ListOffsets), and advances their log start (DeleteRecords).
+
+use std::time::Duration;
+
+use corelog_base::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
+use corelog_wire::kafka::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+};
+
+use crate::error::{check, unanswered};
+use crate::routing::leader_calls::{LeaderCall, Outcome, ask_leaders, by_topic};
+use crate::protocol::{ANY_VERSION, milliseconds};
+use crate::{Client, Connection, Error, TopicPartition};
+
+/// The replica id that marks a request as a consumer's.
+const CONSUMER/*>CONSUMER_REPLICA_ID*/: i32 = -1;
+/// The replica id to which Kafka shows a log beyond its high watermark.
+const DEBUGGER/*>DEBUGGING_REPLICA_ID*/: i32 = -2;
+
+/// The first version of ListOffsets that can find the record with the largest timestamp.
+const MAX_TIMESTAMP_VERSION_MIN: i16 = 7;
+/// How long a ListOffsets request allows the broker to search.
+const LIST_OFFSETS_TIMEOUT_MS: i32 = 5_000;
+
+/// The offset that a ListOffsets request looks up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OffsetAt/*>OffsetSpec*/ {
+    /// The log start offset.
+    Earliest,
+    /// The end of the readable log: the high watermark, or the last stable offset under
+    /// [`Isolation::Committed`].
+    Latest,
+    /// The record with the largest timestamp. Needs Kafka 3.0 or later.
+    MaxTimestamp,
+    /// The first record at or after a time.
+    Time(TimestampMs),
+}
+
+impl OffsetAt {
+    /// Returns the `timestamp` field of ListOffsets, whose negative values have special meanings.
+    fn number/*>to_wire*/(self) -> i64 {
+        match self {
+            Self::Latest => -1,
+            Self::Earliest => -2,
+            Self::MaxTimestamp => -3,
+            Self::Time(timestamp) => timestamp.0.max(0),
+        }
+    }
+}
+
+/// Whether a read includes the records of open and aborted transactions (`isolation.level`).
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Isolation {
+    #[default]
+    Uncommitted,
+    Committed,
+}
+
+impl Isolation {
+    /// Returns the `isolation_level` field of Fetch and ListOffsets.
+    pub(crate) fn number/*>to_wire*/(self) -> i8 {
+        match self {
+            Self::Uncommitted => 0,
+            Self::Committed => 1,
+        }
+    }
+}
+
+/// One partition's result of a ListOffsets request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FoundOffset/*>ListedOffset*/ {
+    /// The offset, or `None` if all records are older than the requested time.
+    pub offset: Option<Offset>,
+    /// The timestamp of the record that was found. `None` for the earliest or latest offset.
+    pub timestamp: Option<TimestampMs>,
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// One partition's result of a DeleteRecords request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DeletedRecords {
+    /// The log start offset after the deletion.
+    pub start/*>log_start*/: Offset,
+}
+
+/// The ListOffsets request, with the parameters that apply to all partitions.
+struct ListOffsets/*>ListOffsetsCall*/ {
+    isolation: Isolation,
+    replica_id: i32,
+}
+
+impl LeaderCall for ListOffsets {
+    type Item = OffsetAt;
+    type Out = FoundOffset;
+
+    async fn ask(
+        &self,
+        connection: &Connection,
+        items: &[(TopicPartition, OffsetAt)],
+    ) -> Result<Vec<Outcome<FoundOffset>>, Error> {
+        let needs_max_timestamp = items.iter().any(|(_, spec)| *spec == OffsetAt::MaxTimestamp);
+        let versions = if needs_max_timestamp { MAX_TIMESTAMP_VERSION_MIN..=i16::MAX } else { ANY_VERSION };
+        let topics = by_topic(items);
+        let request = ListOffsetsRequest {
+            replica_id: self.replica_id,
+            isolation_level: self.isolation.number(),
+            timeout_ms: LIST_OFFSETS_TIMEOUT_MS,
+            topics: topics.iter().map(|(name, specs)| list_topic(name, specs)).collect(),
+        };
+        let reply = connection.call(versions, &request, Duration::ZERO).await?;
+        let response: ListOffsetsResponse<'_> = reply.read()?;
+        let mut outcomes = Vec::with_capacity(items.len());
+        for topic in response.topics.iter() {
+            for result in topic.partitions.iter() {
+                let index = PartitionIndex(result.partition_index);
+                let partition = TopicPartition::new(topic.name, index);
+                let checked = check(result.error_code, None, || {
+                    format!("find an offset of {partition}")
+                });
+                let offset = FoundOffset {
+                    offset: Some(Offset(result.offset)).filter(|offset| offset.0 >= 0),
+                    timestamp: Some(TimestampMs(result.timestamp)).filter(|time| time.0 >= 0),
+                    leader_epoch: LeaderEpoch(result.leader_epoch),
+                };
+                outcomes.push((partition, checked.map(|()| offset)));
+            }
+        }
+        Ok(outcomes)
+    }
+}
+
+/// Builds one topic's entry of a ListOffsets request.
+fn list_topic/*>list_offsets_topic*/<'a>(
+    name: &'a str,
+    partitions: &[(PartitionIndex, &OffsetAt)],
+) -> ListOffsetsTopic<'a> {
+    let partition = |(index, spec): &(PartitionIndex, &OffsetAt)| ListOffsetsPartition {
+        partition_index: index.0,
+        timestamp: spec.number(),
+        ..Default::default()
+    };
+    ListOffsetsTopic {
+        name,
+        partitions: partitions.iter().map(partition).collect(),
+    }
+}
+
+/// The DeleteRecords request, with the time for which the broker may wait for its replicas.
+struct DeleteRecords/*>DeleteRecordsCall*/ {
+    timeout: Duration,
+}
+
+impl LeaderCall for DeleteRecords {
+    type Item = Option<Offset>;
+    type Out = DeletedRecords;
+
+    async fn ask(
+        &self,
+        connection: &Connection,
+        items: &[(TopicPartition, Option<Offset>)],
+    ) -> Result<Vec<Outcome<DeletedRecords>>, Error> {
+        let topics = by_topic(items);
+        let request = DeleteRecordsRequest {
+            topics: topics.iter().map(|(name, offsets)| delete_topic(name, offsets)).collect(),
+            timeout_ms: milliseconds(self.timeout),
+        };
+        let reply = connection.call(ANY_VERSION, &request, self.timeout).await?;
+        let response: DeleteRecordsResponse<'_> = reply.read()?;
+        let mut outcomes = Vec::with_capacity(items.len());
+        for topic in response.topics.iter() {
+            for result in topic.partitions.iter() {
+                let index = PartitionIndex(result.partition_index);
+                let partition = TopicPartition::new(topic.name, index);
+                let checked = check(result.error_code, None, || format!("trim {partition}"));
+                let log_start = Offset(result.low_watermark);
+                outcomes.push((partition, checked.map(|()| DeletedRecords { start: log_start })));
+            }
+        }
+        Ok(outcomes)
+    }
+}
+
+/// Builds one topic's entry of a DeleteRecords request, where -1 stands for the high watermark.
+fn delete_topic/*>delete_records_topic*/<'a>(
+    name: &'a str,
+    partitions: &[(PartitionIndex, &Option<Offset>)],
+) -> DeleteRecordsTopic<'a> {
+    let partition = |(index, before): &(PartitionIndex, &Option<Offset>)| DeleteRecordsPartition {
+        partition_index: index.0,
+        offset: before.map_or(-1, |offset| offset.0),
+    };
+    DeleteRecordsTopic {
+        name,
+        partitions: partitions.iter().map(partition).collect(),
+    }
+}
+
+impl Client {
+    /// Looks up one offset per partition at its leader. Each partition has its own outcome.
+    pub async fn list_offsets(
+        &self,
+        queries: Vec<(TopicPartition, OffsetAt)>,
+        isolation: Isolation,
+    ) -> Vec<(TopicPartition, Result<FoundOffset, Error>)> {
+        let call = ListOffsets {
+            isolation,
+            replica_id: CONSUMER,
+        };
+        ask_leaders(self, &call, queries).await
+    }
+
+    /// Returns the log end offset of each partition's leader. With Kafka this includes the records
+    /// above the high watermark, which `acks=1` has acknowledged.
+    pub async fn log_ends/*>log_end_offsets*/(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Vec<(TopicPartition, Result<FoundOffset, Error>)> {
+        let call = ListOffsets {
+            isolation: Isolation::Uncommitted,
+            replica_id: DEBUGGER,
+        };
+        let items = partitions.iter().map(|partition| (partition.clone(), OffsetAt::Latest));
+        ask_leaders(self, &call, items.collect()).await
+    }
+
+    /// Deletes the records before an offset, or before the high watermark where none is given.
+    pub async fn delete_records(
+        &self,
+        items: Vec<(TopicPartition, Option<Offset>)>,
+    ) -> Vec<(TopicPartition, Result<DeletedRecords, Error>)> {
+        let call = DeleteRecords { timeout: self.options().request_timeout };
+        ask_leaders(self, &call, items).await
+    }
+}
+
+impl Connection {
+    /// Returns the offsets from the high watermark to the log end, without retries. This connection
+    /// must lead to the partition's leader.
+    ///
+    /// # Errors
+    /// The errors of [`Connection::call`], or the partition's error.
+    pub async fn uncommitted_offsets(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<std::ops::Range<Offset>, Error> {
+        let high_watermark = self.latest(partition, CONSUMER).await?;
+        let log_end = self.latest(partition, DEBUGGER).await?;
+        Ok(high_watermark..log_end)
+    }
+
+    /// Requests the latest offset that the broker shows to `replica_id`.
+    async fn latest/*>latest_offset*/(&self, partition: &TopicPartition, replica_id: i32) -> Result<Offset, Error> {
+        let call = ListOffsets {
+            isolation: Isolation::Uncommitted,
+            replica_id,
+        };
+        let items = [(partition.clone(), OffsetAt::Latest)];
+        let listed = call.ask(self, &items).await?.pop();
+        let listed = listed.map(|(_, listed)| listed).transpose()?;
+        listed
+            .and_then(|listed| listed.offset)
+            .ok_or_else(|| unanswered(partition))
+    }
+}
