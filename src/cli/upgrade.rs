@@ -100,8 +100,8 @@ async fn ask(client: &Client) -> Result<(Vec<Known>, Levels), Failure> {
 async fn show(common: &Common) -> Result<(), Failure> {
     let client = common.client().await?;
     let (nodes, levels) = ask(&client).await?;
-    let wanted = (LEVEL, levels.next);
-    let forbids = client.finalize_feature(levels.asks, wanted, true).await;
+    let next_level = levels.next;
+    let forbids = client.finalize_feature(levels.asks, LEVEL, next_level, true).await;
     let forbids = forbids.err().map(|error| error.to_string());
     if common.is_json() {
         let range = |known: &RangeInclusive<i16>| json!([known.start(), known.end()]);
@@ -139,8 +139,8 @@ async fn show(common: &Common) -> Result<(), Failure> {
 async fn finalize(common: &Common) -> Result<(), Failure> {
     let client = common.client().await?;
     let (_, levels) = ask(&client).await?;
-    let wanted = (LEVEL, levels.next);
-    client.finalize_feature(levels.asks, wanted, false).await?;
+    let next_level = levels.next;
+    client.finalize_feature(levels.asks, LEVEL, next_level, false).await?;
     if common.is_json() {
         return print_json(&json!({ "level": levels.next }));
     }

@@ -193,9 +193,9 @@ async fn change(client: &Client, command: Command) -> Result<Option<String>, Err
         Command::SetNode(node, wish) => client.set_node(node, wish).await?,
         Command::SetRole(role) => set_role(client, role).await?,
         Command::Finalize(level) => {
-            let wanted = ("corelog.version", level as i16);
+            let level = level as i16;
             client
-                .finalize_feature(controller().await?, wanted, false)
+                .finalize_feature(controller().await?, "corelog.version", level, false)
                 .await?;
         }
     }
