@@ -281,7 +281,7 @@ fn report_json(report: &NodeReport) -> Value {
         "plain_connections": status.map(|status| status.plain_links),
         "certificate_expires_ms": status.map(|status| status.certificate_expires_ms),
         "authorities": status.map(|status| &status.authorities),
-        "error": report.status.as_ref().err(),
+        "error": report.status.as_ref().err().map(ToString::to_string),
     })
 }
 

@@ -38,7 +38,7 @@ impl Serve {
         let served = self.settings().and_then(|settings| {
             serve(&settings).map_err(|end| Failure {
                 code: end.exit_code(),
-                ..Failure::refused(end.words())
+                ..Failure::refused(&end)
             })
         });
         match served {

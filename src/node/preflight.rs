@@ -12,6 +12,7 @@ use crate::config::Settings;
 use crate::data_dir::foreign::check_owner;
 use crate::data_dir::identity::check_id;
 use crate::data_dir::member::Member;
+use crate::error::Error;
 use crate::host::checks::{check_ports, place_cores};
 use crate::host::peer_address::{Match, find_among};
 use crate::logins::Logins;
@@ -50,24 +51,28 @@ async fn check_all(rt: &Runtime, settings: &Settings) -> Result<(), Vec<String>>
         )
         .await,
     );
-    let wrong: Vec<String> = checked.into_iter().filter_map(Result::err).collect();
+    let wrong: Vec<String> = checked
+        .into_iter()
+        .filter_map(Result::err)
+        .map(|error| error.to_string())
+        .collect();
     if wrong.is_empty() { Ok(()) } else { Err(wrong) }
 }
 
 /// A start makes the folders that are missing, but not within a file.
-fn check_folder(data: &Path) -> Result<(), String> {
+fn check_folder(data: &Path) -> Result<(), Error> {
     match data.ancestors().find(|path| path.exists()) {
-        Some(path) if !path.is_dir() => Err(format!(
+        Some(path) if !path.is_dir() => Err(Error::new(format!(
             "data is {}, and {} is not a folder",
             data.display(),
             path.display()
-        )),
+        ))),
         _ => Ok(()),
     }
 }
 
-async fn check_addresses(rt: &Runtime, mut settings: Settings, cores: u16) -> Result<(), String> {
-    let member = Member::peek(&settings.data)?;
+async fn check_addresses(rt: &Runtime, mut settings: Settings, cores: u16) -> Result<(), Error> {
+    let member = Member::peek(&settings.data).map_err(Error::new)?;
     let join = settings.join.clone();
     let mut peers = settings.peers_listen;
     // A member knows its own name, and doesn't look for it in `join`.

@@ -30,6 +30,7 @@ use crate::data_dir::foreign::check_owner;
 use crate::data_dir::identity::lock;
 use crate::data_dir::placement::unshare;
 use crate::end::End;
+use crate::error::{Context, Error};
 use crate::host::checks::{
     check_host, hold_if_free, hold_ports, place_cores, segment_files_max, wait_for_http_port,
 };
@@ -58,7 +59,7 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// # Errors
 /// Why it has ended by itself, or what failed.
 pub fn serve(settings: &Settings) -> Result<(), End> {
-    settings.check()?;
+    settings.check().map_err(Error::new)?;
     corelog_logging::configure(settings.log_level, settings.log_format);
     tell_panics();
     corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
@@ -68,7 +69,7 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default());
-    let runtime = runtime.map_err(|e| format!("start the housekeeping thread: {e}"))?;
+    let runtime = runtime.context("start the housekeeping thread")?;
     let descriptors = runtime.block_on(repeat_step(|| check_host(settings)))?;
     // Only the end of the process gives the lock back, because a write may still hang on another thread.
     let _lock = ManuallyDrop::new(runtime.block_on(repeat_step(|| lock(&settings.data)))?);
@@ -106,7 +107,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    fn new(settings: &Settings, descriptors: u64) -> Result<Self, String> {
+    fn new(settings: &Settings, descriptors: u64) -> Result<Self, Error> {
         let signals = Signals::new()?;
         let board = Arc::new(Board::new());
         let allowed = corelog_rt::allowed_cpus();
@@ -152,7 +153,7 @@ impl Process {
         rt: &Runtime,
         settings: &Settings,
         mut own: Option<PeerAddress>,
-    ) -> Result<Option<PeerAddress>, String> {
+    ) -> Result<Option<PeerAddress>, Error> {
         let asked = Instant::now();
         let cores = self.resources.cores;
         let mut ports = hold_ports(rt, settings, own.as_ref().map(|own| own.listen), cores).await?;
@@ -168,13 +169,13 @@ impl Process {
     }
 
     /// Answers HTTP from the first call until the process ends.
-    pub(crate) async fn open_http(&self, rt: &Runtime, settings: &Settings) -> Result<(), String> {
+    pub(crate) async fn open_http(&self, rt: &Runtime, settings: &Settings) -> Result<(), Error> {
         if self.has_http.replace(true) {
             return Ok(());
         }
         wait_for_http_port(rt, settings).await?;
         let listener = http::listen(settings.http_listen).await;
-        let listener = listener.map_err(|e| format!("listen on {}: {e}", settings.http_listen))?;
+        let listener = listener.with_context(|| format!("listen on {}", settings.http_listen))?;
         open_metrics(rt, settings, &self.board).await?;
         let tls = settings.tls_listeners()?.of(ListenerKind::Http, HTTP);
         tokio::spawn(http::serve(
@@ -190,7 +191,7 @@ impl Process {
     }
 
     /// Finds how the cores are to run on this disk.
-    pub(crate) async fn probe_disk(&self, settings: &Settings) -> Result<(), String> {
+    pub(crate) async fn probe_disk(&self, settings: &Settings) -> Result<(), Error> {
         let spin = settings.spin;
         let settings = settings.clone();
         let commit = on_disk(move || commit_mode(&settings)).await?;

@@ -27,6 +27,7 @@ use crate::data_dir::identity::{DirState, Identity, read_state};
 use crate::data_dir::member::{Member, replicas};
 use crate::data_dir::removal;
 use crate::end::End;
+use crate::error::Error;
 use crate::host::checks::core_ports;
 use crate::host::default_ports;
 use crate::host::machine::Machine;
@@ -105,8 +106,8 @@ impl<'a> Server<'a> {
         };
         let part = async {
             match part.await {
-                Err(End::Failed(why)) if space::is_lack_of_space(&why) => {
-                    Err(self.start_again(&why).await)
+                Err(End::Failed(error)) if error.is_disk_full() => {
+                    Err(self.start_again(error).await)
                 }
                 done => done,
             }
@@ -116,12 +117,12 @@ impl<'a> Server<'a> {
 
     /// A part of the start has met a full disk, and has not waited by itself. After a failed flush nobody knows what the
     /// disk holds, so this process becomes a new one, as after a kill. Returns only if that fails.
-    async fn start_again(&self, why: &str) -> End {
-        space::pause(self.rt, self.board, why).await;
+    async fn start_again(&self, cause: Error) -> End {
+        space::pause(self.rt, self.board, &cause).await;
         let error = self.machine.restart().await;
-        End::Failed(format!(
-            "{why}. The node could not start again by itself: {error}"
-        ))
+        End::Failed(cause.hint(format!(
+            ". The node could not start again by itself: {error}"
+        )))
     }
 
     /// All that happens before a core runs.
@@ -168,7 +169,7 @@ impl<'a> Server<'a> {
         settings: &mut Settings,
         past: &DirState,
         names: &[PeerName],
-    ) -> Result<Option<PeerAddress>, String> {
+    ) -> Result<Option<PeerAddress>, Error> {
         let rt = self.rt;
         let cores = self.machine.resources().cores;
         // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
@@ -206,7 +207,7 @@ impl<'a> Server<'a> {
         past: DirState,
         own: Option<&PeerAddress>,
         security: Option<Starting>,
-    ) -> Result<(Plan, MetadataLink, Identity, Member), String> {
+    ) -> Result<(Plan, MetadataLink, Identity, Member), Error> {
         let rt = self.rt;
         let board = self.board;
         let cores = self.machine.resources().cores;
@@ -295,7 +296,7 @@ impl<'a> Server<'a> {
             biased;
             end = watching => Err(end),
             () = self.machine.stop_signal() => Ok(()),
-            why = attend_cores(self.rt, &mut supervisor, self.board, self.process) => Err(End::Failed(why)),
+            error = attend_cores(self.rt, &mut supervisor, self.board, self.process) => Err(End::Failed(error)),
         };
         let drained = self.drain(&mut supervisor).await;
         plan.door.access.audit().flush();
@@ -326,7 +327,7 @@ impl<'a> Server<'a> {
             biased;
             end = monitor => return Err(end.at_start()),
             booted = supervisor.boot() => booted?,
-            why = rendezvous.run(self.rt, &waits, found) => return Err(End::Failed(why)),
+            error = rendezvous.run(self.rt, &waits, found) => return Err(End::Failed(error)),
             // It ends only when the cores listen, so a client that it closes finds them at its next try.
             never = tell_status(self.rt, &plan, self.board, told) => match never {},
         }
@@ -335,7 +336,7 @@ impl<'a> Server<'a> {
     }
 
     /// Stops the cores.
-    async fn drain(&self, supervisor: &mut Supervisor<'_>) -> Result<(), String> {
+    async fn drain(&self, supervisor: &mut Supervisor<'_>) -> Result<(), Error> {
         let node = supervisor.plan().node.id;
         tracing::info!("node {node} is stopping");
         self.board.set_unready(Some("stopping".into()));
@@ -371,7 +372,7 @@ async fn cores_of_others(
     identity: Identity,
     member: &Member,
     cores: u16,
-) -> Result<Vec<u16>, String> {
+) -> Result<Vec<u16>, Error> {
     let Some(others @ 1..) = member.all().count().checked_sub(1) else {
         return Ok(Vec::new());
     };
@@ -394,7 +395,7 @@ fn plan(
     identity: Identity,
     cores: u16,
     core_end: CoreEnd,
-) -> Result<Plan, String> {
+) -> Result<Plan, Error> {
     let local = local(settings, identity.node, cores)?;
     let resolved = Image::new(Arc::clone(&local));
     let broker = resolved.broker_settings();
@@ -459,7 +460,7 @@ fn plan(
 }
 
 /// See [`Plan::native`].
-fn native(settings: &Settings, cores: u16) -> Result<Option<(Vec<SocketAddr>, Address)>, String> {
+fn native(settings: &Settings, cores: u16) -> Result<Option<(Vec<SocketAddr>, Address)>, Error> {
     let Some(listen) = settings.native_listen()? else {
         return Ok(None);
     };

@@ -11,6 +11,7 @@ use futures_lite::future::{or, pending};
 use crate::cores::metrics::render;
 use crate::cores::supervisor::Supervisor;
 use crate::cores::watchdog::Watchdog;
+use crate::error::Error;
 use crate::figures::Observer;
 use crate::host::systemd::Cores;
 use crate::process::Process;
@@ -26,7 +27,7 @@ pub(crate) async fn attend_cores(
     supervisor: &mut Supervisor<'_>,
     board: &Board,
     process: Option<&Process>,
-) -> String {
+) -> Error {
     let mut watch = process.map(|process| Watch::new(process, supervisor));
     loop {
         let stuck = watch.as_mut().and_then(|watch| watch.look(supervisor));
@@ -39,8 +40,8 @@ pub(crate) async fn attend_cores(
             }
             pending().await
         };
-        if let Ok(Err(why)) = timeout(rt, LOOK_EVERY, or(supervisor.next(), sampling)).await {
-            return why;
+        if let Ok(Err(error)) = timeout(rt, LOOK_EVERY, or(supervisor.next(), sampling)).await {
+            return error;
         }
     }
 }

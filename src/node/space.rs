@@ -1,5 +1,6 @@
 //! A start waits for space on the disk. Only a file system that can never suffice ends it.
 
+use std::fmt::Display;
 use std::io;
 use std::time::Duration;
 
@@ -9,18 +10,12 @@ use corelog_rt::Runtime;
 
 use crate::config::Settings;
 use crate::data_dir::identity::is_placed;
+use crate::error::{Context, Error};
 use crate::host::checks::check_space;
 
 /// Between two tries of one write, and of a whole start.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 const START_PAUSE: Duration = Duration::from_secs(3);
-
-/// Whether a start has failed for lack of space. Its errors are sentences, which quote the number of the system's error.
-pub(crate) fn is_lack_of_space(why: &str) -> bool {
-    let quoted = why.split("(os error ").skip(1);
-    let mut numbers = quoted.filter_map(|rest| rest.split_once(')')?.0.parse().ok());
-    numbers.any(|number| is_full(&io::Error::from_raw_os_error(number)))
-}
 
 /// Repeats a write until the disk has room for it. Each try must write its whole file again.
 pub(crate) async fn repeat<T>(
@@ -38,10 +33,10 @@ pub(crate) async fn repeat<T>(
 }
 
 /// The same for a step of the process that comes before the node.
-pub(crate) async fn repeat_step<T>(step: impl Fn() -> Result<T, String>) -> Result<T, String> {
+pub(crate) async fn repeat_step<T>(step: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     loop {
         match step() {
-            Err(why) if is_lack_of_space(&why) => say(&why),
+            Err(error) if error.is_disk_full() => say(&error),
             done => return done,
         };
         Runtime::housekeeping().sleep(WRITE_PAUSE).await;
@@ -49,8 +44,8 @@ pub(crate) async fn repeat_step<T>(step: impl Fn() -> Result<T, String>) -> Resu
 }
 
 /// Names the write that has found no space, until the start is to be tried again.
-pub(crate) async fn pause(rt: &Runtime, board: &Board, why: &str) {
-    board.set_unready(Some(say(why)));
+pub(crate) async fn pause(rt: &Runtime, board: &Board, error: &Error) {
+    board.set_unready(Some(say(error)));
     rt.sleep(START_PAUSE).await;
 }
 
@@ -63,27 +58,27 @@ pub(crate) async fn wait_for_first_start(
     board: &Board,
     settings: &Settings,
     cores: u16,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     while !is_placed(rt, &settings.data).await {
         let space = rt.space(&settings.data).await;
-        let space = space.map_err(|e| format!("look at the free space: {e}"))?;
-        let Err(why) = check_space(settings, cores, space.free_bytes) else {
+        let space = space.context("look at the free space")?;
+        let Err(error) = check_space(settings, cores, space.free_bytes) else {
             break;
         };
         if check_space(settings, cores, space.total_bytes).is_err() {
-            return Err(format!(
-                "{why}: this file system has only {} MiB in all",
+            return Err(error.hint(format!(
+                ": this file system has only {} MiB in all",
                 space.total_bytes >> 20
-            ));
+            )));
         }
-        board.set_unready(Some(say(&why)));
+        board.set_unready(Some(say(&error)));
         rt.sleep(WRITE_PAUSE).await;
     }
     Ok(())
 }
 
-fn say(why: &str) -> String {
-    let words = format!("the start waits for space: {why}");
+fn say(reason: &dyn Display) -> String {
+    let words = format!("the start waits for space: {reason}");
     tracing::warn!("{words}");
     words
 }

@@ -150,7 +150,7 @@ impl SimNode {
             let serving = async {
                 mount(&rt)
                     .await
-                    .map_err(|error| format!("make {DIR}: {error}"))?;
+                    .map_err(|error| End::Failed(format!("make {DIR}: {error}").into()))?;
                 Server::new(&rt, &process, &board)
                     .run(process.settings.clone())
                     .await
@@ -301,7 +301,7 @@ impl SimNode {
 
     fn offline<T: 'static>(
         &self,
-        command: impl AsyncFnOnce(&Runtime) -> Result<T, String> + 'static,
+        command: impl AsyncFnOnce(&Runtime) -> Result<T, corelog_node::Error> + 'static,
     ) -> Task<Result<T, String>> {
         assert!(!self.is_running(), "the node has the lock");
         let host = self.host.clone();
@@ -310,7 +310,7 @@ impl SimNode {
         Box::pin(async move {
             let done = running.await.ok_or("the command was killed")?;
             host.kill();
-            done
+            done.map_err(|error| error.to_string())
         })
     }
 }

@@ -15,6 +15,7 @@ use crate::config::protocols::NATIVE;
 use crate::config::tls::TlsListeners;
 use crate::cores::findings::Reporter;
 use crate::data_dir::blocking::on_disk;
+use crate::error::Error;
 
 const EXPIRES: FindingKind = FindingKind::warning("certificate_expires");
 const NOT_RELOADED: FindingKind = FindingKind::warning("certificate_not_reloaded");
@@ -35,7 +36,7 @@ impl Certificates {
     ///
     /// # Errors
     /// A line for each fault.
-    pub(crate) fn load(settings: &mut Settings) -> Result<Self, String> {
+    pub(crate) fn load(settings: &mut Settings) -> Result<Self, Error> {
         let node = settings.node_stores();
         let mut sources = Vec::new();
         let mut listeners = TlsListeners::default();
@@ -61,7 +62,7 @@ impl Certificates {
         let mut wrong = certificates.failures();
         wrong.retain(|line| !absent.iter().any(|start| line.starts_with(start)));
         if !wrong.is_empty() {
-            return Err(wrong.join("\n"));
+            return Err(wrong.join("\n").into());
         }
         settings.start_tls(listeners);
         Ok(certificates)
@@ -114,7 +115,7 @@ impl Certificates {
         mut self,
         settings: &Settings,
         findings: Reporter,
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         if self.sources.is_empty() {
             return Ok(());
         }
@@ -132,7 +133,7 @@ impl Certificates {
         })
         .await;
         if self.sources.iter().any(|source| source.identity.is_none()) {
-            return Err(self.failures().join("\n"));
+            return Err(self.failures().join("\n").into());
         }
         tokio::spawn(async move {
             loop {

@@ -90,7 +90,7 @@ fn a_file_that_cannot_be_used_stops_the_start() {
         (String::new(), "broker.pem: it is empty"),
     ] {
         let (mut settings, _) = settings(dir.path(), &text);
-        let wrong = Certificates::load(&mut settings).err().unwrap();
+        let wrong = Certificates::load(&mut settings).err().unwrap().to_string();
         assert!(wrong.contains(why) && wrong.lines().count() == 1, "{wrong}");
         assert!(settings.tls_listeners().is_err());
     }
@@ -109,6 +109,7 @@ fn a_password_is_read_from_its_file() {
         Certificates::load(&mut settings)
             .err()
             .unwrap()
+            .to_string()
             .contains("credentials")
     );
     fs::write(credentials, "store-secret\n").unwrap();

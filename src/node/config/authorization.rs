@@ -10,6 +10,8 @@ use super::kafka::Meaning;
 use super::settings::Settings;
 use super::values::folder;
 
+use crate::error::{Context, Error};
+
 /// Kafka's name.
 pub(super) const SUPER_USERS: &str = "super.users";
 
@@ -74,7 +76,7 @@ impl Settings {
     ///
     /// # Errors
     /// The file can't be opened.
-    pub(crate) fn access(&self) -> Result<Access, String> {
+    pub(crate) fn access(&self) -> Result<Access, Error> {
         let access = Access::enforcing(self.authorization.super_users.iter().cloned());
         access.set_enforced(self.enforces_acls());
         match self.audit_path() {
@@ -87,7 +89,7 @@ impl Settings {
     ///
     /// # Errors
     /// The file can't be opened.
-    pub(crate) fn open_default_audit(&self, access: &Access) -> Result<(), String> {
+    pub(crate) fn open_default_audit(&self, access: &Access) -> Result<(), Error> {
         match self.authorization.audit_file {
             AuditFile::Default => {
                 access.open_audit(|| self.open_audit(&self.data.join(AUDIT_FILE)))
@@ -96,14 +98,11 @@ impl Settings {
         }
     }
 
-    fn open_audit(&self, path: &Path) -> Result<Audit, String> {
+    fn open_audit(&self, path: &Path) -> Result<Audit, Error> {
         let opened = Audit::to_file(path, self.authorization.audit_file_bytes_max);
-        opened.map_err(|error| {
-            format!(
-                "open the audit log {}: {error}; see audit.file",
-                path.display()
-            )
-        })
+        opened
+            .with_context(|| format!("open the audit log {}", path.display()))
+            .hint("; see audit.file")
     }
 
     fn audit_path(&self) -> Option<PathBuf> {
@@ -197,7 +196,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("missing/audit.log");
         let refused = settings(&[("audit.file", path.to_str().unwrap())]).access();
-        assert!(refused.unwrap_err().ends_with("see audit.file"));
+        assert!(refused.unwrap_err().to_string().ends_with("see audit.file"));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use crate::config::Settings;
 use crate::config::listeners::told;
 use crate::config::peer_name::first_address;
 use crate::config::protocols::ListenerKind;
+use crate::error::Error;
 
 /// Whether topics come by themselves if nothing is said: only while nobody else can ask for them.
 pub(crate) fn creates_topics(settings: &Settings) -> bool {
@@ -47,16 +48,16 @@ pub(crate) fn with_addresses(value: &str) -> (String, Vec<String>) {
 ///
 /// # Errors
 /// A configuration that is not there, a value that it does not take, or two that contradict each other.
-pub(crate) fn configured(settings: &Settings) -> Result<Local, String> {
+pub(crate) fn configured(settings: &Settings) -> Result<Local, Error> {
     let mut local = Local::new(NodeId(0));
     if !creates_topics(settings) {
         let auto = "auto.create.topics.enable";
-        local.set(auto, "false").map_err(|e| e.to_string())?;
+        local.set(auto, "false").map_err(Error::new)?;
     }
     for (name, value) in &settings.broker {
-        local.set(name, value).map_err(|e| e.to_string())?;
+        local.set(name, value).map_err(Error::new)?;
     }
-    local.check().map_err(|e| e.to_string())?;
+    local.check().map_err(Error::new)?;
     Ok(local)
 }
 
@@ -64,14 +65,14 @@ pub(crate) fn configured(settings: &Settings) -> Result<Local, String> {
 ///
 /// # Errors
 /// As [`configured`] and [`Settings::listeners`].
-pub(crate) fn local(settings: &Settings, node: NodeId, cores: u16) -> Result<Arc<Local>, String> {
+pub(crate) fn local(settings: &Settings, node: NodeId, cores: u16) -> Result<Arc<Local>, Error> {
     let mut local = configured(settings)?.of(node);
     tell(&mut local, settings, node, cores)?;
     Ok(Arc::new(local))
 }
 
 /// Under the names by which tools of Kafka ask.
-fn tell(local: &mut Local, settings: &Settings, node: NodeId, cores: u16) -> Result<(), String> {
+fn tell(local: &mut Local, settings: &Settings, node: NodeId, cores: u16) -> Result<(), Error> {
     let dir = settings.data.to_string_lossy();
     for name in ["broker.id", "node.id"] {
         local.tell(name, &node.0.to_string());

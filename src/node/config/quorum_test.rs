@@ -7,8 +7,10 @@ const LISTENERS: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093";
 /// Of node 2 on a machine with four CPUs. Lines with a name of corelog's own are its settings.
 fn outcome(lines: &[&str], directory: &Directory) -> Outcome {
     let mut kafka = BTreeMap::new();
-    let mut settings = Settings::default();
-    settings.node_id = Some(NodeId(2));
+    let mut settings = Settings {
+        node_id: Some(NodeId(2)),
+        ..Settings::default()
+    };
     for (name, value) in lines.iter().map(|line| line.split_once('=').unwrap()) {
         if Settings::has(name) {
             settings.set(name, value).unwrap()

@@ -23,6 +23,7 @@ use corelog_tls::authority::{Directory, Token};
 use crate::config::Settings;
 use crate::config::values::{folder, host};
 use crate::data_dir::member::Member;
+use crate::error::{Context, Error};
 
 const DAY_SECONDS: u64 = 24 * 3600;
 /// Certificates count in whole seconds, and are renewed at half of their lifetime.
@@ -115,17 +116,17 @@ impl SecuritySettings {
     ///
     /// # Errors
     /// The file can't be read, or holds no token.
-    pub(crate) fn token(&self) -> Result<Option<Token>, String> {
+    pub(crate) fn token(&self) -> Result<Option<Token>, Error> {
         match &self.token {
             None => Ok(None),
             Some(TokenSource::Text(token)) => Ok(Some(token.clone())),
             Some(TokenSource::File(path)) => {
                 let shown = path.display();
                 let text = read_saved_text(path);
-                let text = text.map_err(|e| format!("read the token in {shown}: {e}"))?;
-                text.parse()
+                let text = text.with_context(|| format!("read the token in {shown}"))?;
+                text.parse::<Token>()
                     .map(Some)
-                    .map_err(|why| format!("{shown}: {why}"))
+                    .map_err(|refusal| Error::new(refusal.to_string()).context(shown))
             }
         }
     }

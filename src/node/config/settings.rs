@@ -263,8 +263,8 @@ impl Settings {
         }
         wrong.extend(self.check_authorization().err());
         wrong.extend(self.exposures(resolves));
-        if let Err(why) = configured(self) {
-            wrong.push(why);
+        if let Err(error) = configured(self) {
+            wrong.push(error.to_string());
         }
         let memory = self.request_memory();
         let request = self.request_bytes_max();

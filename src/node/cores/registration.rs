@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use corelog_base::NodeId;
-use corelog_broker::{AdminReply, AdminRequest, Broker, Error};
+use corelog_broker::{AdminReply, AdminRequest, Broker, Error as BrokerError};
 
 use crate::cores::plan::Plan;
+use crate::error::{Context, Error};
 
 /// How long the registration of this node may take at boot.
 const REGISTER_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -14,7 +14,7 @@ const REGISTER_EVERY: Duration = Duration::from_millis(200);
 
 /// Writes who this node is into the metadata, if it is not there just so. Where others decide with this node,
 /// their majority may be gone at any time, and comes back.
-pub(super) async fn register(broker: &Broker, plan: &Plan) -> Result<(), String> {
+pub(super) async fn register(broker: &Broker, plan: &Plan) -> Result<(), Error> {
     let request = AdminRequest::RegisterNode {
         cluster: plan.cluster,
         node: plan.node.clone(),
@@ -27,7 +27,7 @@ pub(super) async fn register(broker: &Broker, plan: &Plan) -> Result<(), String>
     });
     let done = loop {
         match broker.admin(request.clone(), REGISTER_WAIT_MAX).await {
-            Err(error @ (Error::TimedOut | Error::NotController { .. }))
+            Err(error @ (BrokerError::TimedOut | BrokerError::NotController { .. }))
                 if !is_alone || broker.stats().log.disk_full =>
             {
                 tracing::info!("register this node again: {error}");
@@ -36,9 +36,10 @@ pub(super) async fn register(broker: &Broker, plan: &Plan) -> Result<(), String>
             done => break done,
         }
     };
-    match done.map_err(|e| format!("register node {}: {e}", NodeId(plan.node.id.0)))? {
+    let context = || format!("register node {}", plan.node.id);
+    match done.with_context(context)? {
         AdminReply::Done(parts) => match parts.into_iter().find_map(Result::err) {
-            Some(error) => Err(format!("register node {}: {error}", plan.node.id)),
+            Some(error) => Err(error).with_context(context),
             None => Ok(()),
         },
         _ => unreachable!("a registration is done or not"),

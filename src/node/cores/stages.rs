@@ -18,6 +18,7 @@ use corelog_rt::{Runtime, Shared, join_all};
 use crate::config::protocols::{ListenerKind, NATIVE};
 use crate::cores::plan::Plan;
 use crate::cores::registration::{is_delisted, register};
+use crate::error::{Context, Error};
 use crate::figures::{Samples, spawn_samplers};
 use crate::host::machine::OnStart;
 use crate::membership::metadata_link::run_on_core;
@@ -82,7 +83,7 @@ pub(crate) enum Report {
     Lingered,
     CoreStats(CoreId, Box<CoreStats>),
     Stopped,
-    Failed(String),
+    Failed(Error),
 }
 
 /// What a core has done, for metrics.
@@ -122,7 +123,7 @@ struct Listeners {
 }
 
 impl Listeners {
-    async fn open(broker: &Broker, plan: &Plan) -> Result<Self, String> {
+    async fn open(broker: &Broker, plan: &Plan) -> Result<Self, Error> {
         let options = |kind, name: &str| corelog_front::Options {
             tls: plan.tls.of(kind, name),
             sasl: plan.logins.of(kind, name),
@@ -146,14 +147,14 @@ impl Listeners {
                 budget.clone(),
             );
             let door = door.await;
-            let door = door.map_err(|e| format!("listen on {}: {e}", listener.at))?;
+            let door = door.with_context(|| format!("listen on {}", listener.at))?;
             listeners.kafka.push(door);
         }
         if let Some((listen, told)) = &plan.native {
             let listen = listen[usize::from(broker.core().0)];
             let options = options(ListenerKind::Native, NATIVE);
             let door = native::open(broker.clone(), listen, told.clone(), options, budget);
-            let door = door.await.map_err(|e| format!("listen on {listen}: {e}"))?;
+            let door = door.await.with_context(|| format!("listen on {listen}"))?;
             listeners.native = Some(door);
         }
         Ok(listeners)
@@ -199,7 +200,7 @@ pub(crate) async fn run(rt: Runtime, plan: Arc<Plan>, channels: Channels, on_sta
         let stop = matches!(order, Order::Stop);
         let (next, report) = match execute(&rt, &plan, stage, order, &channels, &on_start).await {
             Ok(done) => done,
-            Err(why) => (Stage::Idle, Report::Failed(why)),
+            Err(error) => (Stage::Idle, Report::Failed(error)),
         };
         stage = next;
         // The supervisor is gone only when the process ends.
@@ -217,19 +218,19 @@ async fn execute(
     order: Order,
     channels: &Channels,
     on_start: &OnStart,
-) -> Result<(Stage, Report), String> {
+) -> Result<(Stage, Report), Error> {
     match (order, stage) {
         (Order::Scan { journals }, stage) => {
             let read = |bytes| {
                 plan.recovered_bytes.fetch_add(bytes, Ordering::Relaxed);
             };
             let scanned = corelog_log::scan_reporting(rt, &plan.dir, &journals, &read).await;
-            let scan = scanned.map_err(|e| format!("scan the journals: {e}"))?;
+            let scan = scanned.context("scan the journals")?;
             Ok((stage, Report::Scanned(Box::new(scan))))
         }
         (Order::Retire { keep }, stage) => {
             let retired = corelog_log::retire(rt, &plan.dir, &keep).await;
-            retired.map_err(|e| format!("remove old journals: {e}"))?;
+            retired.context("remove old journals")?;
             Ok((stage, Report::Retired))
         }
         (
@@ -243,7 +244,7 @@ async fn execute(
             let transport = transport(rt, plan).await?;
             let setup = setup(rt, plan, *share, scanned, lanes, transport.as_ref());
             let opened = Broker::open(rt.clone(), setup).await;
-            let opened = opened.map_err(|e| format!("open the log: {e}"))?;
+            let opened = opened.context("open the log")?;
             Ok((Stage::Opened(opened, transport, scanned), Report::Opened))
         }
         (order @ (Order::Compare | Order::LoseState), stage) => {
@@ -274,7 +275,7 @@ async fn execute(
     }
 }
 
-async fn check_age(rt: &Runtime, plan: &Plan, stage: &Stage, order: &Order) -> Result<(), String> {
+async fn check_age(rt: &Runtime, plan: &Plan, stage: &Stage, order: &Order) -> Result<(), Error> {
     match (order, stage, &plan.transport_plan) {
         (Order::LoseState, Stage::Opened(opened, ..), _) => {
             opened.lose_state();
@@ -297,7 +298,7 @@ async fn await_metadata(
     broker: &Broker,
     transport: Option<&Transport>,
     scanned: Scanned,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     if let Some(transport) = transport {
         transport.attach(broker);
     }
@@ -305,7 +306,7 @@ async fn await_metadata(
     // Only then the first start is finished: the next one goes by what the log has.
     let is_first = plan.is_replaced && !scanned.is_known;
     if (is_first || plan.staleness.is_set()) && !broker.flush().await {
-        return Err("the log could not be flushed".to_owned());
+        return Err("the log could not be flushed".into());
     }
     if scanned.incomplete {
         // In the background, because the flush waits while the disk is full.
@@ -342,7 +343,7 @@ async fn serve(
     transport: Option<&Transport>,
     plan: &Arc<Plan>,
     channels: &Channels,
-) -> Result<Listeners, String> {
+) -> Result<Listeners, Error> {
     if let Some(keeper) = transport.and_then(Transport::age_keeper) {
         keeper.hand_to_logs().await;
     }
@@ -358,7 +359,7 @@ async fn serve(
 }
 
 /// Opens the transport to other nodes, if there are any.
-async fn transport(rt: &Runtime, plan: &Plan) -> Result<Option<Transport>, String> {
+async fn transport(rt: &Runtime, plan: &Plan) -> Result<Option<Transport>, Error> {
     let Some(transport_plan) = &plan.transport_plan else {
         return Ok(None);
     };
@@ -366,7 +367,8 @@ async fn transport(rt: &Runtime, plan: &Plan) -> Result<Option<Transport>, Strin
     let listen = transport_plan.listen[usize::from(rt.core().0)];
     transport
         .map(Some)
-        .map_err(|e| format!("listen for other nodes on {listen}: {e}; see peers.listen"))
+        .with_context(|| format!("listen for other nodes on {listen}"))
+        .hint("; see peers.listen")
 }
 
 fn setup(
@@ -460,7 +462,7 @@ async fn linger(stage: Stage) -> Stage {
     stage
 }
 
-async fn stop(stage: Stage) -> Result<(), String> {
+async fn stop(stage: Stage) -> Result<(), Error> {
     let (broker, transport) = match stage {
         Stage::Idle | Stage::Opened(..) => return Ok(()),
         Stage::Started(broker, transport) => (broker, transport),
@@ -474,5 +476,5 @@ async fn stop(stage: Stage) -> Result<(), String> {
         transport.close().await;
     }
     let closed = broker.close().await;
-    closed.map_err(|e| format!("close the log: {e}"))
+    closed.context("close the log")
 }

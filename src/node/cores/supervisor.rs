@@ -13,6 +13,7 @@ use crate::cores::stages::{Channels, CoreStats, Order, Report, Scanned};
 use crate::data_dir::identity::RESTORE;
 use crate::data_dir::placement::{Placement, journals};
 use crate::data_dir::power_loss::Power;
+use crate::error::{Context, Error};
 use crate::figures::Sample;
 use crate::host::machine::Machine;
 use crate::membership::reclamation;
@@ -46,7 +47,7 @@ impl<'a> Supervisor<'a> {
         rt: &'a Runtime,
         machine: &'a dyn Machine,
         plan: Plan,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Error> {
         let plan = Arc::new(plan);
         let cores = usize::from(plan.node.cores);
         let (report, reports) = flume::bounded(CHANNEL_MAX * cores);
@@ -73,7 +74,7 @@ impl<'a> Supervisor<'a> {
                 on_start,
             ))
         }));
-        started.map_err(|e| format!("start the cores: {e}"))?;
+        started.context("start the cores")?;
         Ok(Self {
             stats: vec![None; cores],
             power: None,
@@ -90,14 +91,14 @@ impl<'a> Supervisor<'a> {
     ///
     /// # Errors
     /// What failed, and where.
-    pub(crate) async fn boot(&mut self) -> Result<(), String> {
+    pub(crate) async fn boot(&mut self) -> Result<(), Error> {
         let dir = self.plan.dir.clone();
         let before = load(self.rt, &dir).await?;
         let mut placement = Placement::for_cores(self.rt, before.as_ref(), self.plan.node.cores);
         let scan = match &before {
             Some(before) => {
                 let sure = Placement::make_sure(self.rt, &dir).await;
-                sure.map_err(|e| format!("flush {}: {e}", dir.display()))?;
+                sure.with_context(|| format!("flush {}", dir.display()))?;
                 // Those of a start that was cut short may have taken the space that this one needs.
                 self.retire(&before.journals).await?;
                 self.machine.unshare(&dir, &before.journals).await;
@@ -131,22 +132,22 @@ impl<'a> Supervisor<'a> {
         self.all(|| Order::Serve).await
     }
 
-    async fn commit(&self, placement: &Placement) -> Result<(), String> {
+    async fn commit(&self, placement: &Placement) -> Result<(), Error> {
         let commit = async || placement.commit(self.rt, &self.plan.dir).await;
         let committed = space::repeat(self.rt, "placement", commit).await;
         let path = self.plan.dir.join("placement");
-        committed.map_err(|e| format!("write {}: {e}", path.display()))
+        committed.with_context(|| format!("write {}", path.display()))
     }
 
     /// Removes all journals but these.
-    async fn retire(&mut self, keep: &[JournalId]) -> Result<(), String> {
+    async fn retire(&mut self, keep: &[JournalId]) -> Result<(), Error> {
         let keep = keep.to_vec();
         self.order(0, Order::Retire { keep })?;
         self.gather(1).await
     }
 
     /// The same order to every core, and all their answers.
-    async fn all(&mut self, order: fn() -> Order) -> Result<(), String> {
+    async fn all(&mut self, order: fn() -> Order) -> Result<(), Error> {
         for core in 0..self.order_senders.len() {
             self.order(core, order())?;
         }
@@ -158,7 +159,7 @@ impl<'a> Supervisor<'a> {
         Arc::clone(&self.plan)
     }
 
-    async fn scan(&mut self, journals: Vec<JournalId>) -> Result<Scan, String> {
+    async fn scan(&mut self, journals: Vec<JournalId>) -> Result<Scan, Error> {
         self.order(0, Order::Scan { journals })?;
         match self.next().await? {
             Report::Scanned(scan) => Ok(*scan),
@@ -167,29 +168,29 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Without a placement there may be journals of a first start that was killed, and no more.
-    async fn scan_first(&mut self, dir: &Path) -> Result<Scan, String> {
+    async fn scan_first(&mut self, dir: &Path) -> Result<Scan, Error> {
         let left = journals(self.rt, dir).await;
-        let left = left.map_err(|e| format!("list {}/journal: {e}", dir.display()))?;
+        let left = left.with_context(|| format!("list {}/journal", dir.display()))?;
         if !left.is_empty() {
             let found = self.scan(left).await?;
             if found.groups().iter().any(|g| g.group != GroupId::METADATA) {
-                return Err(format!(
+                return Err(Error::new(format!(
                     "{}/placement is gone, and the journals hold partitions: {RESTORE}",
                     dir.display()
-                ));
+                )));
             }
             self.retire(&[]).await?;
         }
         self.scan(Vec::new()).await
     }
 
-    async fn open(&mut self, scan: Scan, placement: &Placement) -> Result<(), String> {
+    async fn open(&mut self, scan: Scan, placement: &Placement) -> Result<(), Error> {
         let dir = &self.plan.dir;
         let cores = self.plan.node.cores;
         // Without the note, nobody would hear of a loss of power.
         let note = async || Power::under(self.rt, &self.machine.boot_id(), dir).await;
         let power = space::repeat(self.rt, "boot", note).await;
-        let power = power.map_err(|e| format!("note the boot in {}: {e}", dir.display()))?;
+        let power = power.with_context(|| format!("note the boot in {}", dir.display()))?;
         let scanned = Scanned {
             incomplete: scan.is_incomplete(),
             is_known: placement.finished,
@@ -217,7 +218,7 @@ impl<'a> Supervisor<'a> {
     ///
     /// # Errors
     /// What failed. What was acknowledged is safe all the same.
-    pub(crate) async fn stop(&mut self) -> Result<(), String> {
+    pub(crate) async fn stop(&mut self) -> Result<(), Error> {
         self.all(|| Order::HandOver).await?;
         self.all(|| Order::Linger).await?;
         for core in 0..self.order_senders.len() {
@@ -233,7 +234,7 @@ impl<'a> Supervisor<'a> {
 
     /// Waits for the next report that is news: statistics are kept for [`Supervisor::stats`].
     /// Cancel-safe. While the cores serve, it returns only if one has failed.
-    pub(crate) async fn next(&mut self) -> Result<Report, String> {
+    pub(crate) async fn next(&mut self) -> Result<Report, Error> {
         loop {
             match self.reports.recv_async().await {
                 Ok(Report::CoreStats(core, stats)) => {
@@ -242,9 +243,9 @@ impl<'a> Supervisor<'a> {
                     }
                     self.check_repaired();
                 }
-                Ok(Report::Failed(why)) => {
+                Ok(Report::Failed(error)) => {
                     self.power = None;
-                    return Err(why);
+                    return Err(error);
                 }
                 Ok(report) => return Ok(report),
                 Err(_) => return Err("every core has ended".into()),
@@ -285,25 +286,23 @@ impl<'a> Supervisor<'a> {
         &self.stats
     }
 
-    async fn gather(&mut self, count: usize) -> Result<(), String> {
+    async fn gather(&mut self, count: usize) -> Result<(), Error> {
         for _ in 0..count {
             self.next().await?;
         }
         Ok(())
     }
 
-    fn order(&self, core: usize, order: Order) -> Result<(), String> {
+    fn order(&self, core: usize, order: Order) -> Result<(), Error> {
         let sent = self.order_senders[core].send(order);
-        sent.map_err(|_| format!("core {core} has ended"))
+        sent.map_err(|_| Error::new(format!("core {core} has ended")))
     }
 }
 
-async fn load(rt: &Runtime, dir: &Path) -> Result<Option<Placement>, String> {
+async fn load(rt: &Runtime, dir: &Path) -> Result<Option<Placement>, Error> {
     let path = dir.join("placement");
-    Placement::load(rt, dir).await.map_err(|e| {
-        format!(
-            "read {}: {e}. It names the journals: {RESTORE}",
-            path.display()
-        )
-    })
+    Placement::load(rt, dir)
+        .await
+        .with_context(|| format!("read {}", path.display()))
+        .map_err(|error| error.hint(format!(". It names the journals: {RESTORE}")))
 }

@@ -5,6 +5,7 @@
 //! `member.json`, and get both files at their next start. `LOCK` is held by `flock` for as long as the
 //! process lives.
 
+use std::fmt::Display;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
@@ -16,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::data_dir::member::{self, Member};
 use crate::data_dir::placement;
-use crate::data_dir::sealed::{unseal_at, write};
+use crate::data_dir::sealed::{FileError, unseal_at, write};
+use crate::error::{Context, Error};
 
 const NAME: &str = "node.json";
 const VERSION: u32 = 2;
@@ -53,21 +55,23 @@ pub(crate) struct Lock(#[expect(dead_code, reason = "closing the file gives the 
 ///
 /// # Errors
 /// Another process has it, or the file cannot be made.
-pub(crate) fn lock(dir: &Path) -> Result<Lock, String> {
+pub(crate) fn lock(dir: &Path) -> Result<Lock, Error> {
     let path = dir.join("LOCK");
     let file = File::options()
         .create(true)
         .truncate(false)
         .write(true)
         .open(&path);
-    let file = file.map_err(|e| format!("open {}: {e}", path.display()))?;
+    let file = file.with_context(|| format!("open {}", path.display()))?;
     match file.try_lock() {
         Ok(()) => Ok(Lock(file)),
-        Err(TryLockError::WouldBlock) => Err(format!(
+        Err(TryLockError::WouldBlock) => Err(Error::new(format!(
             "{} is in use by another process: stop that one, or name another --data DIR",
             dir.display()
-        )),
-        Err(TryLockError::Error(e)) => Err(format!("lock {}: {e}", path.display())),
+        ))),
+        Err(TryLockError::Error(error)) => {
+            Err(error).with_context(|| format!("lock {}", path.display()))
+        }
     }
 }
 
@@ -79,24 +83,30 @@ pub(crate) async fn read_state(
     rt: &Runtime,
     dir: &Path,
     wanted: Option<NodeId>,
-) -> Result<DirState, String> {
+) -> Result<DirState, Error> {
     let shown = dir.join(NAME);
     let shown = shown.display();
     let about = dir.join(member::NAME);
     let about = about.display();
     let member = Member::load(rt, dir)
         .await
-        .map_err(|why| restore(&about, &why))?;
+        .map_err(|error| load_error(&about, error))?;
     if member
         .as_ref()
         .is_some_and(|member| member.recovers.is_some())
     {
-        return Err(format!("{about} {UNDER_WAY}"));
+        return Err(Error::in_file(about, UNDER_WAY));
     }
-    let (version, identity) = match load(rt, dir).await.map_err(|why| restore(&shown, &why))? {
+    let (version, identity) = match load(rt, dir)
+        .await
+        .map_err(|error| load_error(&shown, error))?
+    {
         Some(found) => found,
         None if is_placed(rt, dir).await => {
-            return Err(restore(&shown, "is gone, and the directory is not empty"));
+            return Err(advise_restore(Error::in_file(
+                shown,
+                "is gone, and the directory is not empty",
+            )));
         }
         None => {
             let member = match member {
@@ -113,7 +123,7 @@ pub(crate) async fn read_state(
     check_id(rt, dir, wanted).await?;
     let member = match member {
         Some(member) if version == VERSION => member,
-        None if version == VERSION => return Err(restore(&about, "is gone")),
+        None if version == VERSION => return Err(advise_restore(Error::in_file(about, "is gone"))),
         // The first release made this directory, and was the only one that has used it.
         before => {
             let member = before
@@ -134,14 +144,16 @@ pub(crate) async fn check_id(
     rt: &Runtime,
     dir: &Path,
     wanted: Option<NodeId>,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     match (load(rt, dir).await, wanted) {
-        (Ok(Some((_, identity))), Some(wanted)) if wanted != identity.node => Err(format!(
-            "{} says that this is node {}, not {wanted}: a node keeps its id; start a new node \
-             in a new --data DIR",
-            dir.join(NAME).display(),
-            identity.node
-        )),
+        (Ok(Some((_, identity))), Some(wanted)) if wanted != identity.node => {
+            Err(Error::new(format!(
+                "{} says that this is node {}, not {wanted}: a node keeps its id; start a new node \
+                 in a new --data DIR",
+                dir.join(NAME).display(),
+                identity.node
+            )))
+        }
         _ => Ok(()),
     }
 }
@@ -154,13 +166,18 @@ pub(crate) const RESTORE: &str = "restore it from a copy of the data directory; 
 const UNDER_WAY: &str =
     "says that `corelog log recover` was cut short: run it again, with the same --lost";
 
-/// Both files, with what to do.
-fn restore(file: &dyn std::fmt::Display, why: &str) -> String {
-    if why.contains("newer version") {
-        format!("{file} {why}")
+/// Returns the error that ends a start because `file` can't be loaded, with the remedy.
+fn load_error(file: impl Display, source: FileError) -> Error {
+    if source.needs_newer_release() {
+        Error::in_file(file, source)
     } else {
-        format!("{file} {why}: {RESTORE}")
+        advise_restore(Error::in_file(file, source))
     }
+}
+
+/// Appends the advice to restore the file that `error` names.
+fn advise_restore(error: Error) -> Error {
+    error.hint(format!(": {RESTORE}"))
 }
 
 /// This node belongs to a cluster from now on. Killed in between, it is as if nothing had been written,
@@ -173,12 +190,12 @@ pub(crate) async fn store(
     dir: &Path,
     identity: Identity,
     member: &Member,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     member.save(rt, dir).await?;
     name(rt, dir, identity).await
 }
 
-async fn name(rt: &Runtime, dir: &Path, identity: Identity) -> Result<(), String> {
+async fn name(rt: &Runtime, dir: &Path, identity: Identity) -> Result<(), Error> {
     let stored = Stored {
         version: VERSION,
         node_id: identity.node.0,
@@ -186,7 +203,7 @@ async fn name(rt: &Runtime, dir: &Path, identity: Identity) -> Result<(), String
     };
     write(rt, dir, NAME, &stored)
         .await
-        .map_err(|e| format!("write {}: {e}", dir.join(NAME).display()))
+        .with_context(|| format!("write {}", dir.join(NAME).display()))
 }
 
 /// This member belongs to another cluster from now on, once its `member.json` says that it is about to. That file is
@@ -199,7 +216,7 @@ pub(crate) async fn store_recovered(
     dir: &Path,
     identity: Identity,
     member: &Member,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     name(rt, dir, identity).await?;
     member.save(rt, dir).await
 }
@@ -208,18 +225,18 @@ pub(crate) async fn store_recovered(
 ///
 /// # Errors
 /// It is no member of a cluster that could have others, or a file is corrupt.
-pub(crate) async fn known(rt: &Runtime, dir: &Path) -> Result<(Identity, Member), String> {
-    let of = |name: &str, why: String| format!("{} {why}", dir.join(name).display());
-    let identity = load(rt, dir).await.map_err(|why| of(NAME, why))?;
+pub(crate) async fn known(rt: &Runtime, dir: &Path) -> Result<(Identity, Member), Error> {
+    let in_file = |name: &str, error| Error::in_file(dir.join(name).display(), error);
+    let identity = load(rt, dir).await.map_err(|error| in_file(NAME, error))?;
     let member = Member::load(rt, dir)
         .await
-        .map_err(|why| of(member::NAME, why))?;
+        .map_err(|error| in_file(member::NAME, error))?;
     match (identity, member) {
         (Some((VERSION, identity)), Some(member)) => Ok((identity, member)),
-        _ => Err(format!(
+        _ => Err(Error::new(format!(
             "{} belongs to no cluster of several nodes",
             dir.display()
-        )),
+        ))),
     }
 }
 
@@ -232,7 +249,7 @@ pub(crate) async fn form_alone(
     dir: &Path,
     member: Member,
     wanted: Option<NodeId>,
-) -> Result<(Identity, Member), String> {
+) -> Result<(Identity, Member), Error> {
     let identity = Identity {
         node: wanted.unwrap_or(NODE_ID_DEFAULT),
         cluster: new_cluster(rt),
@@ -249,7 +266,7 @@ pub(crate) async fn flaws(rt: &Runtime, dir: &Path) -> Vec<(&'static str, String
     match &known {
         Ok(None) if is_placed(rt, dir).await => flaws.push((NAME, "is gone".to_owned())),
         Ok(_) => {}
-        Err(why) => flaws.push((NAME, why.clone())),
+        Err(error) => flaws.push((NAME, error.to_string())),
     }
     match Member::load(rt, dir).await {
         // The first release had none.
@@ -260,7 +277,7 @@ pub(crate) async fn flaws(rt: &Runtime, dir: &Path) -> Vec<(&'static str, String
             flaws.push((member::NAME, UNDER_WAY.to_owned()));
         }
         Ok(_) => {}
-        Err(why) => flaws.push((member::NAME, why)),
+        Err(error) => flaws.push((member::NAME, error.to_string())),
     }
     flaws
 }
@@ -278,17 +295,17 @@ pub(crate) fn new_cluster(rt: &Runtime) -> ClusterId {
 }
 
 /// The file's version, and what it says. None if there is no such file.
-async fn load(rt: &Runtime, dir: &Path) -> Result<Option<(u32, Identity)>, String> {
+async fn load(rt: &Runtime, dir: &Path) -> Result<Option<(u32, Identity)>, FileError> {
     let bytes = match rt.read_small(&dir.join(NAME)).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(format!("cannot be read ({error})")),
+        Err(error) => return Err(FileError::Unreadable(error)),
     };
     let stored: Stored = unseal_at(&bytes, VERSION)?;
     let cluster = stored.cluster_id.parse();
     let identity = Identity {
         node: NodeId(stored.node_id),
-        cluster: cluster.map_err(|()| String::from("has no cluster id"))?,
+        cluster: cluster.map_err(|()| FileError::InvalidClusterId)?,
     };
     Ok(Some((stored.version, identity)))
 }
@@ -329,7 +346,7 @@ mod tests {
         let is_refused = async || {
             read_state(rt, dir, None)
                 .await
-                .is_err_and(|why| why.contains("cut short"))
+                .is_err_and(|error| error.to_string().contains("cut short"))
         };
         assert!(is_refused().await);
         let next = Identity {
@@ -358,19 +375,26 @@ mod tests {
         assert_eq!(read_state(rt, dir.path(), None).await, Ok(first));
         let refused = read_state(rt, dir.path(), Some(NodeId(5)))
             .await
-            .unwrap_err();
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("node 4, not 5"), "{refused}");
         for name in [NAME, member::NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), "{").unwrap();
-            let refused = read_state(rt, dir.path(), None).await.unwrap_err();
+            let refused = read_state(rt, dir.path(), None)
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(
                 refused.contains("corrupt") && refused.contains(name),
                 "{refused}"
             );
             fs::remove_file(dir.path().join(name)).unwrap();
             if name == member::NAME {
-                let refused = read_state(rt, dir.path(), None).await.unwrap_err();
+                let refused = read_state(rt, dir.path(), None)
+                    .await
+                    .unwrap_err()
+                    .to_string();
                 assert!(refused.contains("member.json is gone"), "{refused}");
             }
             fs::write(dir.path().join(name), text).unwrap();
@@ -453,7 +477,10 @@ mod tests {
         for name in [NAME, member::NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), newer).unwrap();
-            let refused = read_state(rt, dir.path(), None).await.unwrap_err();
+            let refused = read_state(rt, dir.path(), None)
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(refused.contains("start the newer version"), "{refused}");
             assert!(!refused.contains("restore"), "{refused}");
             fs::write(dir.path().join(name), text).unwrap();
@@ -463,7 +490,10 @@ mod tests {
         };
         member.level = LEVEL + 1;
         member.save(rt, dir.path()).await.unwrap();
-        let refused = read_state(rt, dir.path(), None).await.unwrap_err();
+        let refused = read_state(rt, dir.path(), None)
+            .await
+            .unwrap_err()
+            .to_string();
         let level = format!("level {}", LEVEL + 1);
         assert!(refused.contains(&level), "{refused}");
     }
@@ -472,7 +502,7 @@ mod tests {
     fn one_process_a_directory() {
         let dir = tempfile::tempdir().unwrap();
         let held = lock(dir.path()).unwrap();
-        let refused = lock(dir.path()).unwrap_err();
+        let refused = lock(dir.path()).unwrap_err().to_string();
         assert!(refused.contains("in use by another process"), "{refused}");
         drop(held);
         lock(dir.path()).unwrap();

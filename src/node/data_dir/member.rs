@@ -20,7 +20,8 @@ use corelog_peers::{ClusterView, MemberInfo, Stage};
 use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::sealed::{unseal_at, write};
+use crate::data_dir::sealed::{FileError, unseal_at, write};
+use crate::error::{Context, Error};
 
 pub(crate) const NAME: &str = "member.json";
 const VERSION: u32 = 1;
@@ -264,12 +265,12 @@ impl Member {
     ///
     /// # Errors
     /// What is wrong with the file, as the end of a sentence that begins with its name.
-    pub(crate) async fn load(rt: &Runtime, dir: &Path) -> Result<Option<Self>, String> {
+    pub(crate) async fn load(rt: &Runtime, dir: &Path) -> Result<Option<Self>, FileError> {
         Self::parse(rt.read_small(&dir.join(NAME)).await)
     }
 
     /// As [`Member::load`], for the checks of settings before a node starts. It blocks.
-    pub(crate) fn peek(dir: &Path) -> Result<Option<Self>, String> {
+    pub(crate) fn peek(dir: &Path) -> Result<Option<Self>, FileError> {
         Self::parse(fs::read(dir.join(NAME)))
     }
 
@@ -282,11 +283,11 @@ impl Member {
         .unwrap();
     }
 
-    fn parse(read: io::Result<Vec<u8>>) -> Result<Option<Self>, String> {
+    fn parse(read: io::Result<Vec<u8>>) -> Result<Option<Self>, FileError> {
         let bytes = match read {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(format!("cannot be read ({error})")),
+            Err(error) => return Err(FileError::Unreadable(error)),
         };
         unseal_at::<Stored>(&bytes, VERSION_WITH_TLS)?
             .try_into()
@@ -297,11 +298,11 @@ impl Member {
     ///
     /// # Errors
     /// What failed, with the file's name.
-    pub(crate) async fn save(&self, rt: &Runtime, dir: &Path) -> Result<(), String> {
+    pub(crate) async fn save(&self, rt: &Runtime, dir: &Path) -> Result<(), Error> {
         let shown = dir.join(NAME);
         write(rt, dir, NAME, &Stored::from(self))
             .await
-            .map_err(|e| format!("write {}: {e}", shown.display()))
+            .with_context(|| format!("write {}", shown.display()))
     }
 }
 
@@ -327,9 +328,9 @@ fn hex(number: u64) -> String {
     format!("{number:016x}")
 }
 
-fn unhex(text: &str) -> Result<u64, String> {
+fn unhex(text: &str) -> Result<u64, FileError> {
     let number = u64::from_str_radix(text, 16).ok().filter(|n| *n != 0);
-    number.ok_or_else(|| "is corrupt (an incarnation is no number)".into())
+    number.ok_or_else(|| FileError::invalid_field("an incarnation is no number"))
 }
 
 impl From<&Peer> for StoredPeer {
@@ -345,9 +346,9 @@ impl From<&Peer> for StoredPeer {
 }
 
 impl TryFrom<StoredPeer> for Peer {
-    type Error = String;
+    type Error = FileError;
 
-    fn try_from(stored: StoredPeer) -> Result<Self, String> {
+    fn try_from(stored: StoredPeer) -> Result<Self, FileError> {
         Ok(Self {
             replica: Replica {
                 node: NodeId(stored.node),
@@ -383,17 +384,13 @@ impl From<&Member> for Stored {
 }
 
 impl TryFrom<Stored> for Member {
-    type Error = String;
+    type Error = FileError;
 
-    fn try_from(stored: Stored) -> Result<Self, String> {
+    fn try_from(stored: Stored) -> Result<Self, FileError> {
         if stored.level > LEVEL {
-            return Err(format!(
-                "says that this data has feature level {}, and this program knows levels up to {LEVEL}: start \
-                 the newer version of corelog that wrote it",
-                stored.level
-            ));
+            return Err(FileError::UnsupportedFeatureLevel(stored.level));
         }
-        let peers = |stored: Vec<StoredPeer>| -> Result<Vec<Peer>, String> {
+        let peers = |stored: Vec<StoredPeer>| -> Result<Vec<Peer>, FileError> {
             stored.into_iter().map(Peer::try_from).collect()
         };
         Ok(Self {
@@ -405,7 +402,10 @@ impl TryFrom<Stored> for Member {
             replaces: stored.replaces,
             tls: stored.tls.unwrap_or_default(),
             recovers: match stored.recovers {
-                Some(id) => Some(id.parse().map_err(|()| "is corrupt (an id is none)")?),
+                Some(id) => Some(
+                    id.parse()
+                        .map_err(|()| FileError::invalid_field("an id is none"))?,
+                ),
                 None => None,
             },
         })

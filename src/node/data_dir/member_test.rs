@@ -40,12 +40,15 @@ async fn what_older_programs_wrote_is_read_and_what_they_do_not_know_has_a_versi
         let grown = member.update_from(&member_list(vec![introduced(1, "", 11, false), b]), None);
         assert_eq!(Stored::from(&grown).version, 3);
         grown.save(rt, dir.path()).await.unwrap();
-        assert_eq!(Member::load(rt, dir.path()).await, Ok(Some(grown.clone())));
+        assert_eq!(
+            Member::load(rt, dir.path()).await.unwrap(),
+            Some(grown.clone())
+        );
         let tls = Stage::Dial;
         let secured = Member { tls, ..grown };
         assert_eq!(Stored::from(&secured).version, 5);
         secured.save(rt, dir.path()).await.unwrap();
-        assert_eq!(Member::load(rt, dir.path()).await, Ok(Some(secured)));
+        assert_eq!(Member::load(rt, dir.path()).await.unwrap(), Some(secured));
     }
 }
 

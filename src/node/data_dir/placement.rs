@@ -58,7 +58,7 @@ impl Placement {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let stored: Stored = unseal_at(&bytes, VERSION).map_err(invalid)?;
         let journals = stored.journals.iter().map(|text| {
             let id = u64::from_str_radix(text, 16).map(JournalId);

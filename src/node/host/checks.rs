@@ -12,6 +12,7 @@ use corelog_tune::{Host, dropped_flushes};
 use crate::config::Settings;
 use crate::config::settings::CoreChoice;
 use crate::data_dir::permissions::{make_private, openness};
+use crate::error::{Context, Error};
 use crate::host::peer_address::PeerAddress;
 
 /// Descriptors that a small broker needs; more are asked for, and the host may give fewer.
@@ -29,22 +30,22 @@ const PORT_LOOK_EVERY: Duration = Duration::from_millis(10);
 ///
 /// # Errors
 /// The first thing that is missing, and how to allow it.
-pub(crate) fn check_host(settings: &Settings) -> Result<u64, String> {
+pub(crate) fn check_host(settings: &Settings) -> Result<u64, Error> {
     let descriptors = raise_descriptor_limit(DESCRIPTORS_WANTED);
-    let descriptors = descriptors.map_err(|e| format!("look at the descriptor limit: {e}"))?;
+    let descriptors = descriptors.context("look at the descriptor limit")?;
     if descriptors < DESCRIPTORS_MIN {
-        return Err(format!(
+        return Err(Error::new(format!(
             "this process may open {descriptors} files and sockets, and needs {DESCRIPTORS_MIN}: \
              raise it with ulimit -n, or LimitNOFILE in the unit file. `corelog tune` checks this \
              host's other limits too"
-        ));
+        )));
     }
     let dir = &settings.data;
-    make_private(dir).map_err(|e| format!("make the folder {}: {e}", dir.display()))?;
+    make_private(dir).with_context(|| format!("make the folder {}", dir.display()))?;
     if let Some(why) = openness(dir) {
         tracing::warn!("{why}");
     }
-    probe_direct_io(dir).map_err(|missing| missing.to_string())?;
+    probe_direct_io(dir).map_err(Error::new)?;
     if let Some(bytes) = corelog_rt::oversized_physical_block(dir) {
         tracing::warn!(
             "{}: the disk has physical blocks of {} KiB, and corelog writes smaller ones. If the disk can tear a \
@@ -81,7 +82,7 @@ pub(crate) fn place_cores(
     choice: &CoreChoice,
     allowed: &[usize],
     in_time: Option<usize>,
-) -> Result<Vec<Option<usize>>, String> {
+) -> Result<Vec<Option<usize>>, Error> {
     let cpus = match choice {
         CoreChoice::All if allowed.is_empty() => return Ok(vec![None]),
         CoreChoice::All if in_time.is_some_and(|count| count < allowed.len()) => {
@@ -108,14 +109,14 @@ pub(crate) fn place_cores(
     if refused.is_empty() {
         return Ok(cpus.iter().copied().map(Some).collect());
     }
-    Err(format!(
+    Err(Error::new(format!(
         "cores names CPU {}, and this process may run on {}: name of these, or say how many \
          cores, such as --cores {}. `corelog tune` proposes a list. For CPUs of isolcpus, start the node with \
          taskset, or set CPUAffinity in its unit",
         ranges(&refused),
         ranges(allowed),
         allowed.len().min(cpus.len()),
-    ))
+    )))
 }
 
 /// As `--cores` takes them: `0,2-3`. The numbers ascend.
@@ -143,7 +144,7 @@ pub(crate) async fn hold_ports(
     settings: &Settings,
     peers: Option<SocketAddr>,
     cores: u16,
-) -> Result<Vec<HeldPort>, String> {
+) -> Result<Vec<HeldPort>, Error> {
     let deadline = rt.now() + PORT_WAIT_MAX;
     let shared = own_ports(settings, peers, cores)?;
     own_ports_differ(&with_metrics(&shared, settings), settings.http_listen)?;
@@ -163,7 +164,7 @@ pub(crate) fn check_ports(
     settings: &Settings,
     peers: Option<SocketAddr>,
     cores: u16,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let mut ports = with_metrics(&own_ports(settings, peers, cores)?, settings);
     own_ports_differ(&ports, settings.http_listen)?;
     ports.push(("http.listen", settings.http_listen));
@@ -172,10 +173,10 @@ pub(crate) fn check_ports(
         bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
     };
     match ports.iter().find(|(_, at)| is_foreign(at)) {
-        Some((setting, at)) => Err(format!(
+        Some((setting, at)) => Err(Error::new(format!(
             "{setting} is {at}, and {} is not an address of this machine",
             at.ip()
-        )),
+        ))),
         None => Ok(()),
     }
 }
@@ -184,14 +185,14 @@ pub(crate) fn check_ports(
 ///
 /// # Errors
 /// It is still taken after [`PORT_WAIT_MAX`].
-pub(crate) async fn wait_for_http_port(rt: &Runtime, settings: &Settings) -> Result<(), String> {
+pub(crate) async fn wait_for_http_port(rt: &Runtime, settings: &Settings) -> Result<(), Error> {
     let deadline = rt.now() + PORT_WAIT_MAX;
     let held = hold_port(rt, "http.listen", settings.http_listen, deadline).await;
     held.map(drop)
 }
 
 /// The same for `metrics.listen`.
-pub(crate) async fn wait_for_metrics_port(rt: &Runtime, address: SocketAddr) -> Result<(), String> {
+pub(crate) async fn wait_for_metrics_port(rt: &Runtime, address: SocketAddr) -> Result<(), Error> {
     let held = hold_port(rt, "metrics.listen", address, rt.now() + PORT_WAIT_MAX).await;
     held.map(drop)
 }
@@ -209,7 +210,7 @@ fn own_ports(
     settings: &Settings,
     peers: Option<SocketAddr>,
     cores: u16,
-) -> Result<Vec<(&'static str, SocketAddr)>, String> {
+) -> Result<Vec<(&'static str, SocketAddr)>, Error> {
     let kafka = settings.listeners()?.into_iter();
     let mut ports: Vec<_> = kafka.map(|one| ("kafka.listen", one.at)).collect();
     let by_core = [("native.listen", settings.native_listen()?), (PEERS, peers)];
@@ -251,7 +252,7 @@ pub(crate) async fn hold_if_free(
 }
 
 /// The ports of one setting, one for each core, may reach into those of another one.
-fn own_ports_differ(shared: &[(&str, SocketAddr)], http: SocketAddr) -> Result<(), String> {
+fn own_ports_differ(shared: &[(&str, SocketAddr)], http: SocketAddr) -> Result<(), Error> {
     let all = || shared.iter().copied().chain([("http.listen", http)]);
     for (at, (one, first)) in all().enumerate() {
         let clashes = |(_, second): &(&str, SocketAddr)| {
@@ -262,11 +263,11 @@ fn own_ports_differ(shared: &[(&str, SocketAddr)], http: SocketAddr) -> Result<(
                 && (anywhere || first.ip() == second.ip())
         };
         if let Some((other, second)) = all().skip(at + 1).find(clashes) {
-            return Err(format!(
+            return Err(Error::new(format!(
                 "{one} and {other} both need port {}: choose another {other}. native.listen and \
                  peers.listen take one port for each core",
                 second.port()
-            ));
+            )));
         }
     }
     Ok(())
@@ -277,14 +278,14 @@ async fn hold_port(
     setting: &str,
     address: SocketAddr,
     deadline: Monotonic,
-) -> Result<HeldPort, String> {
+) -> Result<HeldPort, Error> {
     loop {
         match HeldPort::take(address) {
             Ok(held) => return Ok(held),
-            Err(e) if rt.now() >= deadline => {
-                return Err(format!(
-                    "cannot listen on {address}: {e}. Stop what uses it, or choose another {setting}"
-                ));
+            Err(error) if rt.now() >= deadline => {
+                return Err(Error::new(error)
+                    .context(format!("cannot listen on {address}"))
+                    .hint(format!(". Stop what uses it, or choose another {setting}")));
             }
             Err(_) => rt.sleep(PORT_LOOK_EVERY).await,
         }
@@ -295,11 +296,13 @@ async fn hold_port(
 ///
 /// # Errors
 /// There are more cores than ports.
-pub(crate) fn core_ports(first: SocketAddr, cores: u16) -> Result<Vec<SocketAddr>, String> {
+pub(crate) fn core_ports(first: SocketAddr, cores: u16) -> Result<Vec<SocketAddr>, Error> {
     let at = |core| Some(SocketAddr::new(first.ip(), first.port().checked_add(core)?));
     let all: Option<Vec<_>> = (0..cores).map(at).collect();
     all.ok_or_else(|| {
-        format!("{first} and the ports after it are too few for {cores} cores: choose a lower one")
+        Error::new(format!(
+            "{first} and the ports after it are too few for {cores} cores: choose a lower one"
+        ))
     })
 }
 
@@ -307,12 +310,12 @@ pub(crate) fn core_ports(first: SocketAddr, cores: u16) -> Result<Vec<SocketAddr
 ///
 /// # Errors
 /// Too little is free; how much is needed.
-pub(crate) fn check_space(settings: &Settings, cores: u16, free_bytes: u64) -> Result<(), String> {
+pub(crate) fn check_space(settings: &Settings, cores: u16, free_bytes: u64) -> Result<(), Error> {
     let log = &settings.log;
     let journals = u64::from(cores) * log.journal.prewrite_bytes;
     let needed = journals + log.disk_reserve_bytes;
     if free_bytes < needed {
-        return Err(format!(
+        return Err(Error::new(format!(
             "{} has {} MiB free, and {} MiB are needed: journals of {} MiB and a reserve of {} \
              MiB (log.disk_reserve_bytes). Free space, or choose another --data DIR",
             settings.data.display(),
@@ -320,7 +323,7 @@ pub(crate) fn check_space(settings: &Settings, cores: u16, free_bytes: u64) -> R
             needed >> 20,
             journals >> 20,
             log.disk_reserve_bytes >> 20,
-        ));
+        )));
     }
     Ok(())
 }
@@ -339,7 +342,12 @@ mod tests {
             ports.iter().map(SocketAddr::port).collect::<Vec<_>>(),
             [65534, 65535]
         );
-        assert!(core_ports(first, 3).unwrap_err().contains("3 cores"));
+        assert!(
+            core_ports(first, 3)
+                .unwrap_err()
+                .to_string()
+                .contains("3 cores")
+        );
     }
 
     #[tokio::test(flavor = "local")]
@@ -348,7 +356,7 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
         let refused = hold_port(rt, "kafka.listen", address, rt.now()).await;
-        let refused = refused.err().unwrap();
+        let refused = refused.err().unwrap().to_string();
         assert!(refused.contains("choose another kafka.listen"), "{refused}");
     }
 
@@ -379,10 +387,14 @@ mod tests {
         let native = ("native.listen", "127.0.0.1:9193");
         assert_eq!(check(&[native, ("peers.listen", "10.0.0.1:9193")]), Ok(()));
         for peers in ["127.0.0.1:9193", "0.0.0.0:9193"] {
-            let refused = check(&[native, ("peers.listen", peers)]).unwrap_err();
+            let refused = check(&[native, ("peers.listen", peers)])
+                .unwrap_err()
+                .to_string();
             assert!(refused.contains("choose another peers.listen"), "{refused}");
         }
-        let refused = check(&[("peers.listen", "127.0.0.1:9644")]).unwrap_err();
+        let refused = check(&[("peers.listen", "127.0.0.1:9644")])
+            .unwrap_err()
+            .to_string();
         assert!(
             refused.contains("peers.listen and http.listen"),
             "{refused}"
@@ -392,7 +404,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_told() {
         let settings = Settings::default();
-        let refused = check_space(&settings, 2, 1 << 20).unwrap_err();
+        let refused = check_space(&settings, 2, 1 << 20).unwrap_err().to_string();
         assert!(refused.contains("has 1 MiB free"), "{refused}");
         assert!(check_space(&settings, 2, 1 << 40).is_ok());
     }
@@ -416,7 +428,9 @@ mod tests {
         assert_eq!(place(Cpus(vec![2]), &[1, 2]), Ok(vec![Some(2)]));
         // Where the host does not tell, it is tried.
         assert_eq!(place(Cpus(vec![7]), &[]), Ok(vec![Some(7)]));
-        let refused = place(Cpus(vec![0, 2, 8, 9]), &[0, 1, 2, 4]).unwrap_err();
+        let refused = place(Cpus(vec![0, 2, 8, 9]), &[0, 1, 2, 4])
+            .unwrap_err()
+            .to_string();
         assert_eq!(
             refused,
             "cores names CPU 8-9, and this process may run on 0-2,4: name of these, or say how \

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use super::sandbox::Started;
 use crate::config::settings::LatencyChoice;
+use crate::error::Error;
 
 const DEVICE: &str = "/dev/cpu_dma_latency";
 /// Idle CPUs may sleep as long as they wake up in this many microseconds, which leaves them the first sleep
@@ -25,14 +26,14 @@ pub(crate) struct LatencyHold {
 impl LatencyHold {
     /// # Errors
     /// The device is not there or not allowed, and how to allow it.
-    pub(crate) fn take(choice: LatencyChoice) -> Result<Self, String> {
+    pub(crate) fn take(choice: LatencyChoice) -> Result<Self, Error> {
         match choice {
             LatencyChoice::Normal => Ok(Self { _device: None }),
             LatencyChoice::Low => Self::on(Path::new(DEVICE)),
         }
     }
 
-    fn on(device: &Path) -> Result<Self, String> {
+    fn on(device: &Path) -> Result<Self, Error> {
         let held =
             request(device).map_err(|error| explain(device, &error, Started::of_process()))?;
         tracing::info!("wake-ups of CPUs are held low until the end of this process");
@@ -95,9 +96,11 @@ mod tests {
     #[test]
     fn what_is_missing_is_told() {
         let dir = tempfile::tempdir().unwrap();
-        let refused = LatencyHold::on(&dir.path().join("none")).unwrap_err();
+        let refused = LatencyHold::on(&dir.path().join("none"))
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("--device"), "{refused}");
-        let refused = LatencyHold::on(dir.path()).unwrap_err();
+        let refused = LatencyHold::on(dir.path()).unwrap_err().to_string();
         assert!(refused.contains("latency at normal"), "{refused}");
         assert!(refused.contains("corelog tune apply"), "{refused}");
         let told =

@@ -13,6 +13,7 @@ use futures_lite::future::or;
 use tokio::runtime::{Builder, LocalOptions};
 
 use crate::config::peer_name::in_order;
+use crate::error::{Context, Error};
 use crate::host::signals::Signals;
 use crate::host::systemd::Systemd;
 
@@ -32,11 +33,11 @@ pub enum Names {
 ///
 /// # Errors
 /// A signal has ended the wait.
-pub fn wait_for_names(hosts: &[String]) -> Result<Names, String> {
+pub fn wait_for_names(hosts: &[String]) -> Result<Names, Error> {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default());
-    let runtime = runtime.map_err(|e| format!("start the housekeeping thread: {e}"))?;
+    let runtime = runtime.context("start the housekeeping thread")?;
     let waited = runtime.block_on(async {
         let rt = &Runtime::housekeeping();
         if missing(rt, hosts).await.is_none() {

@@ -10,6 +10,7 @@ use corelog_peers::connections_between;
 
 use crate::config::Settings;
 use crate::config::protocols::ListenerKind;
+use crate::error::Error;
 use crate::host::machine::Resources;
 
 /// Code, stacks, rings, HTTP, a decompressed batch's growth, and what the allocator keeps.
@@ -50,7 +51,7 @@ impl Limits {
         settings: &Settings,
         cores: u16,
         others: &[u16],
-    ) -> Result<u32, String> {
+    ) -> Result<u32, Error> {
         let sockets = others
             .iter()
             .map(|other| connections_between(cores, *other));
@@ -66,28 +67,28 @@ impl Limits {
         let connection_bytes = connection_bytes(settings);
         let needed = budgets + cores * CONNECTIONS_LEAST * connection_bytes;
         if self.memory_bytes < needed {
-            return Err(format!(
+            return Err(Error::new(format!(
                 "this process may take {} MiB of memory (of the host, or of its cgroup), and its \
                  budgets for {cores} cores need {} MiB: allow it more, take fewer --cores, or lower \
                  kafka.memory_bytes with socket.request.max.bytes, log.unsettled_bytes, \
                  log.tail_cache_bytes, log.block_cache_bytes and log.compaction_bytes",
                 self.memory_bytes >> 20,
                 needed >> 20,
-            ));
+            )));
         }
         let by_memory = (self.memory_bytes - budgets) / cores / connection_bytes;
         // A quarter is for segments, an eighth for journals, HTTP and all else.
         let for_sockets = self.descriptors / 8 * 5;
         let needed = sockets + cores * CLIENT_DESCRIPTORS_LEAST;
         if sockets > 0 && for_sockets < needed {
-            return Err(format!(
+            return Err(Error::new(format!(
                 "this process may open {} files and sockets, and needs {} for {cores} cores and up to {sockets} \
                  connections with {} other nodes: raise it with ulimit -n, or LimitNOFILE in the unit file, or take \
                  fewer --cores. `corelog tune` checks this host's other limits too",
                 self.descriptors,
                 needed.div_ceil(5) * 8,
                 others.len(),
-            ));
+            )));
         }
         let by_descriptors = (for_sockets - sockets) / cores;
         let most = by_memory.min(by_descriptors).max(1);
@@ -198,7 +199,9 @@ mod tests {
         let budgets = BASE_BYTES + 2 * ((256 + 192 + 64 + 64 + 32) << 20);
         let least = budgets + 2 * 64 * CONNECTION_BYTES;
         assert_eq!(connections(limits(least, 1 << 20)), Ok(64));
-        let refused = connections(limits(least - 1, 1 << 20)).unwrap_err();
+        let refused = connections(limits(least - 1, 1 << 20))
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("lower kafka.memory_bytes"), "{refused}");
         // Two other nodes may send 16 MiB to each core.
         let in_cluster = |bytes| limits(bytes, 1 << 20).connections_max(&settings, 2, &[2, 2]);
@@ -224,7 +227,7 @@ mod tests {
             limits.connections_max(&Settings::default(), cores, others)
         };
         assert_eq!(connections(1024, 16, &[15, 14]), Ok((640 - 236) / 16));
-        let refused = connections(1024, 64, &[63]).unwrap_err();
+        let refused = connections(1024, 64, &[63]).unwrap_err().to_string();
         assert!(
             refused.contains("needs 2448 for 64 cores and up to 504"),
             "{refused}"

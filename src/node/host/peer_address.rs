@@ -10,6 +10,7 @@ use crate::config::Settings;
 use crate::config::listeners::HostPort;
 use crate::config::peer_name::{PeerName, in_order, list};
 use crate::config::settings::KAFKA_PORT;
+use crate::error::Error;
 use crate::host::{default_ports, default_route};
 
 /// Of several nodes on one machine, the first has this port.
@@ -40,9 +41,9 @@ impl From<String> for Unplaced {
     }
 }
 
-impl From<Unplaced> for String {
-    fn from((Unplaced::Late(why) | Unplaced::Wrong(why)): Unplaced) -> Self {
-        why
+impl From<Unplaced> for Error {
+    fn from((Unplaced::Late(reason) | Unplaced::Wrong(reason)): Unplaced) -> Self {
+        Self::new(reason)
     }
 }
 

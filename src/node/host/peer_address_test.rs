@@ -25,7 +25,8 @@ fn check(
 ) {
     let listen = listen.map(|text| text.parse().unwrap());
     let advertise = advertise.map(|text| text.parse().unwrap());
-    let found = find(&led(all), listen, advertise.as_ref()).map_err(String::from);
+    let found = find(&led(all), listen, advertise.as_ref())
+        .map_err(|error| crate::Error::from(error).to_string());
     match (found, expected) {
         (Ok(own), Ok((name, listen))) => {
             assert_eq!(
@@ -114,7 +115,7 @@ fn a_name_that_only_this_machine_reaches_is_told() {
 fn a_founder_that_does_not_resolve_is_not_blamed_on_the_hosts_file() {
     let mut all = led(&[("localhost:9292", &["+127.0.0.1"]), ("locahost:9392", &[])]);
     all[1].addresses = Err(UNRESOLVED.into());
-    let why = String::from(find(&all, None, None).unwrap_err());
+    let why = crate::Error::from(find(&all, None, None).unwrap_err()).to_string();
     let says = "locahost:9392: the name does not resolve. Correct it in --join";
     assert!(why.starts_with(says), "{why}");
 }
@@ -130,7 +131,7 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
         }
         let own = locate(rt, &mut settings, &names, last.parse().ok(), &[]).await;
         own.map(|own| own.unwrap().listen.to_string())
-            .map_err(String::from)
+            .map_err(|error| crate::Error::from(error).to_string())
     };
     assert_eq!(find("127.0.0.1", &[]).await, Ok("127.0.0.1:9292".into()));
     // An address for documentation belongs to no machine.

@@ -3,17 +3,18 @@
 use corelog_rt::{Choice, CommitMode, RuntimeKind, choose_runtime};
 
 use crate::config::Settings;
+use crate::error::{Context, Error};
 
 /// The settings with the runtime that the cores will run on. Warns if that is epoll because io_uring is refused.
 ///
 /// # Errors
 /// What the named runtime lacks here, and how to allow it.
-pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, String> {
-    let choice = choose_runtime(settings.runtime).map_err(|why| {
-        if why.is_of_io_uring() {
-            format!("{why}. `--runtime epoll` runs without io_uring")
+pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, Error> {
+    let choice = choose_runtime(settings.runtime).map_err(|missing| {
+        if missing.is_of_io_uring() {
+            Error::new(missing).hint(". `--runtime epoll` runs without io_uring")
         } else {
-            why.to_string()
+            Error::new(missing)
         }
     })?;
     if let Choice::Fallback(why) = &choice {
@@ -29,7 +30,7 @@ pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, String> {
 
 /// What the disk is faster with. It is found once and kept beside the data; removing the file
 /// repeats the measurement.
-pub(crate) fn commit_mode(settings: &Settings) -> Result<CommitMode, String> {
+pub(crate) fn commit_mode(settings: &Settings) -> Result<CommitMode, Error> {
     if settings.runtime() == RuntimeKind::Glommio {
         return Ok(CommitMode::default());
     }
@@ -42,11 +43,11 @@ pub(crate) fn commit_mode(settings: &Settings) -> Result<CommitMode, String> {
         _ => {}
     }
     let found = corelog_rt::probe_commit(&settings.data);
-    let found = found.map_err(|e| format!("measure {}: {e}", settings.data.display()))?;
+    let found = found.with_context(|| format!("measure {}", settings.data.display()))?;
     let text = match found {
         CommitMode::LinkedFlush => "linked\n",
         CommitMode::Dsync => "dsync\n",
     };
-    std::fs::write(&path, text).map_err(|e| format!("write {}: {e}", path.display()))?;
+    std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
     Ok(found)
 }

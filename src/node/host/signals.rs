@@ -4,6 +4,8 @@ use std::future::pending;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::error::{Context, Error};
+
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -11,8 +13,8 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    pub(crate) fn new() -> Result<Self, String> {
-        let hear = |kind| signal(kind).map_err(|e| format!("hear signals: {e}"));
+    pub(crate) fn new() -> Result<Self, Error> {
+        let hear = |kind| signal(kind).context("hear signals");
         Ok(Self {
             terminate: hear(SignalKind::terminate())?,
             interrupt: hear(SignalKind::interrupt())?,

@@ -9,6 +9,7 @@ use corelog_front::Access;
 
 use super::setup::Logins;
 use crate::config::Settings;
+use crate::error::Error;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// For one report. The next look repeats it.
@@ -41,7 +42,7 @@ impl Enforcement {
     ///
     /// # Errors
     /// The audit log can't be opened. ACLs are enforced all the same.
-    pub(crate) fn follow(&self, broker: &Broker) -> Result<(), String> {
+    pub(crate) fn follow(&self, broker: &Broker) -> Result<(), Error> {
         if self.stance == AclStance::Enforcing {
             return Ok(());
         }
@@ -66,7 +67,7 @@ impl Enforcement {
     ///
     /// # Errors
     /// As [`Enforcement::follow`].
-    pub(crate) async fn start(&self, broker: &Broker, logins: &Logins) -> Result<(), String> {
+    pub(crate) async fn start(&self, broker: &Broker, logins: &Logins) -> Result<(), Error> {
         let rt = broker.runtime();
         let until = rt.now() + FORMING_WAIT_MAX;
         let wait_for = async |has_come: fn(&Image) -> bool| {

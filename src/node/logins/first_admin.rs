@@ -13,6 +13,8 @@ use corelog_cluster::{
 use corelog_front::login::stored_credentials;
 use corelog_tls::authority::ADMIN;
 
+use crate::error::{Context, Error};
+
 /// For one try, and between two.
 const TRY_WAIT: Duration = Duration::from_secs(5);
 const TRY_EVERY: Duration = Duration::from_secs(1);
@@ -24,12 +26,12 @@ pub(super) struct FirstAdmin(Vec<Credential>);
 impl FirstAdmin {
     /// # Errors
     /// The file can't be read, or doesn't hold one line.
-    pub(super) fn read(path: &Path) -> Result<Self, String> {
-        let wrong = |why: &str| format!("sasl.admin_password_file: {}: {why}", path.display());
-        let text = read_saved_text(path).map_err(|error| wrong(&error.to_string()))?;
+    pub(super) fn read(path: &Path) -> Result<Self, Error> {
+        let context = || format!("sasl.admin_password_file: {}", path.display());
+        let text = read_saved_text(path).with_context(context)?;
         let mut lines = text.lines().filter(|line| !line.is_empty());
         let (Some(password), None) = (lines.next(), lines.next()) else {
-            return Err(wrong("it must hold one line, the password"));
+            return Err("it must hold one line, the password").with_context(context);
         };
         if let Some(stray) = stray_characters(password) {
             tracing::warn!("the password in {} {stray}", path.display());

@@ -9,6 +9,7 @@ use corelog_tls::{ClientOptions, Connector, Stores};
 use tokio::time::{sleep, timeout};
 
 use crate::config::sasl::OAuth;
+use crate::error::{Context, Error};
 
 /// Anybody can send a token with an unknown key, so the provider is asked at most this often. A failed fetch is tried
 /// again after this time too.
@@ -25,7 +26,7 @@ impl KeySource {
     ///
     /// # Errors
     /// A file can't be read, or holds something else.
-    pub(super) async fn open(oauth: OAuth) -> Result<Self, String> {
+    pub(super) async fn open(oauth: OAuth) -> Result<Self, Error> {
         let stores = Stores {
             truststore: oauth.authority.clone(),
             ..Stores::default()
@@ -39,17 +40,14 @@ impl KeySource {
                 .map(|trust| Connector::new(&options(trust)))
                 .transpose()
         });
-        let connector = connector.map_err(|error| format!("sasl.oauth.jwks_ca_file: {error}"))?;
+        let connector = connector.context("sasl.oauth.jwks_ca_file")?;
         let source = Self {
             tls: connector.map(|connector| connector.config()),
             verifier: Arc::new(TokenVerifier::new(oauth.rules.clone())),
             oauth,
         };
         if source.oauth.url.file().is_some() {
-            source
-                .load()
-                .await
-                .map_err(|why| format!("sasl.oauth.jwks_url: {why}"))?;
+            source.load().await.context("sasl.oauth.jwks_url")?;
         }
         Ok(source)
     }
@@ -82,18 +80,15 @@ impl KeySource {
         }
     }
 
-    async fn load(&self) -> Result<(), String> {
+    async fn load(&self) -> Result<(), Error> {
         let url = &self.oauth.url;
-        let json = url
-            .get(self.tls.clone())
-            .await
-            .map_err(|error| error.to_string())?;
+        let json = url.get(self.tls.clone()).await.map_err(Error::new)?;
         self.set_keys(&json)
     }
 
-    pub(super) fn set_keys(&self, json: &[u8]) -> Result<(), String> {
+    pub(super) fn set_keys(&self, json: &[u8]) -> Result<(), Error> {
         let url = &self.oauth.url;
-        let keys = KeySet::parse(json).map_err(|error| format!("{url}: {error}"))?;
+        let keys = KeySet::parse(json).with_context(|| url)?;
         self.verifier.set_keys(keys);
         Ok(())
     }

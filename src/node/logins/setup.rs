@@ -16,6 +16,7 @@ use super::first_admin::FirstAdmin;
 use super::key_sets::KeySource;
 use crate::config::Settings;
 use crate::config::protocols::ListenerKind;
+use crate::error::Error;
 
 /// How often core 0 looks whether the users have changed, for the HTTP listener.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -42,7 +43,7 @@ impl Logins {
         settings: &Settings,
         board: &Board,
         key_set: Option<String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Error> {
         let (logins, sources) = Self::read(settings).await?;
         for source in sources {
             match &key_set {
@@ -58,7 +59,7 @@ impl Logins {
     }
 
     /// As [`Logins::start`], but it asks no other host.
-    pub(crate) async fn check(settings: &Settings) -> Result<(), String> {
+    pub(crate) async fn check(settings: &Settings) -> Result<(), Error> {
         Self::read(settings).await.map(drop)
     }
 
@@ -112,7 +113,7 @@ impl Logins {
         !self.listeners.is_empty() && !self.listeners.values().any(has_others)
     }
 
-    async fn read(settings: &Settings) -> Result<(Self, Vec<KeySource>), String> {
+    async fn read(settings: &Settings) -> Result<(Self, Vec<KeySource>), Error> {
         let directory = settings.security_dir();
         let anchor = settings.credentials().tls.map(|tls| tls.trusted().clone());
         // Only the machine on which the cluster's authority was made has this file.

@@ -12,6 +12,7 @@ use crate::config::Settings;
 use crate::config::peer_name::{PeerName, list};
 use crate::data_dir::identity::{DirState, Identity, form_alone};
 use crate::data_dir::member::{Member, Peer};
+use crate::error::Error;
 use crate::host::peer_address::{PeerAddress, resolve};
 use crate::host::resolver::Resolver;
 use crate::membership::formation::{Formation, id_of};
@@ -24,7 +25,7 @@ use crate::membership::transport::{TransportPlan, reached};
 ///
 /// # Errors
 /// `--join` asks for what this data directory cannot do.
-pub(crate) fn names(settings: &Settings, past: &DirState) -> Result<Vec<PeerName>, String> {
+pub(crate) fn names(settings: &Settings, past: &DirState) -> Result<Vec<PeerName>, Error> {
     let member = match past {
         DirState::Blank(member) if member.voters.is_empty() => return Ok(settings.join.clone()),
         // It was killed while it came back, and may have named any other member.
@@ -32,13 +33,13 @@ pub(crate) fn names(settings: &Settings, past: &DirState) -> Result<Vec<PeerName
         DirState::Blank(member) => {
             let agreed = names_of(&member.voters);
             if !settings.join.is_empty() && settings.join != agreed {
-                return Err(format!(
+                return Err(Error::new(format!(
                     "{} had begun to form a cluster with --join {}, and not with --join {}. Nothing is \
                      stored there yet: empty it to start over",
                     settings.data.display(),
                     list(&agreed),
                     list(&settings.join)
-                ));
+                )));
             }
             member
         }
@@ -80,7 +81,7 @@ pub(crate) async fn enter_cluster(
     own: Option<&PeerAddress>,
     cores: u16,
     board: &Board,
-) -> Result<(Identity, Member), String> {
+) -> Result<(Identity, Member), Error> {
     let dir = &settings.data;
     let member = match past {
         DirState::Member(identity, member) => {
@@ -111,11 +112,11 @@ pub(crate) async fn enter_cluster(
         return form_alone(rt, dir, member, settings.node_id).await;
     };
     if settings.node_id.is_some() && settings.node_id != node_id {
-        return Err(format!(
+        return Err(Error::new(format!(
             "{} had begun to form a cluster with another --node-id. Nothing is stored there yet: empty it \
              to start over",
             dir.display()
-        ));
+        )));
     }
     let mut me = introduce(own, &member, &join, cores);
     me.node_id = node_id.map(|id| id.0);
@@ -144,7 +145,7 @@ fn reclaiming(
     member: Member,
     own: &PeerAddress,
     cores: u16,
-) -> Result<(Member, Formation), String> {
+) -> Result<(Member, Formation), Error> {
     let me = member.me().ok_or("member.json doesn't name this node")?;
     let replica = me.replica.id;
     let all: Vec<Peer> = member.all().cloned().collect();
@@ -261,7 +262,7 @@ mod tests {
         }
         match (names(&settings, past), expected) {
             (Ok(names), Ok(expected)) => assert_eq!(list(&names), expected),
-            (Err(why), Err(says)) => assert!(why.contains(says), "{why}"),
+            (Err(why), Err(says)) => assert!(why.to_string().contains(says), "{why}"),
             (form, expected) => panic!("{form:?}, not {expected:?}"),
         }
     }

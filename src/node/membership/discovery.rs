@@ -320,7 +320,7 @@ mod tests {
         let past = DirState::Blank(Member::new());
         let say = |why| panic!("{why}");
         let placed = locate(rt, &mut settings, &past, &names, say).await;
-        let why = String::from(placed.map(drop).unwrap_err());
+        let why = crate::Error::from(placed.map(drop).unwrap_err()).to_string();
         assert!(why.contains("different values of cluster.secret"), "{why}");
     }
 

@@ -12,6 +12,7 @@ use corelog_rt::{Runtime, Task, timeout};
 
 use crate::data_dir::identity::Identity;
 use crate::data_dir::member::Member;
+use crate::error::Error;
 use crate::membership::query::{ASK_EVERY, ask, call};
 
 /// A member that is down delays the start by no more than this.
@@ -37,7 +38,7 @@ pub(crate) async fn check(
     identity: Identity,
     member: &Member,
     credentials: &Credentials,
-) -> Result<Vec<Introduction>, String> {
+) -> Result<Vec<Introduction>, Error> {
     let deadline = rt.now() + LINGERING_MAX;
     let mut was_connected = false;
     let answers = loop {
@@ -61,11 +62,11 @@ pub(crate) async fn check(
     let name = first.map_or("", |first| &first.name);
     // A call under its own name makes the other process log this. It may be out of reach.
     drop(call(rt, name, credentials, name).await);
-    Err(format!(
+    Err(Error::new(format!(
         "node {} of cluster {} is running already, as {name}, and this is a copy of its data directory. Stop that \
          process first. To add a node, start it with an empty --data DIR and --join",
         identity.node, identity.cluster
-    ))
+    )))
 }
 
 /// The answers of this cluster's nodes. This node's own name is asked too: this process doesn't listen yet.

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch};
 use crate::config::peer_name::PeerName;
 use crate::data_dir::identity::{self, Identity};
 use crate::data_dir::member::Member;
+use crate::error::{Context, Error};
 use crate::host::peer_address::PeerAddress;
 use crate::membership::decision::Decision;
 use crate::membership::formation::Formation;
@@ -61,10 +62,10 @@ pub(crate) async fn form(
     mut formation: Formation,
     credentials: &Credentials,
     board: &Board,
-) -> Result<(Identity, Member), String> {
+) -> Result<(Identity, Member), Error> {
     member.name = Some(formation.about().name.clone());
     let listener = rt.listen(own.listen).await;
-    let listener = listener.map_err(|e| format!("listen on {}: {e}", own.listen))?;
+    let listener = listener.with_context(|| format!("listen on {}", own.listen))?;
     let (about, told) = watch::channel(formation.about().clone());
     let (knock, mut knocks) = mpsc::channel(ASKERS_MAX);
     // A member that is not heard knocks again.
@@ -116,7 +117,7 @@ pub(crate) async fn form(
                 member.replaces |= formation.is_rejoining() && !is_new;
                 return store_membership(rt, dir, member.of(&founded), founded.cluster).await;
             }
-            Decision::Refuse(why) => return Err(why),
+            Decision::Refuse(reason) => return Err(reason.into()),
         }
         // Without an answer it is still time to say for whom this node waits.
         if let Ok(Some((name, answer))) = timeout(rt, SAY_AFTER, answers.recv()).await {
@@ -145,7 +146,7 @@ async fn store_membership(
     dir: &Path,
     member: Member,
     cluster: [u8; 16],
-) -> Result<(Identity, Member), String> {
+) -> Result<(Identity, Member), Error> {
     #[cfg(debug_assertions)]
     let member = Member {
         replaces: member.replaces && !super::planted::forgets_replacement(),

@@ -17,6 +17,7 @@ use crate::data_dir::identity::Identity;
 use crate::data_dir::member::{Member, MemberList, Peer};
 use crate::data_dir::removal;
 use crate::end::End;
+use crate::error::Error;
 use crate::membership::admission::attend;
 use crate::membership::events::{Event, Heard, is_removed, news, standing};
 use crate::membership::metadata_link::MetadataLink;
@@ -428,14 +429,14 @@ impl Monitor<'_> {
     }
 
     fn replaced(&self) -> End {
-        End::Failed(format!(
+        End::Failed(Error::new(format!(
             "node {} of cluster {} has another data directory since {dir} was in use. Keep this one: it may have \
                  the only replica of some partitions. If the other one came from a start without the disk, run \
                  `corelog log reclaim {dir}` and start again. Otherwise start the node from the other one",
             self.identity.node,
             self.identity.cluster,
             dir = self.dir.display()
-        ))
+        )))
     }
 }
 
@@ -482,7 +483,7 @@ async fn note(
     member: &mut Member,
     node: NodeId,
     incarnation: u64,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let mut noted = member.clone();
     for peer in noted.all_mut() {
         if peer.replica.node == node {

@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::data_dir::identity::{Identity, known};
 use crate::data_dir::member::Member;
-use crate::data_dir::sealed::{unseal_at, write};
+use crate::data_dir::sealed::{FileError, unseal_at, write};
+use crate::error::{Context, Error};
 use crate::membership::replacement::named;
 
 const NAME: &str = "reclaim";
@@ -53,13 +54,13 @@ pub(crate) struct FormerPlace {
 ///
 /// # Errors
 /// The directory has no other members; or what could not be written.
-pub async fn reclaim(rt: &Runtime, dir: &Path) -> Result<(NodeId, ClusterId), String> {
+pub async fn reclaim(rt: &Runtime, dir: &Path) -> Result<(NodeId, ClusterId), Error> {
     let (identity, member) = known(rt, dir).await?;
     if member.all().count() < 2 {
-        return Err(format!(
+        return Err(Error::new(format!(
             "{} is a cluster of one: start it as it is",
             dir.display()
-        ));
+        )));
     }
     let stored = Stored {
         version: VERSION,
@@ -68,7 +69,7 @@ pub async fn reclaim(rt: &Runtime, dir: &Path) -> Result<(NodeId, ClusterId), St
     };
     write(rt, dir, NAME, &stored)
         .await
-        .map_err(|e| format!("write {}: {e}", dir.join(NAME).display()))?;
+        .with_context(|| format!("write {}", dir.join(NAME).display()))?;
     Ok((identity.node, identity.cluster))
 }
 
@@ -80,20 +81,16 @@ impl Reclaim {
         dir: &Path,
         identity: Identity,
         member: &Member,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Error> {
         let path = dir.join(NAME);
-        let again = |why| {
-            let path = dir.join(NAME);
-            let dir = dir.display();
-            format!(
-                "{} {why}: run `corelog log reclaim {dir}` again",
-                path.display()
-            )
+        let again = |error| {
+            let hint = format!(": run `corelog log reclaim {}` again", dir.display());
+            Error::in_file(path.display(), error).hint(hint)
         };
         let bytes = match rt.read_small(&path).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::NotAsked),
-            Err(error) => return Err(again(format!("cannot be read ({error})"))),
+            Err(error) => return Err(again(FileError::Unreadable(error))),
         };
         let stored: Stored = unseal_at(&bytes, VERSION).map_err(again)?;
         Ok(if stored.cluster_id != identity.cluster.to_string() {
@@ -111,7 +108,7 @@ impl Reclaim {
 ///
 /// # Errors
 /// What could not be removed. Each later start would lose its state again.
-pub(crate) async fn finish(rt: &Runtime, dir: &Path) -> Result<(), String> {
+pub(crate) async fn finish(rt: &Runtime, dir: &Path) -> Result<(), Error> {
     let path = dir.join(NAME);
     let removing = async {
         rt.remove_file(&path).await?;
@@ -119,7 +116,7 @@ pub(crate) async fn finish(rt: &Runtime, dir: &Path) -> Result<(), String> {
     };
     match removing.await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(format!("remove {}: {error}", path.display()))
+            Err(error).with_context(|| format!("remove {}", path.display()))
         }
         _ => Ok(()),
     }

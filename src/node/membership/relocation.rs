@@ -123,7 +123,7 @@ mod tests {
         match (
             locate(rt, &mut settings, &member, &[name])
                 .await
-                .map_err(String::from),
+                .map_err(|error| crate::Error::from(error).to_string()),
             expected,
         ) {
             (Ok(own), Ok(name)) => assert_eq!(own.unwrap().name.to_string(), name),

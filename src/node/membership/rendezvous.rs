@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use crate::config::Settings;
 use crate::data_dir::identity::Identity;
 use crate::data_dir::member::Member;
+use crate::error::Error;
 use crate::membership::decision::waits_for;
 use crate::membership::formation_driver::Heard;
 use crate::membership::query::{ASK_EVERY, ASKERS_MAX, ask, call};
@@ -27,6 +28,9 @@ const CALL_EVERY: Duration = Duration::from_millis(500);
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// Far more than the members of any cluster have had during one start.
 const NAMES_MAX: usize = 1024;
+
+/// The outcome of the latest query to each peer name. `None` until the first query has finished.
+type LatestResponses = BTreeMap<String, Option<Result<Introduction, String>>>;
 
 /// Who starts.
 pub(crate) struct Rendezvous<'a> {
@@ -45,7 +49,7 @@ impl Rendezvous<'_> {
         rt: &Runtime,
         waits: &watch::Sender<Option<String>>,
         monitor: mpsc::Sender<Introduction>,
-    ) -> String {
+    ) -> Error {
         let known = self.member.founded(self.identity.cluster.0).members;
         let (mine, others): (Vec<_>, Vec<_>) = known
             .into_iter()
@@ -63,7 +67,7 @@ impl Rendezvous<'_> {
         loop {
             for name in std::mem::take(&mut names) {
                 if !heard.contains_key(&name) && heard.len() < NAMES_MAX {
-                    heard.insert(name.clone(), Err(NOT_ASKED.to_owned()));
+                    heard.insert(name.clone(), None);
                     let credentials = self.settings.credentials();
                     let cluster = self.identity.cluster;
                     let me = (cluster, me.clone());
@@ -90,11 +94,11 @@ impl Rendezvous<'_> {
                 // The same node is asked again.
                 drop(monitor.try_send(says.clone()));
             }
-            heard.insert(name, answer);
+            heard.insert(name, Some(answer));
             if !self.has_hope(&heard)
                 && let Some(why) = stranger(self.identity, self.member, &self.voters(&heard))
             {
-                return why;
+                return why.into();
             }
         }
     }
@@ -105,7 +109,7 @@ impl Rendezvous<'_> {
     }
 
     /// The answer of each other voter, wherever it has answered.
-    fn voters(&self, heard: &BTreeMap<String, Result<Introduction, String>>) -> Vec<Heard> {
+    fn voters(&self, heard: &LatestResponses) -> Vec<Heard> {
         let others = self
             .member
             .voters
@@ -116,9 +120,10 @@ impl Rendezvous<'_> {
                 |says: &Introduction| says.incarnation == incarnation && self.is_other_member(says);
             let found = heard
                 .iter()
-                .find(|(_, answer)| answer.as_ref().is_ok_and(is_it));
+                .find(|(_, answer)| matches!(answer, Some(Ok(peer)) if is_it(peer)));
             let (name, answer) = found.or_else(|| heard.get_key_value(name))?;
-            Some((name.clone(), answer.clone()))
+            let pending = || Err(NOT_ASKED.to_owned());
+            Some((name.clone(), answer.clone().unwrap_or_else(pending)))
         };
         others
             .filter_map(|voter| answer(&voter.name, voter.incarnation))
@@ -126,13 +131,14 @@ impl Rendezvous<'_> {
     }
 
     /// Whether the cluster may be at other names than the stored ones. Anybody may have those by now.
-    fn has_hope(&self, heard: &BTreeMap<String, Result<Introduction, String>>) -> bool {
+    fn has_hope(&self, heard: &LatestResponses) -> bool {
         let mut unknown = heard
             .iter()
             .filter(|(name, _)| self.member.all().all(|peer| peer.name != **name));
         unknown.any(|(_, answer)| match answer {
-            Ok(says) => self.is_other_member(says),
-            Err(why) => why == NOT_ASKED,
+            Some(Ok(peer)) => self.is_other_member(peer),
+            Some(Err(_)) => false,
+            None => true,
         })
     }
 }

@@ -24,6 +24,7 @@ use corelog_rt::{Runtime, timeout};
 use tokio::sync::Notify;
 
 use crate::data_dir::identity::{known, new_cluster};
+use crate::error::{Context, Error};
 
 const NAME: &str = "rival";
 const DISMISSED: &str = "dismissed-";
@@ -210,17 +211,17 @@ impl Rivals {
 ///
 /// # Errors
 /// The id is not that of another cluster, or the directory is no node's, or can't be written.
-pub async fn dismiss(rt: &Runtime, dir: &Path, cluster: &str) -> Result<(), String> {
+pub async fn dismiss(rt: &Runtime, dir: &Path, cluster: &str) -> Result<(), Error> {
     let parsed = cluster.parse::<ClusterId>();
     let cluster = parsed.map_err(|()| format!("{cluster} is not the id of a cluster"))?;
     if known(rt, dir).await?.0.cluster == cluster {
-        return Err(format!(
+        return Err(Error::new(format!(
             "{cluster} is this node's own cluster: name the other one"
-        ));
+        )));
     }
     let path = dir.join(format!("{DISMISSED}{cluster}"));
     let written = rt.write_small(&path, Vec::new()).await;
-    written.map_err(|e| format!("write {}: {e}", path.display()))
+    written.with_context(|| format!("write {}", path.display()))
 }
 
 /// The id for a cluster that `corelog log recover` makes.

@@ -11,6 +11,7 @@ use corelog_rt::Runtime;
 use tokio::sync::Notify;
 
 use crate::end::End;
+use crate::error::Error;
 use crate::host::machine::Machine;
 use crate::membership::transport::Transport;
 
@@ -54,9 +55,9 @@ impl Staleness {
             resumed snapshot";
         tracing::warn!("{why}: it starts again");
         let error = machine.restart().await;
-        End::Failed(format!(
+        End::Failed(Error::new(format!(
             "{why}. It could not start again by itself ({error}): start it, and the others repair it"
-        ))
+        )))
     }
 }
 
@@ -70,7 +71,7 @@ pub(crate) async fn compare(
     dir: &Path,
     quorum: Quorum,
     staleness: &Arc<Staleness>,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     staleness
         .is_own_quorum
         .store(opened.is_own_quorum(), Ordering::Relaxed);

@@ -21,6 +21,7 @@ use corelog_rt::{Runtime, Shared};
 use futures_lite::future::zip;
 
 use crate::config::peer_name::PeerName;
+use crate::error::Error;
 use crate::host::resolver::Resolver;
 
 /// How often a node that isn't reached is looked for under its name.
@@ -193,7 +194,7 @@ impl Transport {
     }
 
     /// See [`AgeKeeper::prove`].
-    pub(crate) async fn prove_age(&self, dir: &Path, quorum: Quorum) -> Result<AgeKeeper, String> {
+    pub(crate) async fn prove_age(&self, dir: &Path, quorum: Quorum) -> Result<AgeKeeper, Error> {
         let keeper = AgeKeeper::prove(&self.peers, dir, quorum).await?;
         Ok(self.age_keeper.with(|slot| slot.insert(keeper).clone()))
     }

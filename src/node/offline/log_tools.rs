@@ -13,6 +13,7 @@ use corelog_rt::{CorePlan, Options, Runtime, choose_runtime};
 
 use crate::data_dir::identity::{known, lock};
 use crate::data_dir::member;
+use crate::error::{Context, Error};
 use crate::membership::reclamation;
 use crate::offline::inspection::inspect;
 use crate::offline::recovery::{self, Remains};
@@ -23,12 +24,12 @@ use crate::security::tls_of_a_tool;
 ///
 /// # Errors
 /// What could not be read, in words.
-pub fn verify(dir: &Path) -> Result<Vec<Finding>, String> {
+pub fn verify(dir: &Path) -> Result<Vec<Finding>, Error> {
     on_core(dir, async |rt, dir| {
         let found = corelog_log::verify_with(rt, dir, &corelog_broker::aside_files).await;
         let flaws = inspect(rt, dir)
             .await
-            .map_err(|e| format!("list {}: {e}", dir.display()))?;
+            .with_context(|| format!("list {}", dir.display()))?;
         let own = flaws.into_iter().map(|flaw| Finding {
             path: flaw.path,
             bytes: 0..0,
@@ -36,7 +37,7 @@ pub fn verify(dir: &Path) -> Result<Vec<Finding>, String> {
             offsets: None,
             what: flaw.what,
         });
-        Ok(own.chain(found.map_err(|e| e.to_string())?).collect())
+        Ok(own.chain(found.map_err(Error::new)?).collect())
     })
 }
 
@@ -44,11 +45,11 @@ pub fn verify(dir: &Path) -> Result<Vec<Finding>, String> {
 ///
 /// # Errors
 /// What could not be read, in words.
-pub fn dump(dir: &Path) -> Result<Vec<String>, String> {
+pub fn dump(dir: &Path) -> Result<Vec<String>, Error> {
     on_core(dir, async |rt, dir| {
         let mut lines = Vec::new();
         let dumped = corelog_log::dump(rt, dir, &mut |line| lines.push(line)).await;
-        dumped.map(|()| lines).map_err(|e| e.to_string())
+        dumped.map(|()| lines).map_err(Error::new)
     })
 }
 
@@ -57,11 +58,11 @@ pub fn dump(dir: &Path) -> Result<Vec<String>, String> {
 ///
 /// # Errors
 /// What could not be read or written, in words.
-pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<Salvaged>, String> {
+pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<Salvaged>, Error> {
     let out = out.to_owned();
     on_core(dir, async move |rt, dir| {
         let saved = corelog_log::salvage(rt, dir, &out).await;
-        saved.map_err(|e| e.to_string())
+        saved.map_err(Error::new)
     })
 }
 
@@ -69,7 +70,7 @@ pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<Salvaged>, String> {
 ///
 /// # Errors
 /// Also if the directory is in use, or is another user's.
-pub fn recover(dir: &Path, lost: Option<Vec<i32>>) -> Result<Remains, String> {
+pub fn recover(dir: &Path, lost: Option<Vec<i32>>) -> Result<Remains, Error> {
     let _lock = lost
         .is_some()
         .then(|| is_own(dir).and_then(|()| lock(dir)))
@@ -89,7 +90,7 @@ pub fn recover(dir: &Path, lost: Option<Vec<i32>>) -> Result<Remains, String> {
 ///
 /// # Errors
 /// Also if the directory is in use.
-pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), String> {
+pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), Error> {
     let _lock = lock(dir)?;
     on_core(dir, reclamation::reclaim)
 }
@@ -98,14 +99,14 @@ pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), String> {
 ///
 /// # Errors
 /// As that function.
-pub fn dismiss(dir: &Path, cluster: String) -> Result<(), String> {
+pub fn dismiss(dir: &Path, cluster: String) -> Result<(), Error> {
     on_core(dir, async move |rt, dir| {
         crate::dismiss(rt, dir, &cluster).await
     })
 }
 
 /// The node could not read files that another user has made.
-fn is_own(dir: &Path) -> Result<(), String> {
+fn is_own(dir: &Path) -> Result<(), Error> {
     let owner = |path: &Path| fs::metadata(path).map(|found| found.uid());
     let (Ok(theirs), Ok(mine)) = (
         owner(&dir.join(member::NAME)),
@@ -116,23 +117,23 @@ fn is_own(dir: &Path) -> Result<(), String> {
     if theirs == mine {
         return Ok(());
     }
-    Err(format!(
+    Err(Error::new(format!(
         "{} belongs to the user with the id {theirs}: run this command as that user, such as with `sudo -u '#{theirs}'`",
         dir.display()
-    ))
+    )))
 }
 
 fn on_core<T: Send + 'static>(
     dir: &Path,
-    work: impl AsyncFnOnce(&Runtime, &Path) -> Result<T, String> + Clone + Send + Sync + 'static,
-) -> Result<T, String> {
+    work: impl AsyncFnOnce(&Runtime, &Path) -> Result<T, Error> + Clone + Send + Sync + 'static,
+) -> Result<T, Error> {
     let dir = dir.to_owned();
     let (sender, receiver) = mpsc::channel();
     let plan = CorePlan {
         core: CoreId(0),
         cpu: None,
     };
-    let runtime = choose_runtime(None).map_err(|missing| missing.to_string())?;
+    let runtime = choose_runtime(None).map_err(Error::new)?;
     let cores = corelog_rt::start(runtime.kind(), vec![plan], Options::default(), move |rt| {
         let work = work.clone();
         let dir = dir.clone();
@@ -142,7 +143,7 @@ fn on_core<T: Send + 'static>(
             let _ = sender.send(work(&rt, &dir).await);
         }
     });
-    cores.map_err(|e| format!("start a core: {e}"))?.join();
+    cores.context("start a core")?.join();
     let done = receiver.recv();
-    done.map_err(|_| "the work ended early".to_owned())?
+    done.map_err(|_| "the work ended early")?
 }

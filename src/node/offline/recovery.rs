@@ -20,6 +20,7 @@ use corelog_rt::{BoxFuture, Runtime};
 use crate::data_dir::identity::{Identity, known, store_recovered};
 use crate::data_dir::member::{Member, Peer};
 use crate::data_dir::placement::Placement;
+use crate::error::{Context, Error};
 use crate::membership::query::{Unanswered, ask};
 use crate::membership::split_brain::recovered_cluster;
 
@@ -48,7 +49,7 @@ pub fn recover<'a>(
     dir: &'a Path,
     lost: Option<&'a [i32]>,
     credentials: &'a Credentials,
-) -> BoxFuture<'a, Result<Remains, String>> {
+) -> BoxFuture<'a, Result<Remains, Error>> {
     Box::pin(list_or_recover(rt, dir, lost, credentials))
 }
 
@@ -57,7 +58,7 @@ async fn list_or_recover(
     dir: &Path,
     lost: Option<&[i32]>,
     credentials: &Credentials,
-) -> Result<Remains, String> {
+) -> Result<Remains, Error> {
     let (identity, mut member) = known(rt, dir).await?;
     let me = member.me().ok_or("this node is no member any more")?;
     let me = me.clone();
@@ -117,10 +118,10 @@ async fn list_or_recover(
     })
 }
 
-async fn look(rt: &Runtime, dir: &Path, node: NodeId) -> Result<(Found, Placement), String> {
+async fn look(rt: &Runtime, dir: &Path, node: NodeId) -> Result<(Found, Placement), Error> {
     let placement = Placement::load(rt, dir)
         .await
-        .map_err(|e| format!("read the placement: {e}"))?;
+        .context("read the placement")?;
     let placement = placement.ok_or("this node has never served")?;
     Ok((
         Found::look(rt, node, options(dir), &placement.journals).await?,
@@ -134,11 +135,11 @@ async fn look_beyond_the_list(
     dir: &Path,
     (node, member): (NodeId, &Member),
     others: &mut Vec<Peer>,
-) -> Result<(Found, Placement), String> {
+) -> Result<(Found, Placement), Error> {
     let alone = format!("node {node} is the only member of its cluster: start it");
     let (found, placement) = look(rt, dir, node)
         .await
-        .map_err(|why| format!("{alone}. If it doesn't start: {why}"))?;
+        .with_context(|| format!("{alone}. If it doesn't start"))?;
     let logged = found
         .members()
         .into_iter()
@@ -150,7 +151,7 @@ async fn look_beyond_the_list(
         address: None,
     }));
     if others.is_empty() && !found.is_forked && member.recovers.is_none() {
-        Err(alone)
+        Err(alone.into())
     } else {
         Ok((found, placement))
     }
@@ -158,13 +159,13 @@ async fn look_beyond_the_list(
 
 /// Nobody gives up anything by mistake: each other member is named. If only some are lost, either the others can do
 /// without them, or nobody can.
-fn judge(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), String> {
+fn judge(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), Error> {
     let is_lost = |peer: &&Peer| lost.contains(&peer.replica.node.0);
     let is_other = |id: &&i32| others.iter().any(|peer| peer.replica.node.0 == **id);
     if let Some(stranger) = lost.iter().find(|id| !is_other(id)) {
-        return Err(format!(
+        return Err(Error::new(format!(
             "node {stranger} is no other member of this cluster"
-        ));
+        )));
     }
     // One node may decide alone, and have no copy of what was on the others.
     if others.iter().all(|peer| is_lost(&peer)) {
@@ -173,18 +174,18 @@ fn judge(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), String> {
     let voters = member.voters.len();
     let left = voters - member.voters.iter().filter(is_lost).count();
     if 2 * left > voters {
-        return Err(format!(
+        return Err(Error::new(format!(
             "the nodes that are left have a controller quorum without the lost ones: start them all. `corelog cluster recover` lets \
              partitions go on that have lost their quorum, and `corelog cluster remove N` removes a lost node. A copy \
              of this directory may be recovered while the node runs ({NEEDS_SECRET})"
-        ));
+        )));
     }
     let all: Vec<String> = others.iter().map(|p| p.replica.node.to_string()).collect();
-    Err(format!(
+    Err(Error::new(format!(
         "this node can only go on without all others, because no controller quorum is left. See first which of the nodes that \
          are left has the most, and say --lost {} there",
         all.join(",")
-    ))
+    )))
 }
 
 /// Without it, a copy is taken for the node itself.
@@ -212,7 +213,7 @@ async fn are_gone(
     member: &Member,
     others: &[Peer],
     credentials: &Credentials,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let way_back = match member.recovers {
         None => "start this one again",
         // Some of its logs may say already that they have no other member.
@@ -228,16 +229,16 @@ async fn are_gone(
             Ok(says) if !is_member(identity, &says) => continue,
             Ok(_) => "it is a member of this cluster".to_owned(),
             Err(Unanswered::Unreachable(_)) => continue,
-            Err(Unanswered::NotAsked(why)) => {
-                return Err(format!("ask whether {} runs: {why}", peer.name));
+            Err(Unanswered::NotAsked(reason)) => {
+                return Err(reason).with_context(|| format!("ask whether {} runs", peer.name));
             }
             Err(why) => format!("{why}; {NEEDS_SECRET}"),
         };
-        return Err(format!(
+        return Err(Error::new(format!(
             "somebody answers at {}, where node {} was ({why}). If that node is not lost, {way_back}. If it is given \
              up, stop it first",
             peer.name, peer.replica.node
-        ));
+        )));
     }
     Ok(())
 }
@@ -248,11 +249,8 @@ async fn has_space(
     dir: &Path,
     unsettled_bytes: u64,
     placement: &Placement,
-) -> Result<(), String> {
-    let space = rt
-        .space(dir)
-        .await
-        .map_err(|e| format!("look at the free space: {e}"))?;
+) -> Result<(), Error> {
+    let space = rt.space(dir).await.context("look at the free space")?;
     let needed = unsettled_bytes + SPACE_BYTES * placement.journals.len() as u64;
     if space.free_bytes >= needed {
         return Ok(());
@@ -260,9 +258,9 @@ async fn has_space(
     let dir = dir.display();
     let free = space.free_bytes >> 20;
     let needed = needed >> 20;
-    Err(format!(
+    Err(Error::new(format!(
         "{dir} has {free} MiB free, and {needed} MiB are needed"
-    ))
+    )))
 }
 
 fn options(dir: &Path) -> Options {
@@ -281,15 +279,15 @@ async fn go_on_alone(
     found: Found,
     alone: (ClusterId, corelog_base::Member),
     placement: Placement,
-) -> Result<(), String> {
-    let cores = u16::try_from(placement.journals.len()).map_err(|e| e.to_string())?;
+) -> Result<(), Error> {
+    let cores = u16::try_from(placement.journals.len()).map_err(Error::new)?;
     let options = options(dir);
 
     let scanned = scan(rt, &options.dir, &placement.journals).await;
-    let scanned = scanned.map_err(|error| error.to_string())?;
+    let scanned = scanned.map_err(Error::new)?;
     let owner = |group: &corelog_log::RestoredGroup| core_of(group.group, cores);
     let shares = scanned.share_out(&placement.journals, placement.epoch, owner);
-    found.go_on_alone(rt, alone, options, shares).await
+    Ok(found.go_on_alone(rt, alone, options, shares).await?)
 }
 
 #[cfg(test)]
@@ -326,8 +324,8 @@ mod tests {
         let member = member(&cluster(7, voters, nodes));
         let others: Vec<Peer> = member.all().skip(1).cloned().collect();
         match (judge(lost, &member, &others), expected) {
-            (Err(why), Err(says)) => assert!(why.contains(says), "{why}"),
-            (judged, expected) => assert_eq!(judged, expected.map_err(str::to_owned)),
+            (Err(why), Err(says)) => assert!(why.to_string().contains(says), "{why}"),
+            (judged, expected) => assert_eq!(judged, expected.map_err(Error::new)),
         }
     }
 
@@ -373,7 +371,7 @@ mod tests {
                 }
             };
             let why = tokio::select! {
-                gone = gone => gone.unwrap_err(),
+                gone = gone => gone.unwrap_err().to_string(),
                 () = hangs_up => unreachable!(),
             };
             assert!(

@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::sleep;
 
 use crate::data_dir::member::MemberList;
+use crate::error::Error;
 use crate::security::anonymous::AnonymousAcls;
 use crate::security::auditor::Auditor;
 use crate::security::enrolment::APPLICANT_LIFETIME;
@@ -123,7 +124,7 @@ impl Attendant {
     }
 
     /// See [`Keeper::reorder`].
-    pub(super) async fn reorder(&self, order: Order) -> Result<(), String> {
+    pub(super) async fn reorder(&self, order: Order) -> Result<(), Error> {
         self.keeper.lock().await.reorder(order).await
     }
 
@@ -303,8 +304,8 @@ impl Attendant {
     async fn rotate(&self, step: &Step, address: SocketAddr) -> Reply {
         let mut keeper = self.keeper.lock().await;
         let before = Authorities::of(&self.keys());
-        if let Err(why) = keeper.rotate(step).await {
-            return Reply::Refused(why);
+        if let Err(error) = keeper.rotate(step).await {
+            return Reply::Refused(error.to_string());
         }
         let keys = self.keys();
         let after = Authorities::of(&keys);

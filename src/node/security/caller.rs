@@ -55,6 +55,8 @@ impl fmt::Display for NoReply {
     }
 }
 
+impl std::error::Error for NoReply {}
+
 /// Tries each address of the name in turn. [`Reply::Later`] counts as no reply.
 pub(super) async fn send(
     name: &str,

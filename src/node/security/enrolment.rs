@@ -10,6 +10,7 @@ use corelog_tls::authority::{Anchor, KeyRing, Token, TokenRefusal, client_config
 use corelog_tls::{Connector, ExposeSecret, Identity, SecretString};
 use tokio::time::sleep;
 
+use crate::error::{Context, Error};
 use crate::membership::query::ASK_EVERY;
 use crate::security::caller::{NoReply, send};
 use crate::security::messages::{Machine, Reply, Request};
@@ -41,12 +42,12 @@ impl Enrolment {
     ///
     /// # Errors
     /// The token is refused, or waiting would not help.
-    pub(super) async fn apply(&self) -> Result<Granted, String> {
+    pub(super) async fn apply(&self) -> Result<Granted, Error> {
         self.ask(self.machine()).await
     }
 
     /// As [`Enrolment::apply`], for a member.
-    pub(super) async fn fetch_key(&self) -> Result<KeyRing, String> {
+    pub(super) async fn fetch_key(&self) -> Result<KeyRing, Error> {
         match self
             .ask(Machine {
                 needs_key: true,
@@ -62,7 +63,7 @@ impl Enrolment {
     }
 
     /// Keeps the short certificate fresh. It only ends with the reason why the token is refused.
-    pub(super) async fn renew(&self, tls: &MutualTls) -> String {
+    pub(super) async fn renew(&self, tls: &MutualTls) -> Error {
         loop {
             sleep(RENEW_EVERY).await;
             match self.apply().await {
@@ -72,7 +73,7 @@ impl Enrolment {
                 }
                 // It has just been admitted, and is about to hear of that.
                 Ok(Granted::Key(_)) => {}
-                Err(why) => return why,
+                Err(error) => return error,
             }
         }
     }
@@ -85,7 +86,7 @@ impl Enrolment {
         }
     }
 
-    async fn ask(&self, machine: Machine) -> Result<Granted, String> {
+    async fn ask(&self, machine: Machine) -> Result<Granted, Error> {
         if self.names.is_empty() {
             return Err(
                 "the token needs a node to show it to: name one with --join HOST:9292".into(),
@@ -106,7 +107,7 @@ impl Enrolment {
                 }
             }
             if let Some(why) = hopeless(&silent) {
-                return Err(why);
+                return Err(why.into());
             }
             if Instant::now() >= due {
                 let each: Vec<_> = silent
@@ -121,9 +122,11 @@ impl Enrolment {
     }
 }
 
-fn accept(token: &Token, name: &str, reply: Reply) -> Result<Granted, String> {
+fn accept(token: &Token, name: &str, reply: Reply) -> Result<Granted, Error> {
     let granted = match reply {
-        Reply::Refused(why) => return Err(format!("{name} refuses this node: {why}")),
+        Reply::Refused(reason) => {
+            return Err(reason).with_context(|| format!("{name} refuses this node"));
+        }
         Reply::Authority { pem } => {
             let keys = KeyRing::from_pem(pem.as_bytes()).ok();
             keys.filter(|keys| keys.knows(token.authority()))
@@ -144,7 +147,7 @@ fn accept(token: &Token, name: &str, reply: Reply) -> Result<Granted, String> {
         }
         _ => None,
     };
-    granted.ok_or_else(|| format!("{name} has not sent the authority that the token names"))
+    granted.ok_or_else(|| format!("{name} has not sent the authority that the token names").into())
 }
 
 /// Why none of these nodes will ever take the token. One that isn't started may still do so.

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use crate::config::Settings;
 use crate::data_dir::blocking::on_disk;
 use crate::data_dir::member::Member;
+use crate::error::Error;
 use crate::host::own_names::own_names;
 use crate::host::peer_address::PeerAddress;
 use crate::security::messages::Step;
@@ -95,7 +96,7 @@ impl Keeper {
         order: Order,
         stage: Stage,
         earlier: Option<MutualTls>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Error> {
         dir.store_authority(&keys)?;
         let authority = keys.signer();
         let is_good = |found: &Identity| {
@@ -150,7 +151,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The step is out of turn, or what could not be written. It may be repeated.
-    pub(super) async fn rotate(&mut self, step: &Step) -> Result<(), String> {
+    pub(super) async fn rotate(&mut self, step: &Step) -> Result<(), Error> {
         let dir = self.dir.clone();
         let keys = step.apply(&self.keys)?;
         self.keys = on_disk(move || dir.store_authority(&keys).map(|()| keys)).await?;
@@ -166,7 +167,7 @@ impl Keeper {
     ///
     /// # Errors
     /// What could not be written.
-    pub(super) async fn reorder(&mut self, order: Order) -> Result<(), String> {
+    pub(super) async fn reorder(&mut self, order: Order) -> Result<(), Error> {
         self.order = order;
         if self.order.is_met_by(&self.stored, now()) {
             Ok(())
@@ -176,7 +177,7 @@ impl Keeper {
     }
 
     /// Other nodes see the new certificate also if the disk is full or hangs. The listeners read it from the file.
-    async fn issue(&mut self) -> Result<(), String> {
+    async fn issue(&mut self) -> Result<(), Error> {
         let key = self.keys.signer().issue(&self.order, now())?;
         self.tls.renew(&key.identity);
         let dir = self.dir.clone();

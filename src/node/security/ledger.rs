@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::data_dir::blocking::on_disk;
+use crate::error::Error;
 use crate::security::entries::{Entries, Job, Values};
 use crate::security::messages::ListedToken;
 
@@ -131,7 +132,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The file can't be read.
-    pub(super) fn open(dir: Directory) -> Result<Self, String> {
+    pub(super) fn open(dir: Directory) -> Result<Self, Error> {
         let records = dir.tokens()?.map(|json| serde_json::from_slice(&json));
         let records = records.transpose().map_err(|why| {
             let dir = dir.path().display();

@@ -13,6 +13,7 @@ use corelog_tls::{Connector, ExposeSecret};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::error::{Context, Error};
 use crate::membership::query::ASK_EVERY;
 use crate::security::caller::send;
 use crate::security::messages::{ListedToken, Manage, Reply, Request, Status};
@@ -38,7 +39,7 @@ pub struct NodeReport {
     pub node: i32,
     pub name: String,
     /// Or why there is none.
-    pub status: Result<Status, String>,
+    pub status: Result<Status, Error>,
 }
 
 /// A step of [`Operator::enable`] that is done.
@@ -55,7 +56,7 @@ impl Operator {
     ///
     /// # Errors
     /// The library for cryptography has failed.
-    pub fn new(keys: &KeyRing, first: String) -> Result<Self, String> {
+    pub fn new(keys: &KeyRing, first: String) -> Result<Self, Error> {
         let identity = identity_of_a_tool(keys.signer())?;
         let trusted = keys.anchors().iter().map(Anchor::fingerprint).collect();
         let config = client_config(trusted, Some(&identity));
@@ -67,7 +68,7 @@ impl Operator {
     ///
     /// # Errors
     /// Why the first node doesn't tell who they are.
-    pub async fn survey(&self) -> Result<Vec<NodeReport>, String> {
+    pub async fn survey(&self) -> Result<Vec<NodeReport>, Error> {
         self.ask_all(Stage::Off).await
     }
 
@@ -75,7 +76,7 @@ impl Operator {
     ///
     /// # Errors
     /// Here and for the other tokens' methods: the node is down, or lacks the feature level or the controller quorum.
-    pub async fn record_token(&self, token: &Token) -> Result<(), String> {
+    pub async fn record_token(&self, token: &Token) -> Result<(), Error> {
         let token = token.text().expose_secret().to_owned();
         let recording = self.manage(&self.first, Manage::RecordToken { token });
         let recorded = timeout(RECORD_MAX, recording).await;
@@ -85,26 +86,29 @@ impl Operator {
     }
 
     /// The tokens that have not expired, by their ids.
-    pub async fn tokens(&self) -> Result<BTreeMap<String, ListedToken>, String> {
+    pub async fn tokens(&self) -> Result<BTreeMap<String, ListedToken>, Error> {
         match self.manage(&self.first, Manage::ListTokens).await? {
             Reply::Tokens(all) => Ok(all),
-            _ => Err(format!("the reply of {} is no list", self.first)),
+            _ => Err(Error::new(format!(
+                "the reply of {} is no list",
+                self.first
+            ))),
         }
     }
 
     /// `token` is an id, or the token itself.
-    pub async fn revoke_token(&self, token: String) -> Result<(), String> {
+    pub async fn revoke_token(&self, token: String) -> Result<(), Error> {
         self.manage(&self.first, Manage::RevokeToken { token })
             .await
             .map(drop)
     }
 
     /// Repeats the request until the node of this name has done it.
-    pub(super) async fn manage(&self, name: &str, request: Manage) -> Result<Reply, String> {
-        let failed = |why| format!("ask the node at {name}: {why}");
+    pub(super) async fn manage(&self, name: &str, request: Manage) -> Result<Reply, Error> {
+        let context = || format!("ask the node at {name}");
         let status = status(name, &self.connector, &Request::Status)
             .await
-            .map_err(failed)?;
+            .with_context(context)?;
         // A new cluster leaves the lowest level by itself.
         if status.feature_level > *LEVELS.start() {
             check_level(status.feature_level, LEVEL_OF_JOIN_TOKENS)?;
@@ -113,9 +117,11 @@ impl Operator {
         let since = Instant::now();
         loop {
             match send(name, &self.connector, &request).await {
-                Ok(Reply::Refused(why)) => return Err(failed(why)),
+                Ok(Reply::Refused(reason)) => return Err(reason).with_context(context),
                 Ok(reply) => return Ok(reply),
-                Err(why) if since.elapsed() > MANAGE_MAX => return Err(failed(why.to_string())),
+                Err(error) if since.elapsed() > MANAGE_MAX => {
+                    return Err(error).with_context(context);
+                }
                 Err(_) => sleep(ASK_EVERY).await,
             }
         }
@@ -125,7 +131,7 @@ impl Operator {
     ///
     /// # Errors
     /// What is in the way. The cluster works in whichever stage it is left.
-    pub async fn enable(&self, mut done: impl FnMut(Enabled)) -> Result<(), String> {
+    pub async fn enable(&self, mut done: impl FnMut(Enabled)) -> Result<(), Error> {
         let reports = self.survey().await?;
         check(&reports, LEVEL_OF_SAFETY_RULES)?;
         let statuses = reports.iter().flat_map(|report| &report.status);
@@ -146,55 +152,54 @@ impl Operator {
         Ok(())
     }
 
-    async fn allow_anonymous(&self) -> Result<(), String> {
+    async fn allow_anonymous(&self) -> Result<(), Error> {
         let request = Request::AllowAnonymous { attempt: entropy() };
         let since = Instant::now();
-        let why = loop {
+        let error = loop {
             match send(&self.first, &self.connector, &request).await {
                 Ok(Reply::Done) => return Ok(()),
-                Ok(Reply::Refused(why)) => break why,
-                Err(why) if since.elapsed() > STEP_MAX => break why.to_string(),
-                _ if since.elapsed() > STEP_MAX => break "it takes too long".to_owned(),
+                Ok(Reply::Refused(reason)) => break Error::new(reason),
+                Err(error) if since.elapsed() > STEP_MAX => break Error::new(error),
+                _ if since.elapsed() > STEP_MAX => break Error::new("it takes too long"),
                 _ => sleep(ASK_EVERY).await,
             }
         };
-        Err(format!(
-            "create the ACLs for User:ANONYMOUS on {}: {why}",
+        Err(error.context(format!(
+            "create the ACLs for User:ANONYMOUS on {}",
             self.first
-        ))
+        )))
     }
 
     /// Until all members confirm the stage.
-    async fn advance(&self, stage: Stage) -> Result<(), String> {
+    async fn advance(&self, stage: Stage) -> Result<(), Error> {
         let since = Instant::now();
         loop {
-            let why = match self.ask_all(stage).await {
+            let error = match self.ask_all(stage).await {
                 Ok(reports) => match lagging(&reports, stage) {
-                    Some(why) => why,
+                    Some(nodes) => Error::new(nodes),
                     None => return Ok(()),
                 },
-                Err(why) => why,
+                Err(error) => error,
             };
             if since.elapsed() > STEP_MAX {
-                return Err(format!(
-                    "not all nodes have confirmed the stage {}: {why}. The cluster works as it is: run this \
-                     command again to go on",
-                    stage.name()
-                ));
+                let stage = stage.name();
+                return Err(error
+                    .context(format!("not all nodes have confirmed the stage {stage}"))
+                    .hint(". The cluster works as it is: run this command again to go on"));
             }
             sleep(ASK_EVERY).await;
         }
     }
 
     /// Asks each member to go to this stage at least.
-    async fn ask_all(&self, stage: Stage) -> Result<Vec<NodeReport>, String> {
+    async fn ask_all(&self, stage: Stage) -> Result<Vec<NodeReport>, Error> {
         let first = status(&self.first, &self.connector, &Request::Status).await;
-        let first = first.map_err(|why| format!("ask the node at {}: {why}", self.first))?;
+        let first = first.with_context(|| format!("ask the node at {}", self.first))?;
         let Some(own) = first.node else {
-            return Err(format!(
+            return Err(Error::new(format!(
                 "the node at {} is no member of a cluster yet",
                 self.first
-            ));
+            )));
         };
         let ask = |(node, name): (i32, String)| {
             let name = if node == own {
@@ -206,7 +211,9 @@ impl Operator {
             async move {
                 let status = status(&name, &connector, &Request::Advance { stage }).await;
                 let status = status.and_then(|status| match status.node {
-                    Some(other) if other != node => Err(format!("node {other} answers there")),
+                    Some(other) if other != node => {
+                        Err(Error::new(format!("node {other} answers there")))
+                    }
                     _ => Ok(status),
                 });
                 NodeReport { node, name, status }
@@ -219,35 +226,35 @@ impl Operator {
     }
 }
 
-async fn status(name: &str, connector: &Connector, request: &Request) -> Result<Status, String> {
+async fn status(name: &str, connector: &Connector, request: &Request) -> Result<Status, Error> {
     match send(name, connector, request).await {
         Ok(Reply::Status(status)) => Ok(status),
-        Ok(Reply::Refused(why)) => Err(why),
+        Ok(Reply::Refused(reason)) => Err(reason.into()),
         Ok(_) => Err("its reply is no status".into()),
-        Err(why) => Err(why.to_string()),
+        Err(error) => Err(Error::new(error)),
     }
 }
 
-fn check_level(level: u16, needed: u16) -> Result<(), String> {
+fn check_level(level: u16, needed: u16) -> Result<(), Error> {
     if level >= needed {
         Ok(())
     } else {
-        Err(format!(
+        Err(Error::new(format!(
             "this needs feature level {needed}, and the cluster has feature level {level}: run `corelog cluster upgrade \
              finalize` first"
-        ))
+        )))
     }
 }
 
 /// Nothing is changed unless all nodes are there with their certificates.
-pub(super) fn check(reports: &[NodeReport], level_min: u16) -> Result<(), String> {
+pub(super) fn check(reports: &[NodeReport], level_min: u16) -> Result<(), Error> {
     let statuses = reports.iter().flat_map(|report| &report.status);
     let level = statuses.map(|status| status.feature_level).max();
     level.map_or(Ok(()), |level| check_level(level, level_min))?;
     match lagging(reports, Stage::Off) {
-        Some(why) => Err(format!(
+        Some(why) => Err(Error::new(format!(
             "nothing was changed, because each node must run and have its certificate: {why}"
-        )),
+        ))),
         None => Ok(()),
     }
 }
@@ -261,7 +268,7 @@ fn lagging(reports: &[NodeReport], stage: Stage) -> Option<String> {
                 Ok(status) if status.confirms(stage) => return None,
                 Ok(status) if status.stage < stage => "it has not stored the stage; see its log",
                 Ok(_) => "it still has connections without TLS; see its log",
-                Err(why) => why,
+                Err(error) => &error.to_string(),
             };
             Some(format!("node {node} at {name} ({why})"))
         });
@@ -289,7 +296,9 @@ mod tests {
 
     #[test]
     fn nothing_starts_before_the_upgrade_is_finalized() {
-        let why = check(&[report(Stage::Off, 2, 4)], 5).unwrap_err();
+        let why = check(&[report(Stage::Off, 2, 4)], 5)
+            .unwrap_err()
+            .to_string();
         assert!(why.contains("cluster upgrade finalize"), "{why}");
         assert_eq!(check(&[report(Stage::Off, 2, 5)], 5), Ok(()));
     }

@@ -11,6 +11,7 @@ use corelog_tls::authority::{Authority, Directory, KeyRing};
 use corelog_tls::{ExposeSecret, now};
 use tokio::time::sleep;
 
+use crate::error::{Context, Error};
 use crate::security::messages::{Authorities, Manage, Reply, Step};
 use crate::security::rollout::{Operator, check};
 use crate::security::setup::authority;
@@ -40,7 +41,7 @@ impl Rotation {
     ///
     /// # Errors
     /// A member is down, or has not taken the step before. The cluster works as it is left.
-    pub async fn in_cluster(self, operator: &Operator, keys: &KeyRing) -> Result<(), String> {
+    pub async fn in_cluster(self, operator: &Operator, keys: &KeyRing) -> Result<(), Error> {
         let reports = operator.survey().await?;
         check(&reports, LEVEL_OF_JOIN_TOKENS)?;
         let mut nodes = Vec::new();
@@ -53,10 +54,10 @@ impl Rotation {
         let (names, all): (Vec<_>, Vec<_>) = nodes.into_iter().unzip();
         let mut step = self.plan(&all, keys)?;
         for name in names {
-            let reply = operator.manage(&name, Manage::Rotate(step.clone())).await;
-            let reply = reply.map_err(|why| {
-                format!("{why}. The cluster works as it is: run this command again to go on")
-            })?;
+            let reply = operator
+                .manage(&name, Manage::Rotate(step.clone()))
+                .await
+                .hint(". The cluster works as it is: run this command again to go on")?;
             if let (Reply::Authority { pem }, Self::Add) = (reply, self) {
                 step = Step::Add { pem };
             }
@@ -69,18 +70,18 @@ impl Rotation {
     ///
     /// # Errors
     /// The step is out of turn, or what could not be written.
-    pub fn in_directory(self, dir: &Directory) -> Result<(), String> {
+    pub fn in_directory(self, dir: &Directory) -> Result<(), Error> {
         let _lock = dir.lock()?;
         let keys = authority(dir)?;
         let step = self.plan(&[Authorities::of(&keys)], &keys)?;
-        dir.store_authority(&step.apply(&keys)?)
+        Ok(dir.store_authority(&step.apply(&keys)?)?)
     }
 
-    fn plan(self, all: &[Authorities], keys: &KeyRing) -> Result<Step, String> {
+    fn plan(self, all: &[Authorities], keys: &KeyRing) -> Result<Step, Error> {
         let first = |step| {
-            Err(format!(
+            Err(Error::new(format!(
                 "nothing was changed: run `corelog security authority {step}` first"
-            ))
+            )))
         };
         let added = all.iter().find_map(|has| has.next.clone());
         let reissued = all.iter().find(|has| has.previous.is_some());

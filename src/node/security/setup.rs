@@ -9,6 +9,7 @@ use corelog_tls::{Identity, now};
 
 use crate::config::Settings;
 use crate::data_dir::member::Member;
+use crate::error::Error;
 use crate::security::keeper::order;
 
 const TOOL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
@@ -17,14 +18,14 @@ const TOOL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 ///
 /// # Errors
 /// The directory has an authority already, or what could not be written.
-pub fn init(dir: &Directory) -> Result<(), String> {
+pub fn init(dir: &Directory) -> Result<(), Error> {
     let is_new = || {
         if dir.has_authority() {
-            Err(format!(
+            Err(Error::new(format!(
                 "{} has an authority already, and nothing was changed. `corelog security status` shows it. For another \
              cluster, name an empty --dir DIR",
                 dir.path().display()
-            ))
+            )))
         } else {
             Ok(())
         }
@@ -37,19 +38,19 @@ pub fn init(dir: &Directory) -> Result<(), String> {
     let keys = KeyRing::from(Authority::generate(now())?);
     dir.store_authority(&keys)?;
     let order = order(&Settings::default(), Holder::Blank, None);
-    dir.store_node_key(&keys.signer().issue(&order, now())?)
+    Ok(dir.store_node_key(&keys.signer().issue(&order, now())?)?)
 }
 
 /// # Errors
 /// The directory lacks the authority's key, or it can't be read.
-pub fn authority(dir: &Directory) -> Result<KeyRing, String> {
+pub fn authority(dir: &Directory) -> Result<KeyRing, Error> {
     dir.authority()?.ok_or_else(|| {
-        format!(
+        Error::new(format!(
             "{} lacks the authority's key: run this on a node of the cluster. {} Or give it with --dir DIR. \
              Don't run `corelog security init` if any node has an authority already: it would make a second one",
             dir.path().display(),
             Directory::AFTER_JOIN
-        )
+        ))
     })
 }
 
@@ -58,15 +59,15 @@ pub fn authority(dir: &Directory) -> Result<KeyRing, String> {
 ///
 /// # Errors
 /// Its data directory can't be read.
-pub fn stored_level(settings: &Settings, folder: &Path) -> Result<u16, String> {
+pub fn stored_level(settings: &Settings, folder: &Path) -> Result<u16, Error> {
     let data = folder.join(&settings.data);
-    let member =
-        Member::peek(&data).map_err(|why| format!("member.json in {} {why}", data.display()))?;
+    let member = Member::peek(&data)
+        .map_err(|error| Error::in_file(format!("member.json in {}", data.display()), error))?;
     Ok(member.map_or(0, |member| member.level))
 }
 
 /// By which a command talks to nodes. The key is never written down.
-pub(super) fn identity_of_a_tool(authority: &Authority) -> Result<Identity, String> {
+pub(super) fn identity_of_a_tool(authority: &Authority) -> Result<Identity, Error> {
     let order = Order {
         holder: Holder::Operator,
         hosts: Vec::new(),
@@ -80,7 +81,7 @@ pub(super) fn identity_of_a_tool(authority: &Authority) -> Result<Identity, Stri
 ///
 /// # Errors
 /// The authority can't be read.
-pub(crate) fn tls_of_a_tool(data: &Path, stage: Stage) -> Result<Option<MutualTls>, String> {
+pub(crate) fn tls_of_a_tool(data: &Path, stage: Stage) -> Result<Option<MutualTls>, Error> {
     let dir = Directory::of_variable_or(data).filter(|_| stage >= Stage::Dial);
     let Some(keys) = dir.map(|dir| dir.authority()).transpose()?.flatten() else {
         return Ok(None);

@@ -21,6 +21,7 @@ use crate::config::protocols::ListenerKind;
 use crate::data_dir::blocking::on_disk;
 use crate::data_dir::identity::{DirState, Identity};
 use crate::data_dir::member::{Member, MemberList};
+use crate::error::Error;
 use crate::host::peer_address::PeerAddress;
 use crate::security::anonymous::AnonymousAcls;
 use crate::security::attendant::{Attendant, Cluster};
@@ -60,23 +61,23 @@ pub(crate) enum Source {
 ///
 /// # Errors
 /// The directory can't be read, or neither it nor a token gives the authority.
-pub(crate) fn source(settings: &Settings, dir: &Directory) -> Result<Source, String> {
+pub(crate) fn source(settings: &Settings, dir: &Directory) -> Result<Source, Error> {
     let shown = dir.path().display();
     let token = settings.security.token();
     match dir.authority()? {
         // The token has done its work. It may have expired since, and its file may be gone.
         Some(keys) => match token {
-            Ok(Some(token)) if !keys.knows(token.authority()) => Err(format!(
+            Ok(Some(token)) if !keys.knows(token.authority()) => Err(Error::new(format!(
                 "the token is for another authority than the one in {shown}: leave out the token, or name an \
                  empty --security-dir DIR"
-            )),
+            ))),
             _ => Ok(Source::Stored(keys)),
         },
         None => token?.map(Source::Token).ok_or_else(|| {
-            format!(
+            Error::new(format!(
                 "{shown} lacks the authority's key. To join a cluster, start with --join and a --token from \
                  `corelog security token`. For a new cluster, run `corelog security init --dir {shown}`"
-            )
+            ))
         }),
     }
 }
@@ -89,7 +90,7 @@ pub(crate) async fn start(
     rt: &Runtime,
     settings: &mut Settings,
     past: &mut DirState,
-) -> Result<Option<Starting>, String> {
+) -> Result<Option<Starting>, Error> {
     let Some(dir) = settings.security_dir() else {
         // An earlier start with a certificate has come to no cluster, so nobody counts on its stage.
         if let DirState::Blank(member) = past {
@@ -151,7 +152,7 @@ async fn attend(
     keys: KeyRing,
     order: Order,
     earlier: Option<MutualTls>,
-) -> Result<Arc<Attendant>, String> {
+) -> Result<Arc<Attendant>, Error> {
     let dir = dir.clone();
     let stage = settings.stage_at_start();
     let open = move || {
@@ -182,7 +183,7 @@ fn others(settings: &Settings, member: &Member) -> Vec<String> {
 
 impl Starting {
     /// Renews an applicant's certificate. It only ends if the token is refused.
-    pub(crate) async fn until_refused<O>(&self) -> Result<O, String> {
+    pub(crate) async fn until_refused<O>(&self) -> Result<O, Error> {
         match &self.standing {
             Standing::Applicant(enrolment, tls) => Err(enrolment.renew(tls).await),
             Standing::HasKey(_) => std::future::pending().await,
@@ -198,7 +199,7 @@ impl Starting {
         settings: &Settings,
         member: &Member,
         own: Option<&PeerAddress>,
-    ) -> Result<Security, String> {
+    ) -> Result<Security, Error> {
         let order = order(settings, holder(member), own);
         let attendant = match self.standing {
             Standing::HasKey(attendant) => attendant.reorder(order).await.map(|()| attendant)?,

@@ -83,7 +83,7 @@ impl Past {
         match stage {
             Stage::Exited(Err(End::Failed(why))) => {
                 assert!(!is_guarded, "node {} exits: {why}", host.index());
-                self.failures.push(why.clone());
+                self.failures.push(why.to_string());
             }
             Stage::Exited(Err(End::Removed(words) | End::StaysRemoved(words))) => {
                 assert!(

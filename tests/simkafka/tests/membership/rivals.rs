@@ -42,7 +42,8 @@ fn dismiss(node: &Node, cluster: &str) -> Result<(), String> {
     let rt = node.host.runtime(CoreId(0));
     let cluster = cluster.trim_matches('"').to_owned();
     let running = on(&rt.clone(), async move {
-        corelog_node::dismiss(&rt, DIR.as_ref(), &cluster).await
+        let dismissed = corelog_node::dismiss(&rt, DIR.as_ref(), &cluster).await;
+        dismissed.map_err(|error| error.to_string())
     });
     node.wait_for(running).unwrap().unwrap()
 }

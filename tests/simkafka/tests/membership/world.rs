@@ -205,7 +205,8 @@ impl Node {
         let (got, said) = ended
             .as_ref()
             .err()
-            .map_or((0, ""), |end| (end.exit_code(), end.words()));
+            .map(|end| (end.exit_code(), end.to_string()))
+            .unwrap_or_default();
         assert!(
             got == code && said.contains(words),
             "exit code {got}: {said}"
