@@ -1,5 +1,5 @@
-//! Whatever a message says that can be decoded, and whatever happens before it, the engine does not
-//! panic: in the release profile that would end the process with all its groups.
+//! Feeds one replica random inputs, to show that no decodable message makes it panic in any state.
+//! In a release build, a panic would end the process with all its groups.
 
 use bytes::Bytes;
 use corelog_base::{
@@ -15,28 +15,30 @@ use crate::{
     TargetConfiguration,
 };
 
-/// What has happened, so that a test that reaches nothing is noticed.
+/// Counts of the outputs that a run has reached, so that a run that tests nothing is detected.
 #[derive(Default, Debug)]
-struct Seen {
+struct Seen/*>Coverage*/ {
     leaders: u64,
     committed: u64,
-    forgotten: u64,
-    recalled: u64,
+    forgotten/*>states_lost*/: u64,
+    recalled/*>recoveries*/: u64,
     quarantined: u64,
-    begun: u64,
-    changed: u64,
+    begun/*>snapshots*/: u64,
+    changed/*>reconfigurations*/: u64,
 }
 
-struct Bench {
+/// Drives one replica with random inputs, and plays the part of its log.
+struct Bench/*>RandomDriver*/ {
     random: Random,
     consensus: Consensus,
     now: Monotonic,
-    /// As the log has it, from index 1 on.
+    /// The entries that the replica has appended, from index 1.
     log: Vec<Entry>,
     term: u64,
     applied: u64,
-    next: Offset,
-    seen: Seen,
+    /// The base offset for proposals.
+    next/*>next_offset*/: Offset,
+    seen/*>coverage*/: Seen,
 }
 
 impl Bench {
@@ -53,8 +55,9 @@ impl Bench {
         }
     }
 
-    /// One that means something here, or one at a border.
-    fn number(&mut self, near: u64) -> u64 {
+    /// Returns a random number that is usually close to `near`, and otherwise a boundary or
+    /// arbitrary value.
+    fn number/*>number_near*/(&mut self, near: u64) -> u64 {
         match self.random.below(20) {
             0 => 0,
             1 => u64::MAX - self.random.below(2),
@@ -64,51 +67,55 @@ impl Bench {
         }
     }
 
+    /// Returns the term of the entry at `index`, or 0 if there is none.
     fn term_of(&self, index: u64) -> u64 {
-        let at = usize::try_from(index).unwrap_or(usize::MAX).checked_sub(1);
-        at.and_then(|at| self.log.get(at)).map_or(0, |e| e.term.0)
+        let position = usize::try_from(index).unwrap_or(usize::MAX).checked_sub(1);
+        position.and_then(|position| self.log.get(position)).map_or(0, |e| e.term.0)
     }
 
-    fn message(&mut self) -> Option<In> {
-        let mut m = Message::default();
-        m.set_msg_type(KINDS[self.random.below(KINDS.len() as u64) as usize]);
-        m.from = 1 + self.random.below(5);
-        m.to = 1 + self.random.below(9) / 8;
-        m.term = self.number(self.term + 1);
+    /// Returns a random message after a round trip through the codec, or `None` if the decoder
+    /// rejects it.
+    fn message/*>random_message*/(&mut self) -> Option<In> {
+        let mut raft = Message::default();
+        raft.set_msg_type(KINDS[self.random.below(KINDS.len() as u64) as usize]);
+        raft.from = 1 + self.random.below(5);
+        raft.to = 1 + self.random.below(9) / 8;
+        raft.term = self.number(self.term + 1);
         let last = self.log.len() as u64;
-        m.index = self.number(last);
-        m.log_term = if self.random.chance(800) {
-            self.term_of(m.index)
+        raft.index = self.number(last);
+        raft.log_term = if self.random.chance(800) {
+            self.term_of(raft.index)
         } else {
             self.number(self.term)
         };
-        m.commit = self.number(last);
-        m.commit_term = if self.random.chance(500) {
-            self.term_of(m.commit)
+        raft.commit = self.number(last);
+        raft.commit_term = if self.random.chance(500) {
+            self.term_of(raft.commit)
         } else {
             self.number(self.term)
         };
-        m.reject = match m.get_msg_type() {
+        raft.reject = match raft.get_msg_type() {
             MessageType::MsgSnapshot => self.random.chance(50),
             _ => self.random.chance(300),
         };
-        m.reject_hint = self.number(last);
-        m.priority = i64::from(self.random.below(3) as u32);
+        raft.reject_hint = self.number(last);
+        raft.priority = i64::from(self.random.below(3) as u32);
         if self.random.chance(100) {
-            m.context = Bytes::from_static(b"CampaignTransfer");
+            raft.context = Bytes::from_static(b"CampaignTransfer");
         } else if self.random.chance(300) {
-            m.context = Bytes::from(vec![0; self.random.below(20) as usize]);
+            raft.context = Bytes::from(vec![0; self.random.below(20) as usize]);
         }
-        let mut before = (m.index, m.log_term);
+        let mut previous = (raft.index, raft.log_term);
         let next = self
             .log
-            .get(m.index as usize)
+            .get(raft.index as usize)
             .map(|entry| entry.base_offset);
         let mut offset = next.unwrap_or(self.next).0;
         for _ in 0..self.random.below(4) {
             let mut entry = RaftEntry::default();
-            let term = before.1.saturating_add(self.random.below(8) / 7);
-            (entry.index, entry.term) = (before.0.wrapping_add(1), term.min(m.term));
+            let term = previous.1.saturating_add(self.random.below(8) / 7);
+            entry.index = previous.0.wrapping_add(1);
+            entry.term = term.min(raft.term);
             if self.random.chance(10) {
                 entry.set_entry_type(EntryType::EntryConfChangeV2);
                 entry.data = self.configuration().encode();
@@ -116,22 +123,23 @@ impl Bench {
                 entry.data = batch(offset, 1);
                 offset += 1;
             }
-            before = (entry.index, entry.term);
-            m.entries.push(entry);
+            previous = (entry.index, entry.term);
+            raft.entries.push(entry);
         }
         let mut words = [self.number(last), 0, 0];
         if self.random.chance(200) {
             words[1] = self.number(1);
             words[2] = self.number(last);
         }
-        let message = PeerMessage::new(GROUP, m).with_words(words);
+        let message = PeerMessage::new(GROUP, raft).with_words(words);
         let bytes = Bytes::from(message.encode(&[]).concat());
         let node = NodeId(1 + self.random.below(5) as i32);
         let message = PeerMessage::decode(bytes).ok()?;
         Some(In::Peer(message.from_node(node)))
     }
 
-    fn input(&mut self) -> Option<In> {
+    /// Returns a random input. About half of them are messages.
+    fn input/*>random_input*/(&mut self) -> Option<In> {
         let group = GROUP;
         let last = self.log.len() as u64;
         Some(match self.random.below(40) {
@@ -196,7 +204,8 @@ impl Bench {
         })
     }
 
-    fn configuration(&mut self) -> Configuration {
+    /// Returns a random configuration, which may be invalid.
+    fn configuration/*>random_configuration*/(&mut self) -> Configuration {
         let member = |id: u64| Member {
             node: NodeId(id as i32),
             id,
@@ -214,21 +223,21 @@ impl Bench {
         }
     }
 
-    fn wish(&mut self) -> In {
+    fn wish/*>random_target*/(&mut self) -> In {
         let member = |id: u64| Member {
             node: NodeId(id as i32),
             id,
         };
         let from = self.random.below(3);
-        let wish = TargetConfiguration {
+        let target = TargetConfiguration {
             voters: (from..=from + self.random.below(3)).map(member).collect(),
             learners: (4..4 + self.random.below(2)).map(member).collect(),
             epoch: self.random.below(4) as u32,
         };
-        In::TargetConfiguration { group: GROUP, wish }
+        In::TargetConfiguration { group: GROUP, wish: target }
     }
 
-    fn offer(&mut self) -> In {
+    fn offer/*>random_snapshot*/(&mut self) -> In {
         let last = self.log.len() as u64;
         In::SendSnapshot {
             group: GROUP,
@@ -245,8 +254,9 @@ impl Bench {
         }
     }
 
-    /// One replica of one, two or three voters, with a learner or without.
-    fn create(&mut self) -> In {
+    /// Returns the input that creates the replica in a group of one to three voters, with or
+    /// without a learner.
+    fn create/*>random_create*/(&mut self) -> In {
         let member = |id: u64| Member {
             node: NodeId(id as i32),
             id,
@@ -254,7 +264,7 @@ impl Bench {
         let voters = 1 + self.random.below(3);
         let learners = voters + self.random.below(2);
         let settled = self.random.below(self.log.len() as u64 + 1);
-        let before = self.log[..settled as usize].last();
+        let last_settled = self.log[..settled as usize].last();
         let mut terms: Vec<(LogIndex, Term)> = Vec::new();
         for entry in &self.log {
             if terms.last().is_none_or(|(_, term)| *term < entry.term) {
@@ -263,7 +273,7 @@ impl Bench {
         }
         self.applied = settled;
         self.next = self.log.last().map_or(Offset(0), |e| e.next_offset);
-        let forgot = [
+        let losses = [
             StateLoss::Nothing,
             StateLoss::Records,
             StateLoss::Votes,
@@ -276,11 +286,11 @@ impl Bench {
                 commit: LogIndex(self.random.below(self.log.len() as u64 + 3)),
             },
             settled_index: LogIndex(settled),
-            settled_term: before.map_or(Term(0), |e| e.term),
-            settled_offset: before.map_or(Offset(0), |e| e.next_offset),
+            settled_term: last_settled.map_or(Term(0), |e| e.term),
+            settled_offset: last_settled.map_or(Offset(0), |e| e.next_offset),
             entries: self.log[settled as usize..].to_vec(),
             terms,
-            forgot: forgot[self.random.below(7).saturating_sub(3) as usize],
+            forgot: losses[self.random.below(7).saturating_sub(3) as usize],
             ..Restored::default()
         };
         let spec = Spec {
@@ -292,10 +302,11 @@ impl Bench {
         In::Create { spec, restored }
     }
 
-    fn take(&mut self, out: Vec<Out>) -> bool {
-        let mut is_there = true;
-        for out in out {
-            match out {
+    /// Applies outputs to the model of the log. Returns whether the group still exists.
+    fn take/*>handle_outputs*/(&mut self, out: Vec<Out>) -> bool {
+        let mut group_exists = true;
+        for output in out {
+            match output {
                 Out::Append { entries, .. } => {
                     let first = entries.first().map_or(u64::MAX, |e| e.index.0 - 1);
                     self.log
@@ -312,8 +323,9 @@ impl Bench {
                     log_end,
                     ..
                 } => {
-                    assert!(term.0 <= i32::MAX as u64, "no leader epoch");
-                    (self.term, self.next) = (term.0, log_end);
+                    assert!(term.0 <= i32::MAX as u64, "the term is not a valid leader epoch");
+                    self.term = term.0;
+                    self.next = log_end;
                     self.seen.leaders += u64::from(role == Role::Leader);
                 }
                 Out::StateLost { .. } => self.seen.forgotten += 1,
@@ -321,19 +333,19 @@ impl Bench {
                 Out::Members { .. } => self.seen.changed += 1,
                 Out::Quarantined { .. } => {
                     self.seen.quarantined += 1;
-                    is_there = false;
+                    group_exists = false;
                 }
                 Out::InstallSnapshot {
-                    beginning,
+                    beginning: snapshot,
                     hard_state,
                     ..
                 } => {
-                    let start = beginning.start;
-                    assert!(start.index > LogIndex(0), "{beginning:?}");
-                    let offered = (hard_state.term, LogIndex(start.index.0 - 1));
-                    let ended = self.consensus.end(GROUP, offered, start.term_before);
-                    self.seen.begun += u64::from(ended.is_some());
-                    is_there &= ended.is_none();
+                    let start = snapshot.start;
+                    assert!(start.index > LogIndex(0), "{snapshot:?}");
+                    let last_index = LogIndex(start.index.0 - 1);
+                    let stopped = self.consensus.end(GROUP, hard_state.term, last_index, start.term_before);
+                    self.seen.begun += u64::from(stopped.is_some());
+                    group_exists &= stopped.is_none();
                 }
                 Out::Send { message, .. } => drop(message.encode(&[])),
                 Out::Durable { .. }
@@ -345,15 +357,16 @@ impl Bench {
                 | Out::Shortened { .. } => {}
             }
         }
-        is_there
+        group_exists
     }
 
+    /// Runs random turns, and creates the group again whenever it is gone.
     fn run(mut self) -> Seen {
-        let mut is_there = false;
+        let mut group_exists = false;
         for _ in 0..400 {
             self.now = Monotonic(self.now.0 + self.random.below(20_000_000));
             let mut out = Vec::new();
-            if !is_there || self.random.chance(5) {
+            if !group_exists || self.random.chance(5) {
                 let remove = In::Remove { group: GROUP };
                 self.consensus.step(self.now, remove, &mut out);
                 let create = self.create();
@@ -365,7 +378,7 @@ impl Bench {
                 }
             }
             self.consensus.flush(self.now, &mut out);
-            is_there = self.take(out);
+            group_exists = self.take(out);
         }
         self.seen
     }
@@ -373,27 +386,27 @@ impl Bench {
 
 #[test]
 fn nothing_that_is_decoded_panics_the_engine() {
-    let mut all = Seen::default();
+    let mut total = Seen::default();
     for seed in 0..600 {
-        // A panic in a seed shows it.
+        // Print the seed first, so that the output of a panic names it.
         println!("seed {seed}");
-        let seen = Bench::new(seed).run();
-        all.leaders += seen.leaders;
-        all.committed += seen.committed;
-        all.forgotten += seen.forgotten;
-        all.recalled += seen.recalled;
-        all.quarantined += seen.quarantined;
-        all.begun += seen.begun;
-        all.changed += seen.changed;
+        let coverage = Bench::new(seed).run();
+        total.leaders += coverage.leaders;
+        total.committed += coverage.committed;
+        total.forgotten += coverage.forgotten;
+        total.recalled += coverage.recalled;
+        total.quarantined += coverage.quarantined;
+        total.begun += coverage.begun;
+        total.changed += coverage.changed;
     }
-    println!("{all:?}");
+    println!("{total:?}");
     let reached = [
-        all.leaders,
-        all.committed,
-        all.forgotten,
-        all.recalled,
-        all.begun * 20,
-        all.changed,
+        total.leaders,
+        total.committed,
+        total.forgotten,
+        total.recalled,
+        total.begun * 20,
+        total.changed,
     ];
-    assert!(reached.iter().all(|count| *count > 100), "{all:?}");
+    assert!(reached.iter().all(|count| *count > 100), "{total:?}");
 }

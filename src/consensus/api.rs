@@ -1,4 +1,4 @@
-//! What goes into the machine, and what comes out of it.
+//! The inputs and outputs of the consensus state machine, and the types that they carry.
 
 use bytes::Bytes;
 use corelog_base::{
@@ -9,335 +9,387 @@ use corelog_base::{
 use crate::reconfiguration::TargetConfiguration;
 use crate::{Configuration, PeerMessage};
 
-/// Who a replica is, and with whom it agrees unless its log says otherwise. It may be none of them yet.
+/// The identity of the local replica, and the initial members of its Raft group.
+///
+/// A configuration in the log overrides these members. The local replica need not be one of them
+/// yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Spec {
+pub struct Spec/*>GroupSpec*/ {
     pub group: GroupId,
-    /// This replica's id: fresh for every assignment, never 0.
-    pub me: u64,
-    /// The preferred leader first.
+    /// The id of the local replica. Every assignment gets a fresh id, which is never 0.
+    pub me/*>replica_id*/: u64,
+    /// The initial voters, with the preferred leader first.
     pub voters: Vec<Member>,
+    /// The initial members that receive the log but don't vote.
     pub learners: Vec<Member>,
 }
 
-/// What the log knows of a group. The default is a group that has never been written.
+/// The Raft state of a group as recovered from the local log. The default is a group that has never
+/// been written.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Restored {
+pub struct Restored/*>RestoredRaftState*/ {
+    /// The stored term, vote and commit index.
     pub hard_state: HardState,
+    /// The start of the log. Earlier entries have been deleted.
     pub start: LogStart,
-    /// Up to here everything is committed, and applied by whoever restores.
+    /// The last entry that is committed, and that the caller has already applied.
     pub settled_index: LogIndex,
+    /// The term of the entry at `settled_index`.
     pub settled_term: Term,
+    /// The offset that follows the entry at `settled_index`.
     pub settled_offset: Offset,
-    /// After `settled_index`, contiguous.
+    /// The entries after `settled_index`, without gaps.
     pub entries: Vec<Entry>,
-    /// Where each term begins, ascending.
-    pub terms: Vec<(LogIndex, Term)>,
-    /// The last entry with members that is known to be committed: its index and its data. None if the
-    /// members have never changed.
-    pub members: Option<(LogIndex, Bytes)>,
-    pub forgot: StateLoss,
-    /// A restored copy may have continued this log alone. It is never matched with a leader's by index and term.
+    /// The first index of each term in the log, in ascending order.
+    pub terms/*>term_starts*/: Vec<(LogIndex, Term)>,
+    /// The index and data of the last configuration entry that is known to be committed. `None` if
+    /// the members have never changed.
+    pub members/*>configuration_entry*/: Option<(LogIndex, Bytes)>,
+    /// The state that the replica may have lost before this start.
+    pub forgot/*>state_loss*/: StateLoss,
+    /// Whether a restored backup may have continued this log as its only voter. Such a log is never
+    /// matched with a leader's by index and term.
     pub is_forked: bool,
-    /// The log may be a backup that nobody has noticed: see `contradiction.rs`.
+    /// Whether the log may come from a backup that was restored undetected. See `contradiction.rs`.
     pub may_be_outdated: bool,
 }
 
-/// What a replica may have lost of what it has told the others.
+/// How much a replica may have lost of the entries that it acknowledged and the votes that it
+/// granted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum StateLoss {
+    /// The replica is intact.
     #[default]
     Nothing,
-    /// Entries at the end of its log: it stopped uncleanly with a durability that does not flush
-    /// them. Terms and votes are flushed with any durability.
+    /// Entries at the end of the log may be lost: the replica stopped uncleanly with a durability
+    /// that does not flush them. Terms and votes are flushed with any durability.
     Records,
-    /// Votes too. What its log holds is sound.
+    /// Votes may be lost as well as entries. The entries that remain in the log are valid.
     Votes,
-    /// Anything: another disk under the same id, or a corrupt log. It takes entries once its leader has
-    /// said where its log begins.
+    /// The log is unusable: it is corrupt, or the replica has another disk under the same id. The
+    /// replica accepts entries only after a snapshot from its leader.
     Everything,
 }
 
 impl StateLoss {
-    /// The replica has lost its state: it never campaigns, and its vote doesn't count.
-    pub fn is_state(self) -> bool {
+    /// Returns whether votes may be lost. Such a replica *has lost its state*: it never campaigns,
+    /// and its vote doesn't count towards a majority.
+    pub fn is_state/*>includes_votes*/(self) -> bool {
         matches!(self, Self::Votes | Self::Everything)
     }
 }
 
-/// A snapshot: where a member's new log starts, and the state as of there.
+/// A Raft snapshot: the start of a member's new log, and the application's state at that point.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogSnapshot {
-    /// The offset in it is the first that may be read.
+    /// The start of the new log. Its offset is the first one that may be read.
     pub start: LogStart,
-    /// The offset before the first entry.
+    /// The base offset of the first entry after the snapshot.
     pub next_offset: Offset,
-    /// What is known besides, as of there: opaque here.
+    /// The application's state at the start of the new log. This crate does not interpret it.
     pub state: Bytes,
-    /// As in [`Restored`]. A leader's own take its place.
-    pub members: Option<(LogIndex, Bytes)>,
+    /// The index and data of the last committed configuration entry, if any. A leader that sends
+    /// the snapshot replaces this with its own.
+    pub members/*>configuration_entry*/: Option<(LogIndex, Bytes)>,
 }
 
+/// The role of a replica in its Raft group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Role {
+pub enum Role/*>RaftRole*/ {
     Leader,
     Follower,
-    /// Campaigns, or asks whether it would win one.
+    /// The replica requests votes or pre-votes.
     Candidate,
 }
 
-/// What happens to the groups.
+/// An event or command for the Raft groups of a core, passed to
+/// [`Consensus::step`](crate::Consensus::step).
 #[derive(Debug)]
-pub enum In {
-    /// The clock has moved by one tick, for every group with more than one member.
+pub enum In/*>ConsensusInput*/ {
+    /// Advances the election and heartbeat timers by one tick. Quiesced groups and leaders without
+    /// other members are skipped.
     Tick,
-    /// From another broker. An unknown group is ignored.
+    /// A Raft message from another node. A message for an unknown group is ignored.
     Peer(PeerMessage),
+    /// Starts the local replica of a group from its recovered state.
+    ///
     /// # Panics
-    /// If the group is here already.
+    /// If the group already exists on this core.
     Create {
         spec: Spec,
         restored: Restored,
     },
+    /// Stops the local replica of a group, and drops its state in memory.
     Remove {
         group: GroupId,
     },
-    /// Campaign now, and again within milliseconds while there is no leader: the other
-    /// members of a new group may not know of it yet. A present leader is not disturbed.
+    /// Starts an election now, unless the group has a leader. The campaign is repeated within
+    /// milliseconds, because the other members of a new group may not have started yet.
     Campaign {
         group: GroupId,
     },
-    /// What the group's members shall be. Each replica is told, and the leader sees to it.
+    /// Sets the members that the group should have. Every replica gets this input, and the leader
+    /// carries out the change.
     TargetConfiguration {
         group: GroupId,
-        wish: TargetConfiguration,
+        wish/*>target*/: TargetConfiguration,
     },
-    /// All other members are lost for good: this replica goes on as this only member, in a term above this one.
-    /// Ignored if it is that already, or has no usable log.
-    Force {
+    /// Makes this replica the only member, because all others are permanently lost. Ignored if that
+    /// has already happened, or if the replica has no usable log.
+    Force/*>ForceConfiguration*/ {
         group: GroupId,
-        me: Member,
+        /// The new identity under which this replica continues.
+        me/*>survivor*/: Member,
+        /// A term above any that the lost members can have reached. The survivor leads in a higher
+        /// one.
         term: Term,
     },
-    /// Hand the leadership to a replica. Ignored unless this one leads and that one has kept up.
-    Transfer {
+    /// Transfers the leadership to another replica. Ignored unless this replica leads and the other
+    /// one has caught up.
+    Transfer/*>TransferLeadership*/ {
         group: GroupId,
+        /// The replica id of the new leader.
         to: u64,
     },
-    /// Hand the leadership to the member that is furthest ahead, and campaign no more,
-    /// until `Campaign`: the disk has failed, or the process is about to stop.
-    GiveUp {
+    /// Transfers the leadership to the member that is furthest ahead, and stops campaigning until
+    /// [`In::Campaign`]. Used when the disk has failed or the process is about to stop.
+    GiveUp/*>Resign*/ {
         group: GroupId,
     },
-    /// The same for every group.
-    GiveUpAll,
-    /// Whether this core's disk takes nothing at present, because it hangs or is full. What is led here goes to members
-    /// whose disks work.
-    Stuck(bool),
-    /// Another node's sockets have closed. The groups that it led elect a new leader now; no other
-    /// group says a word.
+    /// Resigns in every group that has other members, as [`In::GiveUp`] does in one.
+    GiveUpAll/*>ResignAll*/,
+    /// Reports whether this core's disk currently accepts no writes, because it hangs or is full.
+    /// If so, leaderships move to members whose disks work.
+    Stuck/*>DiskStuck*/(bool),
+    /// The connections to another node have closed. The groups that it led elect a new leader at
+    /// once. No other group sends a message.
     Unreachable {
         node: NodeId,
     },
-    /// Some core of another node may be silent, while the node is there.
-    Doubted {
+    /// Another node is reachable, but one of its cores may be unresponsive. Quiesced followers wake
+    /// up to check their leaders on that node.
+    Doubted/*>Suspected*/ {
         node: NodeId,
     },
-    /// Another node can be reached (again): what its replicas miss is sent at once.
+    /// Another node has become reachable. Its replicas are sent their missing entries at once.
     Reachable {
         node: NodeId,
     },
-    /// One entry for the leader to append. Refused by `Out::Refused`.
+    /// Proposes one entry for the leader to append. A refusal is reported by [`Out::Refused`].
     Propose {
         group: GroupId,
         kind: EntryKind,
         base_offset: Offset,
         data: Bytes,
     },
-    /// Entries up to this one are durable.
+    /// The local log has made all entries through `index` durable.
     Persisted {
         group: GroupId,
         index: LogIndex,
+        /// The term of the entry at `index`. The input is ignored if that entry has been replaced.
         term: Term,
     },
+    /// The local log has made this term and vote durable.
     HardStatePersisted {
         group: GroupId,
         hard_state: HardState,
     },
-    /// What `Out::Read` asked for; empty if it could not be read.
-    Fetched {
+    /// The entries that [`Out::Read`] requested for a lagging follower. `entries` is empty if the
+    /// read failed.
+    Fetched/*>EntriesRead*/ {
         group: GroupId,
         from: LogIndex,
         entries: Vec<Entry>,
     },
-    /// The log begins here now; what lies before it has been applied.
+    /// The start of the log has advanced. All earlier entries must have been applied.
     Compact {
         group: GroupId,
         start: LogStart,
     },
-    /// Whether records are corrupt in the log of this replica. Its leader is told, and others lead rather than this
-    /// one.
+    /// Reports whether the local log has corrupt records. The leader is notified, and other
+    /// replicas are preferred as leaders.
     Corrupt {
         group: GroupId,
         is_corrupt: bool,
     },
-    /// This log cannot be repaired: it is to be rebuilt from the leader, if all other members hold what it has
-    /// acknowledged. Else nothing comes of it. Ignored if this replica leads.
+    /// Requests a rebuild from the leader, because the local log cannot be repaired. This takes
+    /// effect only if enough other members hold all that this replica has acknowledged. Ignored if
+    /// this replica leads.
     DiscardLog {
         group: GroupId,
-        why: String,
+        why/*>reason*/: String,
     },
-    /// A follower without any entry is better sent a snapshot, although this log has all entries.
+    /// Makes the leader send a snapshot to a follower with an empty log, even though the leader
+    /// still has all entries.
     PreferSnapshot {
         group: GroupId,
     },
-    /// What `Out::SnapshotNeeded` asked for.
+    /// Sends a follower the snapshot that [`Out::SnapshotNeeded`] requested.
     SendSnapshot {
         group: GroupId,
+        /// The replica id of the follower.
         to: u64,
-        beginning: LogSnapshot,
+        beginning/*>snapshot*/: LogSnapshot,
     },
 }
 
-/// What must be done. In order, for each group.
+/// An action or notification that consensus gives to its caller. The outputs of one group must be
+/// handled in order.
 #[derive(Debug)]
-pub enum Out {
-    /// Make durable, and say so by `In::Persisted` and `In::HardStatePersisted`. The first entry
-    /// may cut off what the log has from its index on.
+pub enum Out/*>ConsensusOutput*/ {
+    /// Write these entries and this hard state to the log, and report their durability by
+    /// [`In::Persisted`] and [`In::HardStatePersisted`]. If the log already has the index of the
+    /// first entry, it is truncated there.
     Append {
         group: GroupId,
         entries: Vec<Entry>,
         hard_state: Option<HardState>,
     },
+    /// Send a Raft message to another node.
     Send {
         to: NodeId,
         message: PeerMessage,
     },
-    /// These entries are committed; each is given once, in order. Unless others have decided without this
-    /// replica's disk, they are durable here, and so is all that was given before.
+    /// Apply these committed entries. Each entry is delivered once, in order.
     Committed {
         group: GroupId,
         entries: Vec<Entry>,
+        /// Whether these and all earlier entries are durable locally. False if a quorum of other
+        /// replicas committed them ahead of the local disk.
         is_durable: bool,
     },
-    /// What was given up to here has become durable here.
+    /// Committed entries that were delivered ahead of the local disk are now durable locally.
     Durable {
         group: GroupId,
-        upto: LogIndex,
+        /// The last entry that is both committed and durable.
+        upto/*>through*/: LogIndex,
     },
-    /// The group has other members from here on. Those who lose their vote, or are none any more, may go once
-    /// [`Configuration::is_joint`] is false.
-    Members {
+    /// A new configuration of the group has taken effect. Replicas that lose their vote or their
+    /// membership may leave once [`Configuration::is_joint`] is false.
+    Members/*>ConfigurationChanged*/ {
         group: GroupId,
         configuration: Configuration,
     },
-    /// Said when any of it changes. `log_end` is the offset after the last entry.
+    /// The term, the leader or the role of this replica has changed.
     Leadership {
         group: GroupId,
         term: Term,
         leader: Option<Member>,
         role: Role,
+        /// The offset after the last entry of the local log.
         log_end: Offset,
     },
-    /// This leader's opening entry is committed: it knows what is committed.
-    Ready {
+    /// This leader's opening entry is committed, so its commit index is up to date.
+    Ready/*>LeaderReady*/ {
         group: GroupId,
     },
-    /// The proposal was not taken, nor is any other until `Leadership` is said again: this replica
-    /// does not lead, or hands its leadership over. If that comes to nothing, `Leadership` and
-    /// `Ready` are said again for the same term.
-    Refused {
+    /// A proposal was refused, because this replica does not lead or is transferring its
+    /// leadership.
+    ///
+    /// All further proposals are refused until the next [`Out::Leadership`]. If the transfer fails,
+    /// [`Out::Leadership`] and [`Out::Ready`] are repeated for the same term.
+    Refused/*>ProposalRefused*/ {
         group: GroupId,
         base_offset: Offset,
     },
-    /// Read entries from the log for a follower, and give them by `In::Fetched`.
-    Read {
+    /// Read entries from the log for a lagging follower, and return them by [`In::Fetched`].
+    Read/*>ReadEntries*/ {
         group: GroupId,
         from: LogIndex,
         bytes_max: u32,
     },
-    /// This member's log cannot go on with what this leader's has: answer with `In::SendSnapshot`. Said again
-    /// after a while.
+    /// A member cannot catch up from this leader's log. Reply with [`In::SendSnapshot`]. The output
+    /// is repeated while the member still needs a snapshot.
     SnapshotNeeded {
         group: GroupId,
         member: Member,
     },
-    /// The log of this replica is to hold nothing, and begin there. Once what lies before is at hand, end the group by
-    /// [`Consensus::end`](crate::Consensus::end), and create it again once that is durable. If it comes to nothing, say
-    /// so by [`Consensus::retry_snapshot`](crate::Consensus::retry_snapshot).
+    /// Replace the local log with an empty one that starts at the leader's snapshot.
+    ///
+    /// Once the data that the snapshot covers has been fetched, stop the group with
+    /// [`Consensus::end`](crate::Consensus::end). Create it again when the new log is durable.
+    /// Report a failure with [`Consensus::retry_snapshot`](crate::Consensus::retry_snapshot).
     InstallSnapshot {
         group: GroupId,
-        /// Of this begin: no other one has it.
-        number: u64,
-        /// The leader whose log begins there.
+        /// The unique id of this attempt to install a snapshot.
+        number/*>install_id*/: u64,
+        /// The node of the leader that sent the snapshot.
         leader: NodeId,
+        /// The term, vote and commit index for the new log.
         hard_state: HardState,
-        forgot: StateLoss,
-        beginning: LogSnapshot,
+        /// The loss that the replica still has to recover from after the install.
+        forgot/*>state_loss*/: StateLoss,
+        beginning/*>snapshot*/: LogSnapshot,
     },
-    /// This replica has lost something that others rely on. It neither leads nor decides
-    /// anything until `Recovered`; the reason is for whoever asks about the cluster's health.
+    /// This replica may have lost entries or votes that others rely on. Its part in elections and
+    /// commits is restricted until [`Out::Recovered`].
     StateLost {
         group: GroupId,
-        forgot: StateLoss,
-        why: String,
+        forgot/*>state_loss*/: StateLoss,
+        /// The cause of the loss, in words for an operator.
+        why/*>reason*/: String,
     },
-    /// This replica holds again all that it had lost. Or it was elected, and what it has is all that there
-    /// is.
+    /// This replica has recovered from a loss of state. Either it holds all lost entries again, or
+    /// it was elected and its log is now authoritative.
     Recovered {
         group: GroupId,
     },
-    /// This replica is about to lead, and so many members have lost something that nobody may have the end of
-    /// what was acknowledged.
-    Shortened {
+    /// This replica is about to lead, but the last acknowledged entries may be gone, because too
+    /// many members have lost entries.
+    Shortened/*>TailMayBeLost*/ {
         group: GroupId,
     },
-    /// A leader has other entries where this voter has committed ones. The voter keeps its log and refuses that leader,
-    /// for as long as [`Consensus::contradicted`](crate::Consensus::contradicted) names the group.
+    /// A leader's entries conflict with entries that this voter has committed. The voter keeps its
+    /// log, and refuses that leader for as long as
+    /// [`Consensus::contradicted`](crate::Consensus::contradicted) lists the group.
     Contradicted {
         group: GroupId,
-        why: String,
+        why/*>reason*/: String,
     },
-    /// The engine failed: the group is out of use on this broker.
+    /// The group's engine has failed, and the group was taken out of service on this node.
     Quarantined {
         group: GroupId,
         reason: String,
     },
 }
 
-/// One member of a group, as its leader sees it.
+/// The replication status and health of one voter, as its leader sees them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Standing {
+pub struct Standing/*>RaftStatus*/ {
     pub member: Member,
-    /// When it last held all that was committed, or since when this leader has waited for that.
-    /// None if it is in sync.
-    pub behind_since: Option<Monotonic>,
-    /// Its node was lost then and is there again, and it has not held all that was committed since, or has said
-    /// nothing yet. It may be in sync all the same: a connection may have been lost only.
-    pub back_since: Option<Monotonic>,
-    /// Its node is lost, or it has not answered this leader yet. It counts as in sync for a while all the same.
-    pub is_away: bool,
-    /// It has lost records, and holds them not yet again.
-    pub has_forgotten: bool,
-    /// Some of its records are corrupt.
+    /// The time at which the voter last held all committed entries, or else the start of this
+    /// leadership. `None` if the voter is in sync.
+    pub behind_since/*>out_of_sync_since*/: Option<Monotonic>,
+    /// The time at which the voter's node was lost, if the node is reachable again but the voter
+    /// has not been seen to catch up since. The voter may be in sync anyway, if only a connection
+    /// was lost.
+    pub back_since/*>rejoining_since*/: Option<Monotonic>,
+    /// Whether the voter's node is lost, or the voter has not responded to this leader yet. It
+    /// still counts as in sync for a while.
+    pub is_away/*>is_unreachable*/: bool,
+    /// Whether the voter has lost records and has not recovered them yet.
+    pub has_forgotten/*>is_recovering*/: bool,
+    /// Whether some of the voter's records are corrupt.
     pub is_corrupt: bool,
-    /// Its disk takes nothing at present: it hangs, or is full.
-    pub is_stuck: bool,
+    /// Whether the voter's disk currently accepts no writes, because it hangs or is full.
+    pub is_stuck/*>is_disk_stuck*/: bool,
 }
 
-/// What a core's groups may take, and how its disk is.
+/// The memory limits of a core's Raft groups, and the condition of its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits {
-    /// What all leaders of the core together keep in memory for followers that lag; behind it
-    /// followers are read for from the log. What is not committed or not durable yet is kept
-    /// beyond that: it is the log's admission that bounds it.
+pub struct Limits/*>ConsensusLimits*/ {
+    /// The most bytes of entries that all leaders of the core keep in memory for lagging followers.
+    /// Older entries are read from the log.
+    ///
+    /// Entries that are not yet committed or durable are kept beyond this limit. The log's
+    /// admission control bounds those.
     pub window_bytes_max: u64,
-    /// Of that, for one group.
+    /// The largest share of `window_bytes_max` that one group may use.
     pub group_window_bytes_max: u64,
-    /// This node's disk has little room.
-    pub is_short: bool,
-    /// It takes nothing at present.
-    pub is_stuck: bool,
+    /// Whether this node's disk has little free space.
+    pub is_short/*>is_low_on_space*/: bool,
+    /// Whether the disk currently accepts no writes, because it hangs or is full.
+    pub is_stuck/*>is_disk_stuck*/: bool,
 }
 
 impl Default for Limits {

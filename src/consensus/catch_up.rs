@@ -8,74 +8,80 @@ use raft::{GetEntriesContext, Progress, ProgressState};
 use crate::engine::Engine;
 use crate::members::Peer;
 
-/// Of one read, unless one entry is larger. Small, because what producers write waits behind it: on the way to the
-/// follower, and at its disk.
+/// The size limit of one catch-up read, unless a single entry is larger. It is small because new
+/// records queue behind it, on the network and at the follower's disk.
 pub(crate) const READ_BYTES_MAX: u32 = 256 << 10;
-/// Followers that wait for one read. One more is tried again by its next answer.
-const MARKS_MAX: usize = 8;
-/// Reads under way for one group.
+/// The most followers that may wait for one read. Any further follower is retried on its next
+/// response.
+const MARKS_MAX/*>WAITERS_MAX*/: usize = 8;
+/// The most catch-up reads that one group may have in flight.
 const READS_MAX: usize = 8;
 
-struct Fetch {
+/// A read from the log that is in flight for lagging followers.
+struct Fetch/*>CatchUpRead*/ {
+    /// The index of the first entry to read.
     from: LogIndex,
-    /// The engine's own marks of who waits.
-    marks: Vec<GetEntriesContext>,
+    /// The raft-rs contexts that identify the followers waiting for the read.
+    marks/*>waiters*/: Vec<GetEntriesContext>,
 }
 
-/// The reads under way. The engine asks again at each answer of a follower: what is under way is
-/// not read twice.
+/// The catch-up reads that a group has in flight. raft-rs repeats its request on each response of a
+/// follower, and this list prevents duplicate reads.
 #[derive(Default)]
-pub(crate) struct Fetches(Vec<Fetch>);
+pub(crate) struct Fetches/*>CatchUpReads*/(Vec<Fetch>);
 
 impl Fetches {
-    /// True if this read must be started.
+    /// Registers a follower that waits for the entries starting at `from`. Returns true if the
+    /// caller must start a new read.
     #[must_use]
-    pub(crate) fn want(&mut self, from: LogIndex, mark: GetEntriesContext) -> bool {
-        if let Some(fetch) = self.0.iter_mut().find(|fetch| fetch.from == from) {
-            if fetch.marks.len() < MARKS_MAX {
-                fetch.marks.push(mark);
+    pub(crate) fn want/*>add_waiter*/(&mut self, from: LogIndex, waiter: GetEntriesContext) -> bool {
+        if let Some(read) = self.0.iter_mut().find(|read| read.from == from) {
+            if read.marks.len() < MARKS_MAX {
+                read.marks.push(waiter);
             }
             return false;
         }
         if self.0.len() == READS_MAX {
             return false;
         }
-        let marks = vec![mark];
-        self.0.push(Fetch { from, marks });
+        let waiters = vec![waiter];
+        self.0.push(Fetch { from, marks: waiters });
         true
     }
 
-    /// A read has ended: who waits for it.
-    pub(crate) fn take(&mut self, from: LogIndex) -> Vec<GetEntriesContext> {
-        let at = self.0.iter().position(|fetch| fetch.from == from);
-        at.map_or_else(Vec::new, |at| self.0.swap_remove(at).marks)
+    /// Removes the read that starts at `from`, and returns the followers that waited for it.
+    pub(crate) fn take/*>finish*/(&mut self, from: LogIndex) -> Vec<GetEntriesContext> {
+        let position = self.0.iter().position(|read| read.from == from);
+        position.map_or_else(Vec::new, |position| self.0.swap_remove(position).marks)
     }
 }
 
 impl Engine {
-    /// The nodes of the followers whose next entry is this one. Voters come first.
-    pub(crate) fn awaits(&self, index: LogIndex) -> Vec<NodeId> {
+    /// Returns the nodes of the followers whose next entry is `index`, voters first.
+    pub(crate) fn awaits/*>nodes_waiting_for*/(&self, index: LogIndex) -> Vec<NodeId> {
         let followers = self.followers();
-        let found = followers.filter(|(_, progress)| progress.next_idx == index.0);
-        found.map(|(peer, _)| peer.member.node).collect()
+        let waiting = followers.filter(|(_, progress)| progress.next_idx == index.0);
+        waiting.map(|(peer, _)| peer.member.node).collect()
     }
 
-    /// Whether these entries were sent to a follower that is there, and has neither acknowledged nor refused them.
-    pub(crate) fn are_underway(&self, entries: &Range<LogIndex>) -> bool {
+    /// Returns whether `entries` were sent to a reachable follower that has neither acknowledged
+    /// nor rejected them.
+    pub(crate) fn are_underway/*>are_in_flight*/(&self, entries: &Range<LogIndex>) -> bool {
         let first = entries.start.0;
         let end = entries.end.0;
-        // A full follower may never get them, and its metadata must not wait for that.
-        let mut there = self
+        // A follower with a full disk may never get the entries, and its metadata must not wait
+        // behind them.
+        let mut reachable = self
             .followers()
             .filter(|(peer, _)| peer.is_there() && !peer.status.is_full);
-        there.any(|(_, progress)| match progress.state {
+        reachable.any(|(_, progress)| match progress.state {
             ProgressState::Replicate => progress.matched + 1 < end && end <= progress.next_idx,
-            // A probe is sent again until it is answered, so its first entry stays the next one.
+            // A probe is repeated until it gets a response, so `next_idx` stays at its first entry.
             _ => progress.next_idx == first,
         })
     }
 
-    /// None unless this replica leads.
+    /// Returns each other member with its replication progress. Empty unless this replica leads.
     pub(crate) fn followers(&self) -> impl Iterator<Item = (&Peer, &Progress)> {
         let others = self.members.others().filter(|_| self.leads());
         others.filter_map(|peer| {

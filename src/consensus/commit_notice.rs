@@ -1,4 +1,4 @@
-//! Followers hear soon of what is committed, without a message for each commit.
+//! Notifies followers of the commit index promptly, without one message per commit.
 
 use std::time::Duration;
 
@@ -7,22 +7,24 @@ use raft::ProgressState;
 
 use crate::engine::Engine;
 
-/// A commit goes along with the next entries, if there are any within this time.
-const QUIET: Duration = Duration::from_millis(2);
+/// How long a new commit index waits for an append to carry it, before it is sent on its own.
+const QUIET/*>COMMIT_NOTICE_DELAY*/: Duration = Duration::from_millis(2);
 
-/// A commit that some follower was not told: until when it waits for entries, and its index.
+/// The deadline and the value of a commit index that has not been sent to all followers yet.
 #[derive(Default)]
 pub(crate) struct CommitNotice(Option<(Monotonic, u64)>);
 
 impl CommitNotice {
-    pub(crate) fn due(&self) -> Option<Monotonic> {
-        self.0.map(|(at, _)| at)
+    /// Returns when the pending commit index must be sent, if there is one.
+    pub(crate) fn due/*>deadline*/(&self) -> Option<Monotonic> {
+        self.0.map(|(deadline, _)| deadline)
     }
 }
 
 impl Engine {
-    /// After each turn.
-    pub(crate) fn note_commit(&mut self, now: Monotonic) {
+    /// Schedules a commit notice if a follower has not been sent the current commit index. Called
+    /// after each turn.
+    pub(crate) fn note_commit/*>schedule_commit_notice*/(&mut self, now: Monotonic) {
         if self.commit_notice.0.is_some() || self.members.is_lone() || !self.leads() {
             return;
         }
@@ -32,8 +34,8 @@ impl Engine {
         }
     }
 
-    /// No entries have taken the commit along: the followers get an append without any. One that
-    /// does not take entries at present hears of it by the next heartbeat.
+    /// Sends an empty append to each follower that has not been sent the pending commit index. A
+    /// follower that currently accepts no entries gets the index with the next heartbeat.
     pub(crate) fn send_commit_notice(&mut self, now: Monotonic) {
         let Some((_, committed)) = self.commit_notice.0.take() else {
             return;
@@ -41,19 +43,20 @@ impl Engine {
         if !self.leads() {
             return;
         }
-        let untold = self.members.others().filter(|peer| peer.told < committed);
-        let untold: Vec<u64> = untold.map(|peer| peer.member.id).collect();
-        for id in untold {
+        let outdated = self.members.others().filter(|peer| peer.told < committed);
+        let outdated: Vec<u64> = outdated.map(|peer| peer.member.id).collect();
+        for id in outdated {
             let raft = &mut self.node.raft;
             let progress = raft.prs().get(id);
             if progress.is_some_and(|progress| progress.state == ProgressState::Replicate) {
                 raft.send_append(id);
             }
-            let now_committed = raft.raft_log.committed;
+            let latest_commit = raft.raft_log.committed;
             if let Some(peer) = self.members.get_mut(id) {
-                peer.told = now_committed;
+                peer.told = latest_commit;
             }
         }
+        // The commit index may have advanced again for the followers that were skipped.
         self.note_commit(now);
     }
 }

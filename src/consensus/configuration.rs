@@ -3,63 +3,69 @@
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 1 |
-//! | 3 | number of voters, of those before, of learners |
+//! | 3 | counts of voters, outgoing voters and learners |
 //! | 4 | epoch of the target that it follows |
 //! | 1 | 1 if it is final, else 0 |
 //! | 3 | 0 |
-//! | 12 each | id u64, node i32: in this order |
+//! | 12 each | members, in the order of the counts: id u64, node i32 |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{Member, NodeId};
 
 use crate::api::StateLoss;
 
+/// The format version of a configuration entry.
 const VERSION: u8 = 1;
+/// The size of a configuration entry without its members.
 const HEADER_BYTES: usize = 12;
+/// The encoded size of one member: its replica id and its node id.
 const MEMBER_BYTES: usize = 12;
-/// Of each kind.
+/// The most members in each list of a configuration, because a count is stored in one byte.
 pub(crate) const MEMBERS_MAX: usize = 255;
 
-/// A group's voters and learners.
+/// The membership of a Raft group: its voters and learners.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Configuration {
-    /// The preferred leader first.
+    /// The voters, with the preferred leader first. In a joint configuration, these are the
+    /// incoming voters.
     pub voters: Vec<Member>,
-    /// While the voters change: those before. A majority of them must agree too. Some may be learners
-    /// afterwards.
-    pub before: Vec<Member>,
-    /// They get the log, and decide nothing.
+    /// The previous voters during joint consensus, otherwise empty. A majority of them must agree
+    /// too. Some may become learners afterwards.
+    pub before/*>outgoing_voters*/: Vec<Member>,
+    /// The members that receive the log but don't vote.
     pub learners: Vec<Member>,
-    /// Of the target that it follows.
+    /// The epoch of the target configuration that this one is a step towards.
     pub epoch: u32,
-    /// The same as before, once more. Whoever has this entry knows that the one before it is committed, and needs
-    /// nobody else to lead. So others may go when it is committed.
+    /// Whether this entry completes a change by repeating the previous configuration.
+    ///
+    /// On any replica that has this entry, the previous one is known to be committed, so the
+    /// replica can lead without the removed members. They may leave once this entry is committed.
     pub is_final: bool,
 }
 
 impl Configuration {
-    /// Each once, the voters first.
+    /// Returns all members without duplicates, voters first.
     pub fn members(&self) -> Vec<Member> {
-        let mut all: Vec<Member> = Vec::with_capacity(self.voters.len() + self.learners.len());
+        let mut members: Vec<Member> = Vec::with_capacity(self.voters.len() + self.learners.len());
         for member in self.voters.iter().chain(&self.before).chain(&self.learners) {
-            if !all.contains(member) {
-                all.push(*member);
+            if !members.contains(member) {
+                members.push(*member);
             }
         }
-        all
+        members
     }
 
-    /// As an entry of the log has it. None if that is not one.
-    pub fn read(bytes: &[u8]) -> Option<Self> {
+    /// Decodes the data of a configuration entry. Returns `None` if it is invalid.
+    pub fn read/*>from_entry_data*/(bytes: &[u8]) -> Option<Self> {
         Self::decode(bytes).ok()
     }
 
-    /// The voters are changing.
+    /// Returns whether the voters are changing by joint consensus.
     pub fn is_joint(&self) -> bool {
         !self.before.is_empty()
     }
 
-    /// Whether the replica on this node commits without any other.
+    /// Returns whether the replica on `node` can commit without any other replica.
     pub fn is_only_voter(&self, node: NodeId) -> bool {
         self.voters
             .iter()
@@ -67,50 +73,53 @@ impl Configuration {
             .all(|voter| voter.node == node)
     }
 
-    /// Whether the replicas for which this is true are a majority of the voters, and of those before.
-    pub fn has_quorum(&self, is_one: impl Fn(&Member) -> bool) -> bool {
-        let agree = |voters: &[Member]| {
-            2 * voters.iter().filter(|voter| is_one(voter)).count() > voters.len()
+    /// Returns whether the voters that satisfy `is_included` are a majority. A joint configuration
+    /// also needs a majority of the outgoing voters.
+    pub fn has_quorum(&self, is_included: impl Fn(&Member) -> bool) -> bool {
+        let has_majority = |voters: &[Member]| {
+            2 * voters.iter().filter(|voter| is_included(voter)).count() > voters.len()
         };
-        agree(&self.voters) && (!self.is_joint() || agree(&self.before))
+        has_majority(&self.voters) && (!self.is_joint() || has_majority(&self.before))
     }
 
-    /// The election rule: whether the group gets a leader without an operator. `lost` says what each voter has lost, and
-    /// gives None for one that doesn't answer.
+    /// Returns whether the group can elect a leader without an operator. `loss_of` returns what a
+    /// voter has lost, or `None` if the voter doesn't respond.
     ///
-    /// It takes a quorum of voters that have lost nothing, or else all voters; `lost_state.rs` says why.
-    pub fn can_elect(&self, lost: impl Fn(&Member) -> Option<StateLoss>) -> bool {
-        self.has_quorum(|voter| lost(voter) == Some(StateLoss::Nothing))
-            || self.elects_unanimously(lost)
+    /// An election takes a quorum of intact voters, or else all voters. `lost_state.rs` explains
+    /// why.
+    pub fn can_elect(&self, loss_of: impl Fn(&Member) -> Option<StateLoss>) -> bool {
+        self.has_quorum(|voter| loss_of(voter) == Some(StateLoss::Nothing))
+            || self.elects_unanimously(loss_of)
     }
 
-    /// Whether all voters answer, and those with their state hold every committed entry between them. Only then do the
-    /// votes of replicas that have lost something count.
-    pub(crate) fn elects_unanimously(&self, lost: impl Fn(&Member) -> Option<StateLoss>) -> bool {
+    /// Returns whether all voters respond, and those that kept their state hold every committed
+    /// entry between them. Only then do the votes of replicas with a loss count.
+    pub(crate) fn elects_unanimously/*>can_elect_unanimously*/(&self, loss_of: impl Fn(&Member) -> Option<StateLoss>) -> bool {
         let voters = || self.voters.iter().chain(&self.before);
         let has_state = |id| {
-            voters().any(|voter| voter.id == id && lost(voter).is_some_and(|lost| !lost.is_state()))
+            voters().any(|voter| voter.id == id && loss_of(voter).is_some_and(|loss| !loss.is_state()))
         };
-        voters().all(|voter| lost(voter).is_some()) && self.meets_every_quorum(has_state)
+        voters().all(|voter| loss_of(voter).is_some()) && self.meets_every_quorum(has_state)
     }
 
-    /// Whether each quorum has one of the replicas for which this is true, by their ids. Then these replicas together
-    /// hold every committed entry.
-    pub(crate) fn meets_every_quorum(&self, is_one: impl Fn(u64) -> bool) -> bool {
-        let meets = |voters: &[Member]| {
-            2 * voters.iter().filter(|voter| is_one(voter.id)).count() >= voters.len()
+    /// Returns whether every quorum contains a voter whose id satisfies `is_included`. If so, these
+    /// voters together hold every committed entry.
+    pub(crate) fn meets_every_quorum/*>intersects_every_quorum*/(&self, is_included: impl Fn(u64) -> bool) -> bool {
+        // Half of the voters is enough, because the other half is not a majority.
+        let intersects = |voters: &[Member]| {
+            2 * voters.iter().filter(|voter| is_included(voter.id)).count() >= voters.len()
         };
-        meets(&self.voters) && meets(&self.before)
+        intersects(&self.voters) && intersects(&self.before)
     }
 
-    /// The reverse of [`Configuration::read`].
+    /// Encodes the configuration as the data of a log entry. [`Configuration::read`] decodes it.
     pub fn encode(&self) -> Bytes {
         let lists = [&self.voters, &self.before, &self.learners];
         let count: usize = lists.iter().map(|list| list.len()).sum();
         let mut bytes = BytesMut::with_capacity(HEADER_BYTES + MEMBER_BYTES * count);
         bytes.put_u8(VERSION);
         for list in lists {
-            bytes.put_u8(u8::try_from(list.len()).expect("wishes are bounded"));
+            bytes.put_u8(u8::try_from(list.len()).expect("the size of a target is checked"));
         }
         bytes.put_u32_le(self.epoch);
         bytes.put_u32_le(u32::from(self.is_final));
@@ -121,22 +130,24 @@ impl Configuration {
         bytes.freeze()
     }
 
+    /// Decodes and validates the data of a configuration entry.
+    ///
     /// # Errors
-    /// These are no members that could agree.
+    /// If the bytes are malformed, or the configuration is invalid.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let wrong = || "an entry with members cannot be read".to_owned();
-        let (header, mut rest) = bytes.split_at_checked(HEADER_BYTES).ok_or_else(wrong)?;
-        let [version, voters, before, learners, numbers @ ..] = header else {
-            return Err(wrong());
+        let malformed = || "a configuration entry is malformed".to_owned();
+        let (header, mut rest) = bytes.split_at_checked(HEADER_BYTES).ok_or_else(malformed)?;
+        let [version, voters, outgoing, learners, numbers @ ..] = header else {
+            return Err(malformed());
         };
-        let (epoch, mut is_final) = numbers.split_at(4);
+        let (epoch, mut is_final) = numbers.split_at(size_of::<u32>());
         let is_final = is_final.get_u32_le();
-        let counts = [*voters, *before, *learners].map(usize::from);
-        let all = counts.iter().sum::<usize>() * MEMBER_BYTES;
-        if *version != VERSION || rest.len() != all || *voters == 0 || is_final > 1 {
-            return Err(wrong());
+        let counts = [*voters, *outgoing, *learners].map(usize::from);
+        let members_bytes = counts.iter().sum::<usize>() * MEMBER_BYTES;
+        if *version != VERSION || rest.len() != members_bytes || *voters == 0 || is_final > 1 {
+            return Err(malformed());
         }
-        let mut take = |count| -> Vec<Member> {
+        let mut read_members = |count| -> Vec<Member> {
             let member = |_| Member {
                 id: rest.get_u64_le(),
                 node: NodeId(rest.get_i32_le()),
@@ -144,33 +155,35 @@ impl Configuration {
             (0..count).map(member).collect()
         };
         let configuration = Self {
-            voters: take(counts[0]),
-            before: take(counts[1]),
-            learners: take(counts[2]),
-            epoch: u32::from_le_bytes(epoch.try_into().map_err(|_| wrong())?),
+            voters: read_members(counts[0]),
+            before: read_members(counts[1]),
+            learners: read_members(counts[2]),
+            epoch: u32::from_le_bytes(epoch.try_into().map_err(|_| malformed())?),
             is_final: is_final == 1,
         };
         configuration.check()?;
         Ok(configuration)
     }
 
+    /// Checks that a Raft group can run with this configuration.
+    ///
     /// # Errors
-    /// An id that is 0, or that two have, or that stands twice in a list.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        let has_twin = |list: &[Member]| {
-            let twin =
-                |(at, member): (usize, &Member)| list[..at].iter().any(|m| m.id == member.id);
-            list.iter().enumerate().any(twin)
+    /// If there are no voters, a voter is also a learner, or a replica id is 0 or duplicated.
+    pub(crate) fn check/*>validate*/(&self) -> Result<(), String> {
+        let has_duplicate = |list: &[Member]| {
+            let is_duplicate =
+                |(position, member): (usize, &Member)| list[..position].iter().any(|other| other.id == member.id);
+            list.iter().enumerate().any(is_duplicate)
         };
-        let all = self.members();
-        let lists = [&self.voters, &self.before, &self.learners, &all];
-        let learns_and_votes = self.learners.iter().any(|m| self.voters.contains(m));
+        let members = self.members();
+        let lists = [&self.voters, &self.before, &self.learners, &members];
+        let learns_and_votes = self.learners.iter().any(|other| self.voters.contains(other));
         if self.voters.is_empty()
             || learns_and_votes
-            || all.iter().any(|member| member.id == 0)
-            || lists.into_iter().any(|list| has_twin(list))
+            || members.iter().any(|member| member.id == 0)
+            || lists.into_iter().any(|list| has_duplicate(list))
         {
-            return Err(format!("these members cannot agree: {self:?}"));
+            return Err(format!("invalid Raft configuration: {self:?}"));
         }
         Ok(())
     }
@@ -205,7 +218,7 @@ mod tests {
         for end in 0..bytes.len() {
             assert!(Configuration::decode(&bytes[..end]).is_err());
         }
-        let wrong = |voters: &[u64], learners: &[u64]| Configuration {
+        let invalid = |voters: &[u64], learners: &[u64]| Configuration {
             voters: members(voters),
             learners: members(learners),
             ..Configuration::default()
@@ -216,7 +229,7 @@ mod tests {
             (&[1, 1], &[]),
             (&[1, 2], &[2]),
         ] {
-            let configuration = wrong(voters, learners);
+            let configuration = invalid(voters, learners);
             assert!(
                 Configuration::decode(&configuration.encode()).is_err(),
                 "{configuration:?}"
@@ -224,22 +237,23 @@ mod tests {
         }
     }
 
-    /// One letter per replica from id 1 on: `s`ound, `u`nflushed records lost, state `l`ost, or `-` for away.
+    /// `states` has one letter per replica, from id 1: `s` for intact state, `u` for unflushed
+    /// records lost, `l` for lost state, and `-` for unreachable.
     #[test]
-    fn an_election_takes_a_sound_quorum_or_all_voters() {
-        let check = |voters: &[u64], before: &[u64], states: &str, expected: bool| {
+    fn an_election_takes_a_sound_quorum_or_all_voters/*>an_election_takes_an_intact_quorum_or_all_voters*/() {
+        let check = |voters: &[u64], outgoing: &[u64], states: &str, expected: bool| {
             let configuration = Configuration {
                 voters: members(voters),
-                before: members(before),
+                before: members(outgoing),
                 ..Configuration::default()
             };
-            let lost = |voter: &Member| match states.as_bytes()[voter.id as usize - 1] {
+            let loss_of = |voter: &Member| match states.as_bytes()[voter.id as usize - 1] {
                 b's' => Some(StateLoss::Nothing),
                 b'u' => Some(StateLoss::Records),
                 b'l' => Some(StateLoss::Votes),
                 _ => None,
             };
-            assert_eq!(configuration.can_elect(lost), expected, "{states}");
+            assert_eq!(configuration.can_elect(loss_of), expected, "{states}");
         };
         let ids = [1, 2, 3, 4, 5];
         for states in ["s", "sl", "ul", "ss-", "ssl", "uuu", "uul", "ssll", "sssll"] {

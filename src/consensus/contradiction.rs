@@ -1,15 +1,18 @@
-//! A leader has other entries where this replica has committed ones.
+//! Handles a leader whose entries conflict with entries that this replica has committed.
 //!
-//! That never happens while all replicas keep their promises. Nobody here can know whose history is the true one, so
-//! a voter gives up nothing: it keeps its log, and drops all that this leader says, also its requests for votes.
-//! If a quorum shares the voter's history, it elects a leader of its own. Either way the refusal lasts until an operator
-//! takes one of the two out of the group: their logs may agree by index and term, and still hold other records.
+//! This never happens while all replicas keep what they acknowledged. A replica cannot determine
+//! which history is correct, so a voter discards nothing. It keeps its log and drops all messages
+//! of that leader, including vote requests. If a quorum shares the voter's history, it elects its
+//! own leader. Either way, the refusal lasts until an operator removes one of the two from the
+//! group: their logs may match by index and term, and still hold different records.
 //!
-//! Logs are compared by index and term. A backup that nobody has noticed would elect the same term a second time, and the
-//! two histories would be spliced without a sign. So the first candidate after a start skips a random number of terms.
+//! Logs are compared by index and term. A backup that was restored undetected could elect a leader
+//! for the same term a second time, and the two histories would be spliced silently. So the first
+//! candidate after a start skips a random number of terms.
 //!
-//! A learner is different, because no acknowledgement rests on it. A leader without other voters may lose the end of
-//! its log with the durability *written*. So a learner is rebuilt from a snapshot, and the log sets its files aside.
+//! A learner is different, because no acknowledgement depends on it. A leader without other voters
+//! may lose the end of its log with the durability *written*. So a learner is rebuilt from a
+//! snapshot, and the log sets its files aside.
 
 use corelog_base::{Member, Random};
 use raft::prelude::MessageType;
@@ -18,16 +21,19 @@ use crate::api::{Out, StateLoss};
 use crate::engine::Engine;
 use crate::validation::TERM_MAX;
 
-/// So many leaders are refused at a time. A group has fewer voters.
-const REFUSED_MAX: usize = 16;
-/// The first candidate after a start skips fewer terms than this.
+/// The most contradicting leaders that a replica refuses at a time. A group has fewer voters.
+const REFUSED_MAX/*>REFUSED_LEADERS_MAX*/: usize = 16;
+/// The exclusive upper bound on the random number of terms that the first candidate after a start
+/// skips.
 pub const SKIPPED_TERMS_MAX: u64 = 1024;
 
+/// The state that keeps a replica from mixing its log with a conflicting history.
 #[derive(Default)]
-pub(crate) struct Contradiction {
-    /// Their replica ids, the newest last.
-    leaders: Vec<u64>,
-    /// It has neither heard a leader nor asked for votes since its log was read.
+pub(crate) struct Contradiction/*>ContradictionGuard*/ {
+    /// The replica ids of the leaders that contradicted committed entries, newest last.
+    leaders/*>refused_leaders*/: Vec<u64>,
+    /// Whether the log may come from an undetected backup. Cleared once the replica has followed a
+    /// leader or requested votes.
     may_be_outdated: bool,
 }
 
@@ -39,57 +45,62 @@ impl Contradiction {
         }
     }
 
-    pub(crate) fn refuses(&self, replica: u64) -> bool {
-        self.leaders.contains(&replica)
+    /// Returns whether all messages from this replica are dropped.
+    pub(crate) fn refuses(&self, replica_id: u64) -> bool {
+        self.leaders.contains(&replica_id)
     }
 
-    /// The replica that was refused last.
-    pub(crate) fn last(&self) -> Option<u64> {
+    /// Returns the id of the most recently refused leader.
+    pub(crate) fn last/*>last_refused*/(&self) -> Option<u64> {
         self.leaders.last().copied()
     }
 
-    /// The group has these members from now on.
-    pub(crate) fn keep_only(&mut self, members: &[Member]) {
+    /// Stops refusing the replicas that are no longer among `members`.
+    pub(crate) fn keep_only/*>retain_members*/(&mut self, members: &[Member]) {
         let is_member = |id: &u64| members.iter().any(|member| member.id == *id);
         self.leaders.retain(is_member);
     }
 }
 
 impl Engine {
-    /// After each call, before a new term is stored or sent.
+    /// Raises the term by a random amount if this is the first candidacy of a possibly outdated
+    /// log. Called after each input, before a new term is stored or sent.
     pub(crate) fn skip_terms(&mut self, random: &mut Random) {
         let raft = &mut self.node.raft;
         let is_candidate = raft.state == raft::StateRole::Candidate;
         if self.contradiction.may_be_outdated && is_candidate {
             raft.term = TERM_MAX.min(raft.term + random.below(SKIPPED_TERMS_MAX));
             let term = raft.term;
+            // raft-rs has already queued the vote requests, with the term from before the skip.
             let requests = raft
                 .msgs
                 .iter_mut()
-                .filter(|m| m.get_msg_type() == MessageType::MsgRequestVote);
+                .filter(|message| message.get_msg_type() == MessageType::MsgRequestVote);
             requests.for_each(|request| request.term = term);
         }
         self.contradiction.may_be_outdated &= !is_candidate && raft.leader_id == raft::INVALID_ID;
     }
 
-    /// The replica `leader`, which leads in `term`, contradicts what is committed here.
-    pub(crate) fn contradict(
+    /// Handles a `leader` of `term` whose entries conflict with locally committed ones. A voter
+    /// refuses that leader from now on. A learner gives up its log to be rebuilt.
+    pub(crate) fn contradict/*>handle_contradiction*/(
         &mut self,
-        (leader, term): (u64, u64),
-        why: String,
+        leader: u64,
+        term: u64,
+        reason: String,
         out: &mut Vec<Out>,
     ) {
         if !self.node.raft.promotable() {
-            return self.note_lost_state(StateLoss::Everything, why, out);
+            return self.note_lost_state(StateLoss::Everything, reason, out);
         }
-        let known = &mut self.contradiction;
-        if known.leaders.len() == REFUSED_MAX {
-            known.leaders.remove(0);
+        let guard = &mut self.contradiction;
+        if guard.leaders.len() == REFUSED_MAX {
+            guard.leaders.remove(0);
         }
-        known.leaders.push(leader);
+        guard.leaders.push(leader);
         let raft = &mut self.node.raft;
         raft.become_follower(raft.term.max(term), raft::INVALID_ID);
         let group = self.group;
-        out.push(Out::Contradicted { group, why });
+        out.push(Out::Contradicted { group, why: reason });
     }
 }

@@ -1,4 +1,4 @@
-//! What a replica may not act on before it is durable.
+//! Tracks which writes are durable, and holds back the messages that depend on the others.
 
 use std::collections::VecDeque;
 
@@ -8,90 +8,98 @@ use raft::prelude::Message;
 use crate::api::Out;
 use crate::engine::Engine;
 
-pub(crate) struct Unflushed {
-    pub(crate) since: Monotonic,
-    pub(crate) number: u64,
-    /// The last entry, if there are entries.
-    pub(crate) last: Option<LogIndex>,
-    /// Set if the term or the vote changed. A commit index may be lost.
+/// A raft-rs `Ready` whose entries or hard state are not durable yet.
+pub(crate) struct Unflushed/*>UnflushedReady*/ {
+    /// The time at which the write was passed to the log.
+    pub(crate) since/*>submitted_at*/: Monotonic,
+    /// The sequence number that raft-rs gave the `Ready`.
+    pub(crate) number/*>ready_number*/: u64,
+    /// The index of the last entry in the write, if it has entries.
+    pub(crate) last/*>last_index*/: Option<LogIndex>,
+    /// The hard state to wait for, if the term or the vote changed. A commit index may be lost.
     pub(crate) hard_state: Option<HardState>,
+    /// The messages that may be sent only once the write is durable.
     pub(crate) messages: Vec<Message>,
 }
 
-pub(crate) struct Durable {
-    /// In the order of the appends; the entries' indexes ascend, because an append that cuts off
-    /// entries is only made when nothing is unflushed.
+/// The durable part of a replica's log and hard state, and the writes that are still in flight.
+pub(crate) struct Durable/*>DurableProgress*/ {
+    /// The writes in flight, oldest first. Their indexes ascend, because an append that truncates
+    /// the log is made only when this queue is empty.
     pub(crate) unflushed: VecDeque<Unflushed>,
-    /// The log is durable up to here.
+    /// The index of the last durable entry.
     pub(crate) index: LogIndex,
-    pub(crate) state: HardState,
-    /// The term and vote that were last given to be flushed.
-    pub(crate) given: HardState,
+    /// The last hard state that the log reported as durable.
+    pub(crate) state/*>hard_state*/: HardState,
+    /// The last hard state that was passed to the log to be flushed.
+    pub(crate) given/*>submitted_hard_state*/: HardState,
 }
 
 impl Durable {
-    pub(crate) fn new(index: LogIndex, state: HardState) -> Self {
+    pub(crate) fn new(index: LogIndex, hard_state: HardState) -> Self {
         Self {
             unflushed: VecDeque::new(),
             index,
-            state,
-            given: state,
+            state: hard_state,
+            given: hard_state,
         }
     }
 
-    /// Since when entries wait for their flush.
-    pub(crate) fn waits_since(&self) -> Option<Monotonic> {
-        let entries = self.unflushed.iter().find(|waiting| waiting.last.is_some());
-        entries.map(|waiting| waiting.since)
+    /// Returns when the oldest unflushed entries were submitted, or `None` if all are durable.
+    pub(crate) fn waits_since/*>oldest_unflushed_at*/(&self) -> Option<Monotonic> {
+        let oldest = self.unflushed.iter().find(|write| write.last.is_some());
+        oldest.map(|write| write.since)
     }
 }
 
 impl Engine {
-    /// Everything up to this entry is durable, if it is still the entry that the log has.
-    pub(crate) fn persisted(&mut self, term: Term, index: LogIndex, out: &mut Vec<Out>) {
+    /// Records that the log is durable through `index`. Does nothing if that entry has been
+    /// replaced by one of another term.
+    pub(crate) fn persisted/*>handle_persisted*/(&mut self, term: Term, index: LogIndex, out: &mut Vec<Out>) {
         if index > self.durable.index && self.node.store().term_at(index) == Some(term) {
             self.durable.index = index;
             self.release(out);
         }
     }
 
-    pub(crate) fn state_persisted(&mut self, state: HardState, out: &mut Vec<Out>) {
-        self.durable.state = state;
+    /// Records that `hard_state` is durable, and sends the messages that waited for it.
+    pub(crate) fn state_persisted/*>handle_hard_state_persisted*/(&mut self, hard_state: HardState, out: &mut Vec<Out>) {
+        self.durable.state = hard_state;
         self.release(out);
     }
 
-    /// Lets the engine act on what has become durable.
-    pub(crate) fn release(&mut self, out: &mut Vec<Out>) {
-        let mut reached = None;
-        let mut partly = false;
+    /// Sends the messages whose writes have become durable, and reports the progress to raft-rs.
+    pub(crate) fn release/*>release_durable*/(&mut self, out: &mut Vec<Out>) {
+        let mut last_completed = None;
+        let mut awaits_only_entries = false;
         while let Some(first) = self.durable.unflushed.front() {
-            let entries = first.last.is_none_or(|last| last <= self.durable.index);
-            let asked = first.hard_state;
-            let state = asked.is_none_or(|asked| covers(self.durable.state, asked));
-            if !entries || !state {
-                partly = state;
+            let are_entries_durable = first.last.is_none_or(|last| last <= self.durable.index);
+            let required = first.hard_state;
+            let is_state_durable = required.is_none_or(|required| covers(self.durable.state, required));
+            if !are_entries_durable || !is_state_durable {
+                awaits_only_entries = is_state_durable;
                 break;
             }
             if let Some(first) = self.durable.unflushed.pop_front() {
-                reached = Some(first.number);
+                last_completed = Some(first.number);
                 self.send(first.messages, out);
             }
         }
-        if let Some(number) = reached {
+        if let Some(number) = last_completed {
             self.node.on_persist_ready(number);
         }
-        // Entries of one step may become durable one by one, and the log may wait with the later ones
-        // for the earlier ones to commit.
-        if partly && let Some(term) = self.node.store().term_at(self.durable.index) {
+        // Report partial progress too. The entries of one `Ready` may become durable one by one,
+        // and the log may hold back the later ones until the earlier ones commit.
+        if awaits_only_entries && let Some(term) = self.node.store().term_at(self.durable.index) {
             let index = self.durable.index.0;
             self.node.raft.on_persist_entries(index, term.0);
         }
     }
 }
 
-/// Whether a hard state that is durable makes `asked` so: the term only grows, and in one term a
-/// vote is given once.
-fn covers(durable: HardState, asked: HardState) -> bool {
-    durable.term > asked.term
-        || (durable.term == asked.term && (durable.vote == asked.vote || asked.vote == 0))
+/// Returns whether the `durable` hard state includes or supersedes the `required` one. The term
+/// only grows, and a replica votes once per term.
+fn covers(durable: HardState, required: HardState) -> bool {
+    durable.term > required.term
+        || (durable.term == required.term && (durable.vote == required.vote || required.vote == 0))
 }

@@ -1,29 +1,37 @@
-//! A leader asks a follower before it sends entries again.
+//! Flow control: a leader checks what a follower has received before it resends entries.
 //!
-//! The engine takes each answer to a heartbeat as leave to send: its probe once more, or one more append beyond a full
-//! window. But heartbeats overtake appends, and need no flush. So the slower a link or a disk, the more it would get, and the
-//! appends of all other groups would wait behind that. Here such an answer causes an append without entries instead. It
-//! travels behind the others, so its own answer says whether they have arrived.
+//! raft-rs treats each heartbeat response as permission to send: it repeats its probe, or sends one
+//! more append beyond a full window. But heartbeats overtake appends, and need no flush. So the
+//! slower a link or a disk, the more data it would get, and the appends of all other groups would
+//! queue behind that data.
+//!
+//! Here, such a response triggers a *delivery check* instead, which is an append without entries.
+//! It travels behind the earlier appends, so its response shows whether they have arrived.
 
 use raft::ProgressState;
 use raft::prelude::{Message, MessageType};
 
 use crate::engine::Engine;
 
-/// Whether a follower was asked if its entries have arrived.
+/// The state of the empty append by which a leader checks whether earlier entries have reached a
+/// follower.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Question {
+pub(crate) enum Question/*>DeliveryCheck*/ {
+    /// No check is in progress.
     #[default]
     None,
-    Open,
-    /// An append was answered since, and the engine has not acted on that.
-    Answered,
+    /// The check was sent, and no append response has arrived since.
+    Open/*>Sent*/,
+    /// An append response has arrived since the check, and the leader has not acted on it yet.
+    Answered/*>Responded*/,
 }
 
 impl Engine {
-    /// Before a message is validated. A follower with another history gives answers that make no sense, and only the
-    /// entries of a probe show it the contradiction.
-    pub(crate) fn note_answer(&mut self, message: &Message) {
+    /// Marks the sender's delivery check as responded to, if `message` is an append response.
+    ///
+    /// This runs before validation. A follower with a conflicting history sends invalid responses,
+    /// and only the entries of a repeated probe let it detect the contradiction.
+    pub(crate) fn note_answer/*>record_append_response*/(&mut self, message: &Message) {
         if message.get_msg_type() == MessageType::MsgAppendResponse
             && let Some(peer) = self.members.get_mut(message.from)
             && peer.question == Question::Open
@@ -32,25 +40,27 @@ impl Engine {
         }
     }
 
-    /// Gives a follower's answer to the engine of its leader.
-    pub(crate) fn see_answer(&mut self, answer: Message) {
-        let from = answer.from;
-        let is_answered = self.set_question(from, Question::None) == Question::Answered;
-        if answer.get_msg_type() == MessageType::MsgHeartbeatResponse {
-            let Some(question) = self.question_for(from).filter(|_| !is_answered) else {
-                return self.see(answer);
+    /// Passes a follower's response to raft-rs. If replication to the follower is paused, a
+    /// heartbeat response triggers a delivery check instead.
+    pub(crate) fn see_answer/*>step_follower_response*/(&mut self, response: Message) {
+        let from = response.from;
+        let has_responded = self.set_question(from, Question::None) == Question::Answered;
+        if response.get_msg_type() == MessageType::MsgHeartbeatResponse {
+            let Some(check) = self.question_for(from).filter(|_| !has_responded) else {
+                return self.see(response);
             };
             self.set_question(from, Question::Open);
-            return self.node.raft.msgs.push(question);
+            return self.node.raft.msgs.push(check);
         }
         let progress = self.node.raft.prs().get(from);
-        // The engine ignores an answer that tells it nothing new. This one says that the probe has not been taken.
-        let is_lost = progress.is_some_and(|known| {
-            known.state == ProgressState::Probe && !answer.reject && answer.index <= known.matched
+        // raft-rs ignores a response that acknowledges nothing new. But such a response shows that
+        // the follower has not appended the probe.
+        let is_probe_lost = progress.is_some_and(|progress| {
+            progress.state == ProgressState::Probe && !response.reject && response.index <= progress.matched
         });
-        self.see(answer);
-        if is_answered
-            && is_lost
+        self.see(response);
+        if has_responded
+            && is_probe_lost
             && let Some(progress) = self.node.raft.mut_prs().get_mut(from)
         {
             progress.resume();
@@ -58,27 +68,30 @@ impl Engine {
         }
     }
 
-    /// Gives the state before.
-    fn set_question(&mut self, id: u64, question: Question) -> Question {
+    /// Sets the state of the delivery check for replica `id`, and returns the previous state.
+    fn set_question/*>replace_delivery_check*/(&mut self, id: u64, state: Question) -> Question {
         let peer = self.members.get_mut(id);
         peer.map_or(Question::None, |peer| {
-            std::mem::replace(&mut peer.question, question)
+            std::mem::replace(&mut peer.question, state)
         })
     }
 
-    /// None unless the follower owes an answer before it may get more entries.
-    fn question_for(&self, to: u64) -> Option<Message> {
+    /// Builds an empty append for follower `to`. Returns `None` unless replication to it is paused
+    /// until it responds.
+    fn question_for/*>build_delivery_check*/(&self, to: u64) -> Option<Message> {
         let raft = &self.node.raft;
-        let progress = raft.prs().get(to).filter(|known| known.is_paused())?;
-        let mut question = Message::default();
-        question.set_msg_type(MessageType::MsgAppend);
-        (question.from, question.to, question.term) = (raft.id, to, raft.term);
-        question.index = progress.next_idx.checked_sub(1)?;
+        let progress = raft.prs().get(to).filter(|progress| progress.is_paused())?;
+        let mut append = Message::default();
+        append.set_msg_type(MessageType::MsgAppend);
+        append.from = raft.id;
+        append.to = to;
+        append.term = raft.term;
+        append.index = progress.next_idx.checked_sub(1)?;
         // The term is unknown before the start of the log: then the follower needs a snapshot.
-        let term = raft.raft_log.term(question.index).ok();
-        question.log_term = term.filter(|term| *term > 0 || question.index == 0)?;
-        question.commit = raft.raft_log.committed;
-        Some(question)
+        let term = raft.raft_log.term(append.index).ok();
+        append.log_term = term.filter(|term| *term > 0 || append.index == 0)?;
+        append.commit = raft.raft_log.committed;
+        Some(append)
     }
 }
 
@@ -90,12 +103,13 @@ mod tests {
     use crate::peers_test::{from_peer, leader_of_three};
     use crate::{Consensus, In, Out};
 
-    /// Of each append to a follower: the entry that it follows, and how many it brings.
-    fn sent(consensus: &mut Consensus, to: u64, input: In) -> Vec<(u64, usize)> {
+    /// Steps `input`, and returns the previous index and the entry count of each append to follower
+    /// `to`.
+    fn sent/*>sent_appends*/(consensus: &mut Consensus, to: u64, input: In) -> Vec<(u64, usize)> {
         let mut out = Vec::new();
         consensus.step(NOW, input, &mut out);
         consensus.flush(NOW, &mut out);
-        let messages = out.iter().filter_map(|out| match out {
+        let messages = out.iter().filter_map(|output| match output {
             Out::Send { message, .. } => Some(&message.raft),
             _ => None,
         });
@@ -103,13 +117,17 @@ mod tests {
         appends.map(|m| (m.index, m.entries.len())).collect()
     }
 
-    fn answer(from: u64, kind: MessageType, index: u64, reject: bool) -> In {
+    fn answer/*>response*/(from: u64, kind: MessageType, index: u64, reject: bool) -> In {
         from_peer(kind, 2, |m| {
-            (m.from, m.index, m.reject, m.reject_hint) = (from, index, reject, 4);
+            m.from = from;
+            m.index = index;
+            m.reject = reject;
+            m.reject_hint = 4;
         })
     }
 
-    /// Follower 12 has entry 4, and is sent the next 64 in as many appends. One more entry waits.
+    /// Returns a leader whose follower 12 has entry 4 and 64 appends in flight. One more entry
+    /// waits.
     fn with_full_window() -> Consensus {
         let mut consensus = leader_of_three();
         let appends = (3..68).flat_map(|base| sent(&mut consensus, 12, propose(base, 1)));
@@ -120,22 +138,23 @@ mod tests {
     #[test]
     fn heartbeats_do_not_widen_a_full_window() {
         let consensus = &mut with_full_window();
-        let mut hear = |kind, index| sent(consensus, 12, answer(12, kind, index, false));
-        assert_eq!(hear(MsgHeartbeatResponse, 4), [(68, 0)]);
-        assert_eq!(hear(MsgHeartbeatResponse, 4), [(68, 0)]);
-        assert_eq!(hear(MsgAppendResponse, 5), [(68, 1)]);
+        let mut receive = |kind, index| sent(consensus, 12, answer(12, kind, index, false));
+        assert_eq!(receive(MsgHeartbeatResponse, 4), [(68, 0)]);
+        assert_eq!(receive(MsgHeartbeatResponse, 4), [(68, 0)]);
+        assert_eq!(receive(MsgAppendResponse, 5), [(68, 1)]);
     }
 
     #[test]
     fn a_probe_is_repeated_once_it_is_known_to_be_lost() {
         let consensus = &mut with_full_window();
-        let mut hear = |kind, index, reject| sent(consensus, 12, answer(12, kind, index, reject));
-        assert_eq!(hear(MsgHeartbeatResponse, 4, false), [(68, 0)]);
-        assert_eq!(hear(MsgAppendResponse, 68, true), [(4, 65)]);
-        assert_eq!(hear(MsgHeartbeatResponse, 4, false), [(4, 0)]);
-        assert_eq!(hear(MsgHeartbeatResponse, 4, false), [(4, 0)]);
-        assert_eq!(hear(MsgAppendResponse, 4, false), [(4, 65)]);
-        // The answer to the second question, or that of a follower without room for the entries.
-        assert_eq!(hear(MsgAppendResponse, 4, false), []);
+        let mut receive = |kind, index, reject| sent(consensus, 12, answer(12, kind, index, reject));
+        assert_eq!(receive(MsgHeartbeatResponse, 4, false), [(68, 0)]);
+        assert_eq!(receive(MsgAppendResponse, 68, true), [(4, 65)]);
+        assert_eq!(receive(MsgHeartbeatResponse, 4, false), [(4, 0)]);
+        assert_eq!(receive(MsgHeartbeatResponse, 4, false), [(4, 0)]);
+        assert_eq!(receive(MsgAppendResponse, 4, false), [(4, 65)]);
+        // This is the response to the second check, or that of a follower without space for the
+        // entries.
+        assert_eq!(receive(MsgAppendResponse, 4, false), []);
     }
 }

@@ -1,12 +1,15 @@
-//! Forced reconfiguration: the quorum of a group is lost for good, and one replica goes on with what it has.
+//! Forced reconfiguration: a group's quorum is permanently lost, and one replica continues with the
+//! entries that it has.
 //!
-//! The metadata has decided that, and this crate cannot check it. So this replica goes on under another id,
-//! as the only member. Whatever the lost ones may still say is for a replica that is not there any more, and their
-//! votes count for nothing. Its term is above any that they can have reached, because clients and nodes go by it.
-//! Others join it as they join any group.
+//! The decision is recorded in the metadata, and this crate cannot verify it. So the survivor
+//! continues under a new replica id, as the only member. Any messages from the lost members are
+//! then addressed to a replica that no longer exists, and their votes don't count. The survivor's
+//! term is above any that they can have reached, because clients and nodes follow the highest term.
+//! New members join as they join any group.
 //!
-//! A start may ask for that again long afterwards, because the metadata replay the change before its end. Whatever the
-//! log says of members since then counts: they may have gone on without this replica.
+//! A restart may repeat the request long afterwards, because the metadata replay the start of the
+//! change before its end. Any later configuration in the log takes precedence: the group may have
+//! continued without this replica.
 
 use corelog_base::{EntryKind, HardState, LogIndex, Member, Monotonic, Term};
 
@@ -15,50 +18,54 @@ use crate::configuration::Configuration;
 use crate::engine::Engine;
 
 impl Engine {
-    /// Repeated, it changes nothing. A replica without a usable log has nothing to go on with.
+    /// Starts to make this replica the group's only member, as `survivor` and with at least `term`.
+    /// Does nothing if that has already happened, or if the replica has no usable log.
     pub(crate) fn force_configuration(
         &mut self,
         now: Monotonic,
-        (me, term): (Member, Term),
+        survivor: Member,
+        term: Term,
         out: &mut Vec<Out>,
     ) {
-        if is_since(self.members.configuration(), me)
+        if is_since(self.members.configuration(), survivor)
             || self.lost_state.forgot == StateLoss::Everything
         {
             return;
         }
         self.unquiesce(now, out);
-        if forced_at(&self.node.store().to_restored(), me).is_none() {
-            // What it holds is what there is. Producers may have written more.
+        if forced_at(&self.node.store().to_restored(), survivor).is_none() {
+            // This log is now authoritative, although producers may have written more.
             self.recover_as_leader(out);
             out.push(Out::Shortened { group: self.group });
         }
-        self.forced = Some((me, term));
+        self.forced = Some((survivor, term));
         if self.leads() {
-            // It has not noticed yet that it is alone. It takes nothing more, so that all that it has gets flushed.
+            // The leader has not detected the loss of its quorum yet. Step down and accept no more
+            // proposals, so that the entire log gets flushed.
             let raft = &mut self.node.raft;
             raft.become_follower(raft.term, raft::INVALID_ID);
         }
         self.force_if_flushed();
     }
 
-    /// The next engine takes all that the log has for durable. What was proposed last may not be in the log yet. Called
-    /// at each tick, too.
+    /// Requests the engine restart for a pending forced reconfiguration, once the entire log is
+    /// durable. The new engine treats all entries as durable. Also called on each tick.
     pub(crate) fn force_if_flushed(&mut self) {
+        // The latest proposals may not have reached the store yet.
         let is_stored = self.node.raft.raft_log.last_index() == self.node.store().last().0.0;
         let is_flushed = is_stored && self.durable.unflushed.is_empty();
         self.turn.restarts |= self.forced.is_some() && is_flushed;
     }
 
-    /// What the next engine begins with.
-    pub(crate) fn as_forced(&self, me: Member, term: Term) -> (Spec, Restored) {
+    /// Returns the state from which a new engine starts with `survivor` as the only member.
+    pub(crate) fn as_forced/*>forced_restart_state*/(&self, survivor: Member, term: Term) -> (Spec, Restored) {
         let spec = Spec {
             group: self.group,
-            me: me.id,
-            voters: vec![me],
+            me: survivor.id,
+            voters: vec![survivor],
             learners: Vec::new(),
         };
-        // No entry says so yet: the target that comes next makes one.
+        // The log has no entry for this configuration yet. The next target produces one.
         let configuration = Configuration {
             voters: spec.voters.clone(),
             epoch: self.members.configuration().epoch,
@@ -66,8 +73,9 @@ impl Engine {
         };
         let raft = &self.node.raft;
         let restored = self.node.store().to_restored();
-        let (members_at, hard_state, forgot) = match forced_at(&restored, me) {
-            // Those that came since may have voted for others, and hold more.
+        let (configuration_index, hard_state, state_loss) = match forced_at(&restored, survivor) {
+            // The request is a repeat, so keep the term, vote and loss. Members that joined since
+            // may have voted for others, and may hold more entries.
             Some(index) => {
                 let hard_state = HardState {
                     term: Term(raft.term),
@@ -87,30 +95,32 @@ impl Engine {
         };
         let restored = Restored {
             hard_state,
-            members: Some((members_at, configuration.encode())),
-            forgot,
+            members: Some((configuration_index, configuration.encode())),
+            forgot: state_loss,
             ..restored
         };
         (spec, restored)
     }
 }
 
-/// Whether a group has these members since `me` went on alone, or later: ids are given out in ascending order.
-fn is_since(configuration: &Configuration, me: Member) -> bool {
+/// Returns whether `configuration` dates from the forced reconfiguration to `survivor` or later.
+/// Replica ids are assigned in ascending order.
+fn is_since/*>is_after_force*/(configuration: &Configuration, survivor: Member) -> bool {
     configuration
         .members()
         .iter()
-        .any(|member| member.id >= me.id)
+        .any(|member| member.id >= survivor.id)
 }
 
-/// The entry before the first one with members that `me` has made. None if its log has no such entry yet.
-fn forced_at(restored: &Restored, me: Member) -> Option<LogIndex> {
-    let mut changes = restored.entries.iter();
-    let first = changes.find(|entry| {
+/// Returns the index before the first configuration entry that `survivor` wrote, or `None` if the
+/// log has no such entry yet.
+fn forced_at/*>index_before_force*/(restored: &Restored, survivor: Member) -> Option<LogIndex> {
+    let mut entries = restored.entries.iter();
+    let first = entries.find(|entry| {
         let is_change = entry.kind == EntryKind::Members;
         is_change
             && Configuration::read(&entry.data)
-                .is_some_and(|configuration| is_since(&configuration, me))
+                .is_some_and(|configuration| is_since(&configuration, survivor))
     })?;
     Some(LogIndex(first.index.0 - 1))
 }

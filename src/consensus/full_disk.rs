@@ -1,13 +1,14 @@
-//! Followers whose disks are full up to their reserve.
+//! Replication to followers whose disks are full up to their reserve.
 //!
-//! Such a follower says so in each answer. Its leader decides what it still gets, because only the leader knows whether a
-//! quorum needs it:
+//! Such a follower reports its full disk in each response. The leader decides what to send, because
+//! only the leader can determine whether a quorum needs the follower:
 //!
-//! - If the other voters are a quorum, it gets no batches. It never sees the log starts behind them, so each heartbeat
-//!   names the leader's first offset in its *index*. Older versions send 0 there, and don't read it.
-//! - Otherwise the leader takes no new records, and the follower gets what waits for a commit. Without that, no log start
-//!   could commit, and nothing would free the disk.
-//! - It always gets the metadata.
+//! - If the other voters are a quorum, the follower gets no batches. It then never receives the
+//!   log-start entries behind them, so each heartbeat carries the leader's first offset in its
+//!   *index* field. Older versions send 0 there, and don't read it.
+//! - Otherwise the leader accepts no new records, and the follower gets the uncommitted entries.
+//!   Without them no log start could commit, and nothing would free the disk.
+//! - The follower always gets the metadata.
 
 use std::time::Duration;
 
@@ -19,32 +20,35 @@ use crate::members::Peer;
 use crate::piggyback::Piggyback;
 use crate::{Consensus, PeerMessage};
 
-/// All followers are silent to a new leader. One counts as away once a full one was heard so much later.
+/// How far a silent follower's last contact may lag that of a follower with a full disk, before it
+/// counts as unreachable. The margin is needed because all followers start out silent for a new
+/// leader.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 impl Consensus {
-    /// The log start that a heartbeat names, if it comes from the leader that this replica follows. Any other sender may have
-    /// other records at the same offsets.
-    pub fn leaders_start(&self, message: &PeerMessage) -> Option<Offset> {
-        let m = &message.raft;
-        if m.get_msg_type() != MessageType::MsgHeartbeat || m.index == 0 {
+    /// Returns the log start offset in a heartbeat from this replica's current leader. Returns
+    /// `None` for any other sender, which may have different records at the same offsets.
+    pub fn leaders_start/*>leader_log_start*/(&self, message: &PeerMessage) -> Option<Offset> {
+        let heartbeat = &message.raft;
+        if heartbeat.get_msg_type() != MessageType::MsgHeartbeat || heartbeat.index == 0 {
             return None;
         }
         let engine = self.groups.get(&message.group())?;
         let raft = &engine.node.raft;
-        let follows = (m.from, m.to, m.term) == (raft.leader_id, raft.id, raft.term);
-        let start = Offset(i64::try_from(m.index).ok()?);
-        // The log of a replica without its state may be of another history, until the leader has matched it.
+        let is_from_leader = (heartbeat.from, heartbeat.to, heartbeat.term) == (raft.leader_id, raft.id, raft.term);
+        let start = Offset(i64::try_from(heartbeat.index).ok()?);
+        // A replica that has lost its state may hold a different history, until its log has been
+        // matched with the leader's.
         let log = &raft.raft_log;
-        let is_matched = m.commit >= log.committed && log.match_term(m.commit, m.commit_term);
-        let lost = &engine.lost_state;
-        let may_match = !lost.is_forked && lost.forgot != crate::StateLoss::Everything;
-        let is_same = is_matched && may_match || !lost.forgot.is_state();
-        (follows && is_same && !engine.contradiction.refuses(m.from)).then_some(start)
+        let is_matched = heartbeat.commit >= log.committed && log.match_term(heartbeat.commit, heartbeat.commit_term);
+        let recovery = &engine.lost_state;
+        let may_match = !recovery.is_forked && recovery.forgot != crate::StateLoss::Everything;
+        let has_same_history = is_matched && may_match || !recovery.forgot.is_state();
+        (is_from_leader && has_same_history && !engine.contradiction.refuses(heartbeat.from)).then_some(start)
     }
 
-    /// Whether this replica leads, and has no quorum without a follower whose disk is full.
-    pub fn lacks_space(&self, group: GroupId) -> bool {
+    /// Returns whether this replica leads, and has no quorum without a follower whose disk is full.
+    pub fn lacks_space/*>quorum_lacks_space*/(&self, group: GroupId) -> bool {
         self.groups
             .get(&group)
             .is_some_and(|engine| engine.leads() && engine.lacks_space())
@@ -52,16 +56,21 @@ impl Consensus {
 }
 
 impl Engine {
-    pub(crate) fn is_full(&self, id: u64) -> bool {
+    /// Returns whether replica `id` has reported that its disk is full.
+    pub(crate) fn is_full/*>has_full_disk*/(&self, id: u64) -> bool {
         self.members.get(id).is_some_and(|peer| peer.status.is_full)
     }
 
+    /// Returns whether followers must get entries despite full disks: for the metadata, or if
+    /// pending entries cannot commit without them.
     pub(crate) fn needs_full_followers(&self) -> bool {
         let log = &self.node.raft.raft_log;
         self.group == GroupId::METADATA || log.committed < log.last_index() && self.lacks_space()
     }
 
-    /// To the engine, the batches are lost on their way. It sends them again when the follower has room.
+    /// Cuts `append` off at its first batch, if the receiver's disk is full and no quorum needs the
+    /// receiver. raft-rs treats the batches as lost in transit, and resends them once there is
+    /// space.
     pub(crate) fn withhold_batches(&self, append: &mut Message) {
         let may_be_needed = || {
             self.members
@@ -73,33 +82,35 @@ impl Engine {
         }
     }
 
-    fn lacks_space(&self) -> bool {
-        let full = self
+    /// Returns whether a voter's disk is full, and the voters that can still write are not a
+    /// quorum.
+    fn lacks_space/*>quorum_lacks_space*/(&self) -> bool {
+        let full_voters = self
             .members
             .others()
             .filter(|peer| peer.is_voter && peer.status.is_full);
-        let Some(heard) = full.map(|peer| peer.heard).max() else {
+        let Some(latest_contact) = full_voters.map(|peer| peer.heard).max() else {
             return false;
         };
-        let stores = |peer: &Peer| {
-            let is_away = peer.is_silent && heard.since(peer.heard) > SILENCE_MAX;
-            !is_away && !peer.status.is_full && !peer.status.is_stuck
+        let can_store = |peer: &Peer| {
+            let is_unreachable = peer.is_silent && latest_contact.since(peer.heard) > SILENCE_MAX;
+            !is_unreachable && !peer.status.is_full && !peer.status.is_stuck
         };
         !self.members.configuration().has_quorum(|voter| {
-            voter.id == self.node.raft.id || self.members.get(voter.id).is_some_and(stores)
+            voter.id == self.node.raft.id || self.members.get(voter.id).is_some_and(can_store)
         })
     }
 }
 
 impl PeerMessage {
-    /// Says that this node's disk is full, unless it speaks as a leader.
-    pub fn set_full(&mut self) {
+    /// Marks the sender's disk as full. Has no effect on a leader's message.
+    pub fn set_full/*>set_disk_full*/(&mut self) {
         if let Piggyback::Member(member) = &mut self.piggyback {
             member.status.is_full = true;
         }
     }
 
-    /// Lets a heartbeat name the committed log start. Other messages stay as they are.
+    /// Stores the committed log start offset in a heartbeat. Has no effect on other messages.
     pub fn set_log_start(&mut self, start: impl FnOnce() -> Option<Offset>) {
         if self.raft.get_msg_type() == MessageType::MsgHeartbeat {
             self.raft.index = start()
@@ -108,21 +119,24 @@ impl PeerMessage {
         }
     }
 
-    /// Ends an append once its batches have reached this size. So it keeps none for 0, and otherwise at least one.
-    pub fn limit_batches(&mut self, bytes: u64) {
-        limit_batches(&mut self.raft, bytes);
+    /// Truncates an append once its batches have reached `bytes_max`. This keeps no batch for 0,
+    /// and otherwise at least one.
+    pub fn limit_batches(&mut self, bytes_max: u64) {
+        limit_batches(&mut self.raft, bytes_max);
     }
 }
 
-fn limit_batches(append: &mut Message, mut bytes: u64) {
+/// Truncates `append` at the first batch that is preceded by at least `bytes_left` bytes of
+/// entries.
+fn limit_batches(append: &mut Message, mut bytes_left: u64) {
     let is_batch = |entry: &Entry| {
         entry.get_entry_type() == EntryType::EntryNormal
             && entry.context.is_empty()
             && !entry.data.is_empty()
     };
     let is_beyond = |entry: &Entry| {
-        let is_reached = bytes == 0;
-        bytes = bytes.saturating_sub(entry.data.len() as u64);
+        let is_reached = bytes_left == 0;
+        bytes_left = bytes_left.saturating_sub(entry.data.len() as u64);
         is_reached && is_batch(entry)
     };
     if let Some(first) = append.entries.iter().position(is_beyond) {

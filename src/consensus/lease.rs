@@ -1,27 +1,29 @@
-//! When a quorum last followed a leader, for answers that the leader gives from memory.
+//! The leader lease: when a quorum last confirmed a leader that serves requests from memory.
 //!
-//! A follower's answer may have waited in a socket for seconds: the leader was stopped, another one was elected, and the
-//! first one wakes to old answers. So an answer shows only that its sender followed when the *heartbeat* was sent. Each
-//! heartbeat carries the number of its round, which is the time at which that round started, and the answer carries the
-//! number back.
+//! A follower's response may have waited in a socket for seconds: the leader was suspended, another
+//! one was elected, and the first one resumes and reads old responses. So a response only proves
+//! that its sender followed when the *heartbeat* was sent. Each heartbeat carries the number of its
+//! round, which is the time at which that round started. The response echoes the number.
 
 use corelog_base::{Member, Monotonic};
 
 use crate::engine::Engine;
 
 impl Engine {
-    /// Heartbeats carry a higher number from now on, even if the clock has not moved.
-    pub(crate) fn start_round(&mut self, now: Monotonic) {
+    /// Starts a new heartbeat round. Its number is higher than the last, even if the clock has not
+    /// advanced.
+    pub(crate) fn start_round/*>start_heartbeat_round*/(&mut self, now: Monotonic) {
         self.members.round = now.0.max(self.members.round + 1);
     }
 
-    /// The start of the last round that a quorum has answered. None before the first one, and during a leader transfer.
-    pub(crate) fn followed_at(&self, now: Monotonic) -> Option<Monotonic> {
-        // The voters elect the successor at once, however recently they have heard this leader.
+    /// Returns the start of the last heartbeat round that a quorum has acknowledged. Returns `None`
+    /// before the first one, and during a leader transfer.
+    pub(crate) fn followed_at/*>lease_start*/(&self, now: Monotonic) -> Option<Monotonic> {
+        // The voters elect the successor at once, however recent this leader's last heartbeat is.
         if self.node.raft.lead_transferee.is_some() {
             return None;
         }
-        let answered = |voter: &Member| {
+        let acked_round = |voter: &Member| {
             if voter.id == self.node.raft.id {
                 return now.0;
             }
@@ -32,16 +34,16 @@ impl Engine {
                 .filter(|peer| peer.lost_state.is_intact());
             peer.map_or(0, |peer| peer.lost_state.answered().min(now.0))
         };
-        let by_quorum = |voters: &[Member]| {
-            let mut rounds: Vec<u64> = voters.iter().map(answered).collect();
+        let quorum_round = |voters: &[Member]| {
+            let mut rounds: Vec<u64> = voters.iter().map(acked_round).collect();
             rounds.sort_unstable_by(|a, b| b.cmp(a));
             rounds.get(voters.len() / 2).copied()
         };
-        // Only a joint configuration has voters from before.
-        let voters = self.members.configuration();
-        let round = [&voters.voters, &voters.before]
+        // Outside joint consensus there are no outgoing voters, and that list yields no round.
+        let configuration = self.members.configuration();
+        let round = [&configuration.voters, &configuration.before]
             .into_iter()
-            .filter_map(|voters| by_quorum(voters))
+            .filter_map(|voters| quorum_round(voters))
             .min();
         round.filter(|round| *round > 0).map(Monotonic)
     }
@@ -57,18 +59,18 @@ mod tests {
     use crate::peers_test::{from_peer, leader_of_three};
     use crate::{In, Out};
 
-    /// The leader was stopped for five seconds, and the answer has waited in a socket.
+    /// The leader was suspended for five seconds while the response waited in a socket.
     #[test]
     fn a_lease_counts_from_when_the_heartbeat_was_sent() {
         let mut consensus = leader_of_three();
         assert_eq!(consensus.followed_at(GROUP, NOW), None);
-        let sent = NOW + Duration::from_secs(1);
+        let sent_at = NOW + Duration::from_secs(1);
         let mut out = Vec::new();
         for _ in 0..2 {
-            consensus.step(sent, In::Tick, &mut out);
-            consensus.flush(sent, &mut out);
+            consensus.step(sent_at, In::Tick, &mut out);
+            consensus.flush(sent_at, &mut out);
         }
-        let heartbeat = out.iter().find_map(|out| match out {
+        let heartbeat = out.iter().find_map(|output| match output {
             Out::Send { message, .. }
                 if message.raft.get_msg_type() == MessageType::MsgHeartbeat =>
             {
@@ -77,12 +79,13 @@ mod tests {
             _ => None,
         });
         let context = heartbeat.unwrap().context.clone();
-        let woken = sent + Duration::from_secs(5);
-        let answer = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| {
-            (m.index, m.context) = (4, context)
+        let resumed_at = sent_at + Duration::from_secs(5);
+        let response = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| {
+            m.index = 4;
+            m.context = context;
         });
-        consensus.step(woken, answer, &mut out);
-        let followed = consensus.followed_at(GROUP, woken).unwrap();
-        assert!(followed >= sent && followed.since(sent) < Duration::from_micros(1));
+        consensus.step(resumed_at, response, &mut out);
+        let lease_start = consensus.followed_at(GROUP, resumed_at).unwrap();
+        assert!(lease_start >= sent_at && lease_start.since(sent_at) < Duration::from_micros(1));
     }
 }

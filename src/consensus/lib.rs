@@ -1,18 +1,23 @@
-//! The Raft groups of one core, as a machine: `step(now, in)` and `flush(now) -> out`.
+//! The Raft groups of one core, as a state machine. [`Consensus::step`] takes an input, and
+//! [`Consensus::flush`] produces the outputs.
 //!
-//! No I/O, no clock, no randomness but a generator seeded at start; on raft-rs 0.7, which never
-//! leaves this crate. The engine ends the process where a message contradicts what a replica holds,
-//! so it only sees messages that were validated (`validation.rs`).
+//! The crate does no I/O and reads no clock. Its only randomness is a generator that is seeded at
+//! the start. It builds on raft-rs 0.7, whose types never leave this crate. raft-rs panics on a
+//! message that contradicts the local log, so each message is validated first (`validation.rs`).
 //!
-//! The rules that whoever drives it keeps: appends go to the log in their order, and the log's
-//! events come back in theirs; `Persisted` for a frame names the group's last entry in it; a
-//! proposal that was refused takes all that were proposed after it with it, and the next
-//! `Leadership` says where the log ends; `flush` is called when it is [`due`](Consensus::due).
+//! The caller must follow these rules:
 //!
-//! [`compactable`](Consensus::compactable) says how far the log may be cut without making a member
-//! need a snapshot.
+//! - Pass appends to the log in order, and report the log's events in order.
+//! - When a journal frame is durable, report the group's last entry in it by [`In::Persisted`].
+//! - When a proposal is refused, treat all later proposals as refused too. The next
+//!   [`Out::Leadership`] reports where the log ends.
+//! - Call [`Consensus::flush`] no later than [`Consensus::due`].
 //!
-//! Start with `machine.rs` (all groups of a core) and `engine.rs` (one group). Each addition to plain Raft has a file:
+//! [`Consensus::compactable`] returns how far the log start may advance before a member
+//! needs a snapshot.
+//!
+//! Start with `machine.rs` (all groups of a core) and `engine.rs` (one group). Each extension to
+//! plain Raft has a file:
 //!
 //! | file | job |
 //! |---|---|
@@ -20,13 +25,15 @@
 //! | `configuration`, `reconfiguration` | voters and learners; joint consensus |
 //! | `force` | a forced configuration after the quorum is lost |
 //! | `snapshot`, `catch_up` | rebuilding a member; reads from disk for one that lags |
-//! | `lost_state`, `contradiction` | replicas that have lost votes or entries; leaders that disagree with a commit |
-//! | `full_disk` | followers whose disks take no records |
+//! | `lost_state`, `contradiction` | lost votes or entries; leaders that conflict with a commit |
+//! | `flow`, `commit_notice` | when to resend entries; when to send the commit index |
+//! | `lease` | when a quorum last confirmed the leader |
+//! | `full_disk` | followers whose disks accept no records |
 //! | `quiesce` | idle groups |
 //! | `single_voter` | the fast path without replication |
 
 #[cfg(test)]
-mod any_test;
+mod any_test/*>random_input_test*/;
 mod api;
 mod catch_up;
 mod commit_notice;

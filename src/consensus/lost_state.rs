@@ -1,41 +1,49 @@
-//! Replicas that have lost entries which they acknowledged, or votes which they gave.
+//! Recovery of replicas that have lost entries which they acknowledged, or votes which they
+//! granted.
 //!
-//! An entry is safe because a majority holds it, and any later leader needs the vote of one of
-//! them. A replica that stopped uncleanly with a durability that flushes no entries, may hold less
-//! than it has said. Its term and its vote are always flushed. Three rules keep it from doing harm,
-//! and bring it back without anybody's help:
+//! # Lost entries
 //!
-//! 1. Its vote, and an election that it wins, count only if **all** voters agree. A leader that was
-//!    elected otherwise had a majority of members that have lost nothing, so it has every
-//!    committed entry. And where all agree, nobody has more than the elected one: a cluster whose
-//!    members lost power together goes on from the longest log.
-//! 2. It takes nothing from a leader that still counts what it said before. *Forgot* is the number
-//!    of its present life, in all that it says. The leader that hears a new number takes back what
-//!    it knew of this member, sends the rest of the log again, and puts the number, and the last
-//!    index of its own log, into each message to it.
-//! 3. Once it holds the log up to the first such index (*recall*), it has lost nothing that
-//!    counts: whatever it acknowledged before, to this leader or to an earlier one, is in there.
+//! An entry is safe because a majority holds it, and any later leader needs a vote from that
+//! majority. A replica may hold less than it acknowledged if it stopped uncleanly with a durability
+//! that flushes no entries. Its term and its vote are always flushed. Three rules keep such a
+//! replica from doing harm, and recover it without an operator:
 //!
-//! A replica that may have lost its votes too *has lost its state*. It never campaigns, whatever members its log
-//! names: that log may end before the others came. Its vote never makes up for that of a replica with its state. It only
-//! completes an election in which all voters agree, and those with their state meet every quorum, as one of two does.
-//! Then the elected replica has every committed entry. Without that, the group waits for an operator.
+//! 1. Its vote, and an election that it wins, count only if **all** voters agree. Any other leader
+//!    was elected by a majority of intact members, so it has every committed entry. If all agree,
+//!    no voter has more than the winner. So members that lost power together continue from the
+//!    longest log.
+//! 2. It accepts no entries from a leader that still counts its earlier acknowledgements. Its
+//!    messages carry a *recovery id*, which is new for each loss. On a new id, the leader resets
+//!    its progress for this member and resends the rest of the log. Each message to the member then
+//!    carries that id and the leader's last index.
+//! 3. It has recovered once it holds the log through the first such index. That range includes all
+//!    that it acknowledged before, to this leader or to an earlier one.
 //!
-//! Such a replica may have promised a later term to another candidate, and what it
-//! says now would contradict that. So its leader first makes sure that there is none: every other voter
-//! answers a heartbeat that was sent after the new life was heard of, and so is in no later term. Only
-//! then do the rules above go on. The leader's number of the heartbeat comes back in the answer.
-//! Until then the replica acknowledges nothing, so it is no part of the leader's quorum: a leader that hears no others
-//! steps down, and the group is offline for all to see.
+//! # Lost votes
 //!
-//! A voter that doesn't answer may be a candidate that holds the lost vote, and may get the other votes at any later time.
-//! So the leader appends the members once more, the *fence*. Once voters that meet every quorum hold it, that candidate's log is too
-//! short to be elected, and the leader goes on without its answer.
+//! A replica that may also have lost votes *has lost its state*. It never campaigns, whatever
+//! configuration its log has, because that log may end before other members joined. Its vote never
+//! replaces that of a replica with state. It only completes a unanimous election in which the
+//! voters with state intersect every quorum, as one voter of two does. The winner then has every
+//! committed entry. Otherwise the group waits for an operator.
 //!
-//! Nobody waits for voters because of a learner: nothing rests on what it acknowledges, and it gets a
-//! vote only once it has recovered. It may be there to replace a voter that never answers again.
+//! Such a replica may have voted for another candidate in a later term, and new acknowledgements
+//! would contradict that vote. So the leader *distrusts* the replica until it has ruled out such a
+//! candidate. Every other voter must respond to a heartbeat that was sent after the new recovery id
+//! arrived, which proves that the voter is in no later term. The response echoes the heartbeat's
+//! round number. Only then do the rules above apply. A distrusted replica acknowledges nothing, so
+//! it is no part of the leader's quorum. A leader with only such followers steps down, and the
+//! group is visibly offline.
 //!
-//! A replica whose log is corrupt, or that has none any more, gets a new one first: see `snapshot.rs`.
+//! A voter that doesn't respond may be a candidate that holds the lost vote, and may get the other
+//! votes at any later time. So the leader appends the current configuration again, as a *fence*.
+//! Once the voters that hold the fence intersect every quorum, that candidate's log is too short to
+//! win. The leader then continues without its response.
+//!
+//! A learner is trusted at once: nothing depends on its acknowledgements, and it becomes a voter
+//! only after it has recovered. It may be replacing a voter that never responds again.
+//!
+//! A replica whose log is corrupt or missing gets a new log first: see `snapshot.rs`.
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LogIndex, Member};
@@ -49,68 +57,80 @@ use crate::message::PeerMessage;
 use crate::piggyback::{FromLeader, FromMember, Loss, STATE_LOST};
 use crate::snapshot::Discard;
 
-/// How long a leader waits for all voters before it appends a fence. Rounds count nanoseconds.
+/// How long a leader waits for all voters to respond before it appends a fence. Heartbeat rounds
+/// are numbered in nanoseconds.
 const FENCE_AFTER_NS: u64 = 500_000_000;
 
+/// The entries or votes that the local replica may have lost, and the progress of its recovery.
 #[derive(Default)]
-pub(crate) struct LostState {
-    pub(crate) forgot: StateLoss,
-    /// See [`crate::Restored::is_forked`].
+pub(crate) struct LostState/*>LocalRecovery*/ {
+    pub(crate) forgot/*>state_loss*/: StateLoss,
+    /// Whether a restored backup may have continued this log alone. See
+    /// [`crate::Restored::is_forked`].
     pub(crate) is_forked: bool,
-    /// The number of this life; 0 while nothing is missing.
-    life: u64,
-    /// The term of the leader that gives the memory back, and the index up to which it does.
+    /// The id by which the leader distinguishes this loss from earlier ones. 0 while nothing is
+    /// lost.
+    life/*>recovery_id*/: u64,
+    /// The term of the leader that resends the log, and the index at which the recovery is
+    /// complete.
     goal: Option<(u64, LogIndex)>,
-    /// It is to forget everything.
-    pub(crate) discard: Option<Discard>,
-    /// Its leader has said where its log is to begin, and that log is on its way: see `snapshot.rs`. The number says which
-    /// one, for an earlier one may still be under way.
-    pub(crate) begins: Option<u64>,
+    /// The request to discard the local log, while it waits for other members to hold the entries.
+    pub(crate) discard/*>pending_discard*/: Option<Discard>,
+    /// The id of the snapshot install in progress: see `snapshot.rs`. The id is needed because an
+    /// earlier attempt may still be running.
+    pub(crate) begins/*>pending_install*/: Option<u64>,
+    /// The votes for this replica's latest campaign.
     ballot: Ballot,
 }
 
-/// Who agrees to an election, by their last answers.
+/// The votes that were granted to this replica in one election, by each voter's latest response.
 #[derive(Default)]
 struct Ballot {
+    /// The local term and role that identify the election or its pre-vote.
     election: (u64, StateRole),
+    /// Each granted vote, with the loss that its voter reported.
     granted: Vec<(Message, Loss)>,
 }
 
 impl LostState {
-    /// `life` is a number that no earlier life of this replica had.
-    pub(crate) fn new(forgot: StateLoss, life: u64) -> Self {
-        let life = match forgot {
+    /// Starts the recovery from `state_loss`. `recovery_id` must differ from any that this replica
+    /// used before.
+    pub(crate) fn new(state_loss: StateLoss, recovery_id: u64) -> Self {
+        let recovery_id = match state_loss {
             StateLoss::Nothing => 0,
-            _ => life.clamp(1, STATE_LOST - 1),
+            // 0 and `STATE_LOST` have their own meanings on the wire.
+            _ => recovery_id.clamp(1, STATE_LOST - 1),
         };
         Self {
-            forgot,
-            life,
+            forgot: state_loss,
+            life: recovery_id,
             ..Self::default()
         }
     }
 
-    /// What it says of itself in its answers and requests for votes.
-    pub(crate) fn loss(&self) -> Loss {
-        let life = self.life;
+    /// Returns the loss that this replica reports in its responses and vote requests.
+    pub(crate) fn loss/*>reported_loss*/(&self) -> Loss {
+        let recovery_id = self.life;
         match self.forgot {
             StateLoss::Nothing => Loss::Nothing,
-            StateLoss::Records => Loss::Records { life },
-            StateLoss::Votes | StateLoss::Everything => Loss::State { life },
+            StateLoss::Records => Loss::Records { life: recovery_id },
+            StateLoss::Votes | StateLoss::Everything => Loss::State { life: recovery_id },
         }
     }
 
-    /// What a follower that has lost records may take of a leader's message. From one that
-    /// does not know of it, no more than that it leads.
-    pub(crate) fn restrain(&mut self, message: &mut PeerMessage) {
+    /// Reduces a leader's append or heartbeat to a bare heartbeat while this replica has a loss
+    /// that the leader has not confirmed, or has no usable log. Once the leader confirms the loss,
+    /// records the index to recover to.
+    pub(crate) fn restrain/*>restrict_leader_message*/(&mut self, message: &mut PeerMessage) {
         let leader = message.of_leader();
         let raft = &mut message.raft;
         let kind = raft.get_msg_type();
-        let is_whole = self.forgot == StateLoss::Nothing;
-        if is_whole || !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
+        let is_intact = self.forgot == StateLoss::Nothing;
+        if is_intact || !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             return;
         }
         if leader.known_life == self.life && self.forgot != StateLoss::Everything {
+            // Keep the first index of each leader. Under load, its last index keeps moving.
             if self.goal.is_none_or(|(term, _)| term != raft.term) {
                 self.goal = Some((raft.term, leader.recover_upto));
             }
@@ -118,107 +138,117 @@ impl LostState {
         }
         raft.set_msg_type(MessageType::MsgHeartbeat);
         raft.entries.clear();
-        (raft.commit, raft.commit_term) = (0, 0);
+        raft.commit = 0;
+        raft.commit_term = 0;
     }
 
-    /// A replica that has lost its state can't lead, so its log must not keep another one from it. The candidate
-    /// counts this vote only where replicas with their state vouch for its log.
-    pub(crate) fn waive_log(&self, request: &mut Message) {
+    /// Makes a vote request pass Raft's log comparison if this replica has lost its state.
+    ///
+    /// Such a replica cannot lead, so its log must not block another candidate. The candidate
+    /// counts the vote only if replicas with state have approved its log.
+    pub(crate) fn waive_log/*>waive_log_check*/(&self, request: &mut Message) {
         if self.forgot.is_state() {
-            (request.log_term, request.index) = (u64::MAX, u64::MAX);
+            request.log_term = u64::MAX;
+            request.index = u64::MAX;
         }
     }
 
-    /// An answer to a leader is about to leave. True if by it, this replica holds again all that
-    /// it had lost.
-    pub(crate) fn recovers(&mut self, answer: &Message) -> bool {
-        let is_whole = self.goal.is_some_and(|(term, index)| {
-            answer.term == term && !answer.reject && answer.index >= index.0.max(1)
+    /// Ends the recovery if the outgoing append `response` acknowledges all entries that were lost.
+    /// Returns whether it did.
+    pub(crate) fn recovers/*>complete_if_caught_up*/(&mut self, response: &Message) -> bool {
+        let is_recovered = self.goal.is_some_and(|(term, index)| {
+            response.term == term && !response.reject && response.index >= index.0.max(1)
         });
-        if is_whole {
+        if is_recovered {
             *self = Self::default();
         }
-        is_whole
+        is_recovered
     }
 }
 
-/// What a leader knows of a member's memory.
+/// A leader's record of whether a member has lost state, and whether it can be trusted again.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct PeerLoss {
-    /// The number of the member's life; 0 if it has lost nothing, `STATE_LOST` if it is too old to say.
-    life: u64,
-    /// It may have lost votes: the last heartbeat that was sent before this was known.
-    doubted: Option<u64>,
-    /// The index of an entry that was appended after that.
-    fence: Option<u64>,
-    /// The last heartbeat that it has answered.
-    answered: u64,
+pub(crate) struct PeerLoss/*>PeerRecovery*/ {
+    /// The recovery id that the member reported. 0 if it has lost nothing, and [`STATE_LOST`] if
+    /// its version is too old to send an id.
+    life/*>recovery_id*/: u64,
+    /// The last heartbeat round before the member reported that it may have lost votes. `None` if
+    /// the member is trusted.
+    doubted/*>distrusted_since*/: Option<u64>,
+    /// The index of the fence entry that was appended after the member reported lost votes.
+    fence/*>fence_index*/: Option<u64>,
+    /// The last heartbeat round that the member has responded to.
+    answered/*>acked_round*/: u64,
 }
 
 impl PeerLoss {
-    /// The last round that it has answered; 0 if there is none.
-    pub(crate) fn answered(&self) -> u64 {
+    /// Returns the last heartbeat round that the member has responded to, or 0 if there is none.
+    pub(crate) fn answered/*>acked_round*/(&self) -> u64 {
         self.answered
     }
 
+    /// Returns whether the member reports no loss of entries or votes.
     pub(crate) fn is_intact(&self) -> bool {
         self.life == 0
     }
 
-    /// It can recover.
+    /// Returns false if the member has lost its state and its version is too old to recover.
     pub(crate) fn may_recover(&self) -> bool {
         self.life != STATE_LOST
     }
 
-    /// Its leader tells it that it knows.
-    pub(crate) fn tell(&self, leader: &mut FromLeader, last: LogIndex) {
+    /// Writes the member's recovery id and the index to recover to into a leader's message. A
+    /// distrusted member gets [`STATE_LOST`] instead of its id, and an intact member gets nothing.
+    pub(crate) fn tell/*>confirm_loss*/(&self, piggyback: &mut FromLeader, last_index: LogIndex) {
         if !self.is_intact() {
-            leader.known_life = if self.doubted.is_some() {
+            piggyback.known_life = if self.doubted.is_some() {
                 STATE_LOST
             } else {
                 self.life
             };
-            leader.recover_upto = last;
+            piggyback.recover_upto = last_index;
         }
     }
 }
 
 impl Engine {
-    /// Something has shown that more is lost than anybody knew.
-    pub(crate) fn note_lost_state(&mut self, forgot: StateLoss, why: String, out: &mut Vec<Out>) {
+    /// Starts a new recovery after a loss was detected at run time, and outputs [`Out::StateLost`].
+    pub(crate) fn note_lost_state/*>start_recovery*/(&mut self, state_loss: StateLoss, reason: String, out: &mut Vec<Out>) {
         let group = self.group;
         self.life = self.life.wrapping_add(1);
-        self.lost_state = LostState::new(forgot, self.life);
-        out.push(Out::StateLost { group, forgot, why });
+        self.lost_state = LostState::new(state_loss, self.life);
+        out.push(Out::StateLost { group, forgot: state_loss, why: reason });
     }
 
-    /// A forked log stays in place for an operator as long as the group has no leader. Then it is rebuilt.
-    pub(crate) fn leave_fork(&mut self, message: &Message, out: &mut Vec<Out>) {
-        let is_of_leader = matches!(
+    /// Marks a forked log for a rebuild if `message` comes from a current leader. While the group
+    /// has no leader, the log stays in place for an operator.
+    pub(crate) fn leave_fork/*>abandon_forked_log*/(&mut self, message: &Message, out: &mut Vec<Out>) {
+        let is_from_leader = matches!(
             message.get_msg_type(),
             MessageType::MsgAppend | MessageType::MsgHeartbeat
         );
-        if self.lost_state.is_forked && is_of_leader && message.term >= self.node.raft.term {
-            let why = "it may have gone on alone, from a restored copy".to_owned();
-            self.note_lost_state(StateLoss::Everything, why, out);
+        if self.lost_state.is_forked && is_from_leader && message.term >= self.node.raft.term {
+            let reason = "its log may have diverged after a restore from a backup".to_owned();
+            self.note_lost_state(StateLoss::Everything, reason, out);
         }
     }
 
-    /// Whether entries may have been lost that a majority had acknowledged, to this newly elected leader.
-    pub(crate) fn is_shortened(&self) -> bool {
+    /// Returns whether this newly elected leader may lack committed entries, because a majority of
+    /// the voters reported a loss.
+    pub(crate) fn is_shortened/*>may_have_lost_tail*/(&self) -> bool {
         let ballot = &self.lost_state.ballot;
-        let is_of_now = ballot.election == (self.node.raft.term, StateRole::Candidate);
+        let is_current = ballot.election == (self.node.raft.term, StateRole::Candidate);
         let lost = ballot
             .granted
             .iter()
             .filter(|(_, loss)| *loss != Loss::Nothing);
-        let others = if is_of_now { lost.count() } else { 0 };
+        let others = if is_current { lost.count() } else { 0 };
         let lost = others + usize::from(self.lost_state.forgot != StateLoss::Nothing);
         let voters = self.members.others().filter(|peer| peer.is_voter).count() + 1;
         lost > voters / 2
     }
 
-    /// It was elected: whatever it holds is what there is.
+    /// Ends any recovery, because this replica becomes the leader and its log is now authoritative.
     pub(crate) fn recover_as_leader(&mut self, out: &mut Vec<Out>) {
         if self.lost_state.forgot != StateLoss::Nothing {
             self.lost_state = LostState::default();
@@ -226,12 +256,13 @@ impl Engine {
         }
     }
 
-    /// A member has answered this leader. False if the engine must not see the answer.
-    pub(crate) fn hear(&mut self, message: &PeerMessage) -> bool {
+    /// Records the status and loss in a follower's response, and restarts replication to it after a
+    /// new loss. Returns false if the response must not be passed to raft-rs.
+    pub(crate) fn hear/*>record_follower_status*/(&mut self, message: &PeerMessage) -> bool {
         let from = message.raft.from;
-        let last = self.node.raft.raft_log.last_index();
+        let last_index = self.node.raft.raft_log.last_index();
         let round = self.members.round;
-        let is_fed = self.is_full(from) && self.needs_full_followers();
+        let is_needed = self.is_full(from) && self.needs_full_followers();
         let Some(peer) = self.members.get_mut(from) else {
             return false;
         };
@@ -239,45 +270,47 @@ impl Engine {
             return false;
         };
         peer.status = status;
-        let is_stuck = peer.status.is_stuck && !is_fed;
-        if let Some(answered) = round_of(&message.raft.context) {
-            peer.lost_state.answered = answered;
+        let is_stuck = peer.status.is_stuck && !is_needed;
+        if let Some(acked_round) = round_of(&message.raft.context) {
+            peer.lost_state.answered = acked_round;
         }
-        let (life, lost_votes) = match loss {
+        let (recovery_id, lost_votes) = match loss {
             Loss::Nothing => (0, false),
-            Loss::Records { life } => (life, false),
+            Loss::Records { life: recovery_id } => (recovery_id, false),
             Loss::State { life: 0 } => (STATE_LOST, true),
-            Loss::State { life } => (life, true),
+            Loss::State { life: recovery_id } => (recovery_id, true),
         };
-        let is_new = std::mem::replace(&mut peer.lost_state.life, life) != life;
-        if is_new {
+        let has_changed = std::mem::replace(&mut peer.lost_state.life, recovery_id) != recovery_id;
+        if has_changed {
             peer.lost_state.doubted = lost_votes.then_some(round);
             peer.lost_state.fence = None;
         }
-        // Entries are for one that has a log, and that may take them.
-        let is_doubted = peer.lost_state.doubted.is_some();
-        let waits = is_doubted || peer.status.needs_snapshot;
+        // Send entries only to a member that is trusted and has a usable log.
+        let is_distrusted = peer.lost_state.doubted.is_some();
+        let must_wait = is_distrusted || peer.status.needs_snapshot;
         let Some(progress) = self.node.raft.mut_prs().get_mut(from) else {
             return false;
         };
-        progress.recent_active |= !is_doubted;
-        // Each answer has the engine send entries, which this member's disk doesn't take.
+        // A distrusted member must not count for check-quorum.
+        progress.recent_active |= !is_distrusted;
+        // Each response makes raft-rs send entries, which this member's disk would not accept.
         let is_heartbeat = message.raft.get_msg_type() == MessageType::MsgHeartbeatResponse;
         if is_heartbeat && is_stuck {
             return false;
         }
-        if life == 0 && is_new {
+        if recovery_id == 0 && has_changed {
             progress.resume();
         }
-        if life == 0 || !is_new && !waits {
+        if recovery_id == 0 || !has_changed && !must_wait {
             return true;
         }
-        if is_new {
+        if has_changed {
+            // The member's earlier acknowledgements no longer count.
             progress.matched = 0;
             progress.become_probe();
-            progress.next_idx = message.raft.index.min(last) + 1;
+            progress.next_idx = message.raft.index.min(last_index) + 1;
         }
-        if waits {
+        if must_wait {
             progress.pause()
         } else {
             self.node.raft.send_append(from)
@@ -285,92 +318,95 @@ impl Engine {
         false
     }
 
-    /// Members that may have lost votes are sent entries, once nobody can be in a later term by
-    /// one of those votes.
-    pub(crate) fn trust(&mut self) {
-        for at in 0..self.members.all.len() {
-            let peer = &self.members.all[at];
+    /// Resumes replication to members that may have lost votes, once no lost vote can elect another
+    /// leader. Appends a fence if a voter stays silent for too long.
+    pub(crate) fn trust/*>restore_trust*/(&mut self) {
+        for position in 0..self.members.all.len() {
+            let peer = &self.members.all[position];
             let id = peer.member.id;
-            let known = peer.lost_state;
-            let Some(round) = known.doubted.filter(|_| known.may_recover()) else {
+            let recovery = peer.lost_state;
+            let Some(round) = recovery.doubted.filter(|_| recovery.may_recover()) else {
                 continue;
             };
-            let has_answered = |peer: &Peer| peer.lost_state.answered > round;
+            let has_responded = |peer: &Peer| peer.lost_state.answered > round;
             let is_awaited = |peer: &Peer| {
-                peer.is_voter && peer.lost_state.doubted.is_none() && !has_answered(peer)
+                peer.is_voter && peer.lost_state.doubted.is_none() && !has_responded(peer)
             };
             let holds_fence = |peer: &Peer| {
                 let progress = self.node.raft.prs().get(peer.member.id);
                 progress
-                    .zip(known.fence)
+                    .zip(recovery.fence)
                     .is_some_and(|(progress, fence)| progress.matched >= fence)
             };
             if !peer.is_voter
                 || !self.members.others().any(is_awaited)
                 || self.is_in_every_quorum(holds_fence)
             {
-                self.members.all[at].lost_state.doubted = None;
+                self.members.all[position].lost_state.doubted = None;
                 if let Some(progress) = self.node.raft.mut_prs().get_mut(id) {
                     progress.resume();
                     self.node.raft.send_append(id);
                 }
-            } else if known.fence.is_none()
+            } else if recovery.fence.is_none()
                 && self.members.round.saturating_sub(round) >= FENCE_AFTER_NS
                 && self.is_in_every_quorum(|peer| {
-                    peer.member.id == self.node.raft.id || has_answered(peer)
+                    peer.member.id == self.node.raft.id || has_responded(peer)
                 })
             {
-                self.members.all[at].lost_state.fence = self.append_fence();
+                self.members.all[position].lost_state.fence = self.append_fence();
             }
         }
     }
 
-    /// Whether each quorum has a voter that has lost nothing, and for which this is true.
-    fn is_in_every_quorum(&self, is_true: impl Fn(&Peer) -> bool) -> bool {
-        let is_one = |id| {
+    /// Returns whether every quorum contains an intact voter that satisfies `predicate`.
+    fn is_in_every_quorum/*>every_quorum_has*/(&self, predicate: impl Fn(&Peer) -> bool) -> bool {
+        let is_included = |id| {
             self.members
                 .get(id)
-                .is_some_and(|peer| peer.lost_state.is_intact() && is_true(peer))
+                .is_some_and(|peer| peer.lost_state.is_intact() && predicate(peer))
         };
-        self.members.configuration().meets_every_quorum(is_one)
+        self.members.configuration().meets_every_quorum(is_included)
     }
 
-    /// Gives its index. None while this leader hands over, or the members change.
+    /// Appends the current configuration again as a fence, and returns its index. Returns `None`
+    /// during a leader transfer or a reconfiguration.
     fn append_fence(&mut self) -> Option<u64> {
         let raft = &self.node.raft;
-        let members = self.members.configuration().clone();
+        let configuration = self.members.configuration().clone();
         if !self.leads()
             || raft.lead_transferee.is_some()
             || raft.has_pending_conf()
-            || members.is_joint()
+            || configuration.is_joint()
         {
             return None;
         }
-        let before = raft.raft_log.last_index();
-        self.propose_members(&members);
-        Some(self.node.raft.raft_log.last_index()).filter(|last| *last > before)
+        let previous_last = raft.raft_log.last_index();
+        self.propose_members(&configuration);
+        Some(self.node.raft.raft_log.last_index()).filter(|last| *last > previous_last)
     }
 
-    /// The number that goes with this leader's heartbeats.
-    pub(crate) fn round_to_tell(&self) -> Bytes {
+    /// Encodes the current round number as the context of a heartbeat.
+    pub(crate) fn round_to_tell/*>encode_heartbeat_round*/(&self) -> Bytes {
         Bytes::copy_from_slice(&self.members.round.to_le_bytes())
     }
 
-    /// A vote for this replica: what the engine may count now.
+    /// Records a granted vote or pre-vote, and returns the votes that raft-rs may count now. If the
+    /// voter or this replica has lost anything, the vote counts only in a unanimous election.
     ///
-    /// A term is asked for again and again, and a voter may have lost its disk since it last answered. So
-    /// its last answer counts, and the engine is given all of them whenever they are complete.
-    pub(crate) fn count(&mut self, message: PeerMessage) -> Vec<Message> {
+    /// Votes for one term may be requested repeatedly, and a voter may have lost its disk in
+    /// between. So its latest response counts, and raft-rs gets all votes whenever they are
+    /// complete.
+    pub(crate) fn count/*>tally_vote*/(&mut self, message: PeerMessage) -> Vec<Message> {
         let raft = &self.node.raft;
         let vote = &message.raft;
-        let is_asked_for = match vote.get_msg_type() {
+        let is_current = match vote.get_msg_type() {
             MessageType::MsgRequestPreVoteResponse => {
                 raft.state == StateRole::PreCandidate && vote.term == raft.term + 1
             }
             _ => raft.state == StateRole::Candidate && vote.term == raft.term,
         };
-        // Of an earlier ballot: it must not take the place of a later answer.
-        let Some(FromMember { loss, .. }) = message.of_member().filter(|_| is_asked_for) else {
+        // A vote from an earlier ballot must not replace a later response.
+        let Some(FromMember { loss, .. }) = message.of_member().filter(|_| is_current) else {
             return Vec::new();
         };
         let election = (self.node.raft.term, self.node.raft.state);
@@ -383,16 +419,16 @@ impl Engine {
         }
         let voters = self.members.others().filter(|peer| peer.is_voter);
         let voters: Vec<u64> = voters.map(|peer| peer.member.id).collect();
-        let is_sound = self.lost_state.forgot == StateLoss::Nothing && loss == Loss::Nothing;
+        let are_both_intact = self.lost_state.forgot == StateLoss::Nothing && loss == Loss::Nothing;
         let vote = *message.raft;
         ballot
             .granted
-            .retain(|(known, _)| known.from != vote.from && voters.contains(&known.from));
+            .retain(|(earlier, _)| earlier.from != vote.from && voters.contains(&earlier.from));
         if voters.contains(&vote.from) {
             ballot.granted.push((vote.clone(), loss));
         }
         let granted = &ballot.granted;
-        let lost = |voter: &Member| {
+        let loss_of = |voter: &Member| {
             if voter.id == self.node.raft.id {
                 return Some(self.lost_state.forgot);
             }
@@ -403,24 +439,25 @@ impl Engine {
                 Loss::Records { .. } => StateLoss::Records,
             })
         };
-        if self.members.configuration().elects_unanimously(lost) {
+        if self.members.configuration().elects_unanimously(loss_of) {
             return granted.iter().map(|(vote, _)| vote.clone()).collect();
         }
-        if is_sound { vec![vote] } else { Vec::new() }
+        if are_both_intact { vec![vote] } else { Vec::new() }
     }
 }
 
-/// What a replica has lost when it starts.
-pub(crate) fn report_lost_state(group: GroupId, forgot: StateLoss, out: &mut Vec<Out>) {
-    let why = match forgot {
+/// Outputs [`Out::StateLost`] for a replica that starts with a loss.
+pub(crate) fn report_lost_state(group: GroupId, state_loss: StateLoss, out: &mut Vec<Out>) {
+    let reason = match state_loss {
         StateLoss::Nothing => return,
         StateLoss::Records => "it stopped before its last records were flushed",
-        StateLoss::Votes | StateLoss::Everything => "it has lost what it wrote",
+        StateLoss::Votes | StateLoss::Everything => "it has lost its state",
     };
-    let why = why.to_owned();
-    out.push(Out::StateLost { group, forgot, why });
+    let reason = reason.to_owned();
+    out.push(Out::StateLost { group, forgot: state_loss, why: reason });
 }
 
-pub(crate) fn round_of(context: &[u8]) -> Option<u64> {
+/// Decodes the round number from the context of a heartbeat or its response.
+pub(crate) fn round_of/*>decode_heartbeat_round*/(context: &[u8]) -> Option<u64> {
     context.try_into().ok().map(u64::from_le_bytes)
 }

@@ -1,4 +1,4 @@
-//! All groups of one core.
+//! The state machine that routes inputs to the Raft groups of one core, and collects their outputs.
 
 use std::collections::BTreeSet;
 
@@ -10,23 +10,31 @@ use crate::api::{In, Limits, Out, Restored, Spec, StateLoss};
 use crate::engine::Engine;
 use crate::lost_state::report_lost_state;
 
-/// The groups of one core.
+/// All Raft groups of one core, as a state machine without I/O.
+///
+/// Pass inputs to [`Consensus::step`], then collect the outputs with [`Consensus::flush`].
 pub struct Consensus {
+    /// The id of the local node.
     node: NodeId,
     limits: Limits,
+    /// The seeded source of election timeouts, skipped terms and recovery ids.
     random: Random,
+    /// The engine of each group that has a replica on this core.
     pub(crate) groups: Slots<Box<Engine>>,
-    /// Groups with more than one voter where something happens: they hear the clock.
+    /// The groups that receive ticks. Quiesced groups and leaders without other members need none.
     ticking: BTreeSet<GroupId>,
-    /// Groups with other members, whether something happens there or not.
-    pub(crate) shared: BTreeSet<GroupId>,
-    /// Touched since the last flush, each once.
+    /// The groups that have other members, whether quiesced or not.
+    pub(crate) shared/*>replicated*/: BTreeSet<GroupId>,
+    /// The groups that have had input since the last flush, without duplicates.
     touched: Vec<Slot>,
-    /// When groups want to be woken. One that has changed its mind is found here once more.
-    alarms: BTreeSet<(Monotonic, GroupId)>,
+    /// The deadlines of the groups' timers. A group whose deadline has moved also has a stale item
+    /// here, which is skipped.
+    alarms/*>timers*/: BTreeSet<(Monotonic, GroupId)>,
 }
 
 impl Consensus {
+    /// Creates a state machine without groups for a core of `node`. `seed` determines all its
+    /// random choices.
     pub fn new(seed: u64, node: NodeId) -> Self {
         Self {
             node,
@@ -40,38 +48,43 @@ impl Consensus {
         }
     }
 
-    /// From the next flush on.
+    /// Replaces the limits, with effect from the next flush.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Whether this node's disk has little room. Only a leader of a version before 0.2.0 acts on it: it keeps
-    /// its log less long for members that are away.
-    pub fn set_short(&mut self, is_short: bool) {
-        self.limits.is_short = is_short;
+    /// Sets whether this node reports little free disk space to its leaders. Only a leader older
+    /// than 0.2.0 acts on it, by retaining less of its log for unreachable members.
+    pub fn set_short/*>set_low_on_space*/(&mut self, is_low_on_space: bool) {
+        self.limits.is_short = is_low_on_space;
     }
 
-    /// As it was last said by [`In::Stuck`].
-    pub fn is_stuck(&self) -> bool {
+    /// Returns whether the disk accepts no writes, as last reported by [`In::Stuck`].
+    pub fn is_stuck/*>is_disk_stuck*/(&self) -> bool {
         self.limits.is_stuck
     }
 
-    fn set_stuck(&mut self, now: Monotonic, is_stuck: bool, out: &mut Vec<Out>) {
+    /// Records whether the disk accepts no writes, and passes a change on to the local leaders.
+    fn set_stuck/*>set_disk_stuck*/(&mut self, now: Monotonic, is_stuck: bool, out: &mut Vec<Out>) {
         if std::mem::replace(&mut self.limits.is_stuck, is_stuck) == is_stuck {
             return;
         }
         for group in self.shared() {
             if self.groups.get(&group).is_some_and(|engine| engine.leads()) {
+                // The empty call copies the flag to the engine, and wakes it if it should transfer
+                // its leadership.
                 self.call(now, group, out, |_, _| Ok(()));
             }
         }
     }
 
+    /// Returns the id of the local node.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// One input. What follows from it comes with the next `flush`, but for what cannot wait.
+    /// Handles one input. Urgent outputs are added to `out` at once, and the rest by the next
+    /// [`Consensus::flush`].
     pub fn step(&mut self, now: Monotonic, input: In, out: &mut Vec<Out>) {
         match input {
             In::Tick => self.tick(now, out),
@@ -81,26 +94,12 @@ impl Consensus {
             }),
             In::Create { spec, restored } => self.create(now, spec, restored, out),
             In::Remove { group } => self.forget(group),
-            In::Campaign { group } => {
-                self.call(now, group, out, |engine, _| engine.campaign(now));
-            }
-            In::TargetConfiguration { group, wish } => {
-                self.call(now, group, out, |engine, _| engine.set_target(now, wish));
-            }
-            In::Force { group, me, term } => self.call(now, group, out, |engine, out| {
-                engine.force_configuration(now, (me, term), out);
-                Ok(())
-            }),
-            In::Transfer { group, to } => self.call(now, group, out, |engine, _| {
-                engine.transfer(to);
-                Ok(())
-            }),
-            In::GiveUp { group } => self.give_up(now, group, out),
-            In::GiveUpAll => {
-                for group in self.shared() {
-                    self.give_up(now, group, out);
-                }
-            }
+            In::Campaign { .. }
+            | In::TargetConfiguration { .. }
+            | In::Force { .. }
+            | In::Transfer { .. }
+            | In::GiveUp { .. }
+            | In::GiveUpAll => self.step_control(now, input, out),
             In::Stuck(is_stuck) => self.set_stuck(now, is_stuck, out),
             In::Unreachable { node } => self.lose(now, node, out),
             In::Reachable { node } => self.find(now, node, out),
@@ -142,7 +141,34 @@ impl Consensus {
         }
     }
 
-    /// Something of a log is gone, here or at another member.
+    /// Handles the inputs that change a group's leader or members.
+    fn step_control(&mut self, now: Monotonic, input: In, out: &mut Vec<Out>) {
+        match input {
+            In::Campaign { group } => {
+                self.call(now, group, out, |engine, _| engine.campaign(now));
+            }
+            In::TargetConfiguration { group, wish: target } => {
+                self.call(now, group, out, |engine, _| engine.set_target(now, target));
+            }
+            In::Force { group, me: survivor, term } => self.call(now, group, out, |engine, out| {
+                engine.force_configuration(now, survivor, term, out);
+                Ok(())
+            }),
+            In::Transfer { group, to } => self.call(now, group, out, |engine, _| {
+                engine.transfer(to);
+                Ok(())
+            }),
+            In::GiveUp { group } => self.give_up(now, group, out),
+            In::GiveUpAll => {
+                for group in self.shared() {
+                    self.give_up(now, group, out);
+                }
+            }
+            _ => unreachable!("`step` handles all other inputs"),
+        }
+    }
+
+    /// Handles the inputs about deleted or corrupt entries, and about snapshots.
     fn step_repair(&mut self, now: Monotonic, input: In, out: &mut Vec<Out>) {
         match input {
             In::Corrupt { group, is_corrupt } => self.call(now, group, out, |engine, out| {
@@ -157,22 +183,23 @@ impl Consensus {
             In::Compact { group, start } => {
                 self.call(now, group, out, |engine, _| engine.compact(start));
             }
-            In::DiscardLog { group, why } => self.call(now, group, out, |engine, out| {
-                engine.discard_log(now, why, out);
+            In::DiscardLog { group, why: reason } => self.call(now, group, out, |engine, out| {
+                engine.discard_log(now, reason, out);
                 Ok(())
             }),
             In::SendSnapshot {
                 group,
                 to,
-                beginning,
+                beginning: snapshot,
             } => self.call(now, group, out, |engine, out| {
-                engine.send_snapshot(to, &beginning, out);
+                engine.send_snapshot(to, &snapshot, out);
                 Ok(())
             }),
-            _ => unreachable!("all other input is taken where it comes in"),
+            _ => unreachable!("`step` handles all other inputs"),
         }
     }
 
+    /// Advances each group that needs ticks by one tick.
     fn tick(&mut self, now: Monotonic, out: &mut Vec<Out>) {
         for group in self.ticking() {
             self.call(now, group, out, |engine, _| {
@@ -182,37 +209,41 @@ impl Consensus {
         }
     }
 
-    /// When `flush` must be called, if nothing calls it before.
-    pub fn due(&self) -> Option<Monotonic> {
-        self.alarms.first().map(|(at, _)| *at)
+    /// Returns the latest time for the next call of [`Consensus::flush`], or `None` if no timer is
+    /// set.
+    pub fn due/*>next_deadline*/(&self) -> Option<Monotonic> {
+        self.alarms.first().map(|(deadline, _)| *deadline)
     }
 
-    /// The group's leader answers for what it knows: it must know all the time that it is followed.
+    /// Keeps the group from quiescing while this replica leads. A leader that serves requests from
+    /// memory needs frequent heartbeats to renew its lease.
     pub fn keep_awake(&mut self, group: GroupId) {
         if let Some(engine) = self.groups.get_mut(&group) {
             engine.quiescence.never = true;
         }
     }
 
-    /// Takes what every touched group has ready.
+    /// Fires expired timers, and collects the outputs of every group that has had input. This does
+    /// not flush the disk.
     pub fn flush(&mut self, now: Monotonic, out: &mut Vec<Out>) {
         self.wake(now, out);
-        // The window of one group: what the core may keep is shared by those with followers.
-        let sharing = self.shared.len().max(1) as u64;
-        let share = self.limits.window_bytes_max / sharing;
-        let window = share.min(self.limits.group_window_bytes_max);
+        // The groups with followers share the core's memory for entries equally.
+        let group_count = self.shared.len().max(1) as u64;
+        let share = self.limits.window_bytes_max / group_count;
+        let window_bytes_max = share.min(self.limits.group_window_bytes_max);
         for slot in std::mem::take(&mut self.touched) {
             if self
                 .groups
                 .at(slot)
                 .is_some_and(|(_, engine)| !engine.proposals.is_empty())
             {
+                // The empty call passes the buffered proposals to raft-rs.
                 self.call(now, slot, out, |_, _| Ok(()));
             }
             while let Some((_, engine)) = self.groups.at(slot)
                 && engine.has_ready()
             {
-                self.call(now, slot, out, |engine, out| engine.ready(now, window, out));
+                self.call(now, slot, out, |engine, out| engine.ready(now, window_bytes_max, out));
             }
             let Some((group, engine)) = self.groups.at_mut(slot) else {
                 continue;
@@ -220,7 +251,7 @@ impl Consensus {
             engine.turn.touched = false;
             engine.note_commit(now);
             if let Some(due) = engine.due()
-                && engine.turn.alarm.is_none_or(|set| due < set)
+                && engine.turn.alarm.is_none_or(|scheduled| due < scheduled)
             {
                 engine.turn.alarm = Some(due);
                 self.alarms.insert((due, group));
@@ -228,53 +259,59 @@ impl Consensus {
         }
     }
 
-    fn wake(&mut self, now: Monotonic, out: &mut Vec<Out>) {
-        while let Some((at, group)) = self.alarms.first().copied().filter(|a| a.0 <= now) {
-            self.alarms.remove(&(at, group));
+    /// Runs the timers whose deadlines have passed.
+    fn wake/*>fire_timers*/(&mut self, now: Monotonic, out: &mut Vec<Out>) {
+        while let Some((deadline, group)) = self.alarms.first().copied().filter(|timer| timer.0 <= now) {
+            self.alarms.remove(&(deadline, group));
             let engine = self.groups.get_mut(&group);
-            if engine.is_some_and(|engine| engine.turn.alarm.take_if(|set| *set == at).is_some()) {
+            // Skip a stale deadline that the group has since replaced.
+            if engine.is_some_and(|engine| engine.turn.alarm.take_if(|scheduled| *scheduled == deadline).is_some()) {
                 self.call(now, group, out, |engine, out| engine.wake(now, out));
             }
         }
     }
 
-    /// The log that [`Out::InstallSnapshot`] asked for is at hand, behind the entry at `index`, and is to take the old one's place:
-    /// the group leaves the machine until it is created again. Gives what it has voted for by now, and what is
-    /// forgotten.
+    /// Removes a group so that the log prepared for an [`Out::InstallSnapshot`] can replace its old
+    /// one. Returns the hard state and the loss with which to create the group again.
     ///
-    /// None if that log is of no use any more, because this one has gone on: the group stays as it
-    /// is. `term` is that of the leader who has offered it.
-    pub fn end(
+    /// The snapshot came from the leader of `leader_term`, and ends with the entry of `last_term`
+    /// at `last_index`. Returns `None` and keeps the group if the local log has advanced so that
+    /// the snapshot is obsolete.
+    pub fn end/*>stop_for_snapshot*/(
         &mut self,
         group: GroupId,
-        (term, index): (Term, LogIndex),
-        term_before: Term,
+        leader_term: Term,
+        last_index: LogIndex,
+        last_term: Term,
     ) -> Option<(HardState, StateLoss)> {
         let engine = self.groups.get_mut(&group)?;
-        if !engine.still_needs_snapshot((term, index), term_before) {
+        if !engine.still_needs_snapshot(leader_term, last_index, last_term) {
             return None;
         }
-        let kept = engine.keeps(index.0);
+        let retained = engine.keeps(last_index.0);
         self.forget(group);
-        Some(kept)
+        Some(retained)
     }
 
-    /// The number of the [`Out::InstallSnapshot`] whose log is awaited.
-    pub fn begins(&self, group: GroupId) -> Option<u64> {
+    /// Returns the id of the group's [`Out::InstallSnapshot`] that is in progress, if any.
+    pub fn begins/*>pending_snapshot_install*/(&self, group: GroupId) -> Option<u64> {
         let engine = self.groups.get(&group);
         engine.and_then(|engine| engine.lost_state.begins)
     }
 
-    /// Nobody can give the log that this [`Out::InstallSnapshot`] asked for: another one may be offered.
-    pub fn retry_snapshot(&mut self, group: GroupId, number: u64) {
+    /// Abandons the [`Out::InstallSnapshot`] with this id, so that the replica accepts another
+    /// snapshot.
+    pub fn retry_snapshot(&mut self, group: GroupId, install_id: u64) {
         if let Some(engine) = self.groups.get_mut(&group) {
-            engine.lost_state.begins.take_if(|begins| *begins == number);
+            engine.lost_state.begins.take_if(|pending| *pending == install_id);
         }
     }
 
-    /// When this leader sent the last heartbeat that a quorum has answered, or a little earlier. None if there is none,
-    /// or this replica does not lead. A quiesced leader sends a heartbeat at the next turn, for the caller's next try.
-    pub fn followed_at(&mut self, group: GroupId, now: Monotonic) -> Option<Monotonic> {
+    /// Returns when this leader sent the last heartbeat that a quorum has acknowledged, or a
+    /// slightly earlier time. Returns `None` if there is none, or if this replica does not lead.
+    ///
+    /// A quiesced leader sends a heartbeat in the next turn, for the caller's next attempt.
+    pub fn followed_at/*>lease_start*/(&mut self, group: GroupId, now: Monotonic) -> Option<Monotonic> {
         let engine = self
             .groups
             .get_mut(&group)
@@ -286,19 +323,23 @@ impl Consensus {
         engine.followed_at(now)
     }
 
-    fn shared(&self) -> Vec<GroupId> {
+    /// Returns a copy of the ids of the groups with other members, so that a loop can change the
+    /// set.
+    fn shared/*>replicated_groups*/(&self) -> Vec<GroupId> {
         self.shared.iter().copied().collect()
     }
 
-    fn ticking(&self) -> Vec<GroupId> {
+    /// Returns a copy of the ids of the groups that need ticks, so that a loop can change the set.
+    fn ticking/*>ticking_groups*/(&self) -> Vec<GroupId> {
         self.ticking.iter().copied().collect()
     }
 
-    fn create(&mut self, now: Monotonic, spec: Spec, restored: Restored, out: &mut Vec<Out>) {
+    /// Starts the engine of a group, or quarantines the group if its recovered state is invalid.
+    fn create/*>create_group*/(&mut self, now: Monotonic, spec: Spec, restored: Restored, out: &mut Vec<Out>) {
         let group = spec.group;
         assert!(
             !self.groups.contains_key(&group),
-            "group {group} is created once: what it has voted for is not forgotten"
+            "group {group} already exists: creating it again would lose its vote"
         );
         match Engine::new(&spec, restored, self.random.next_u64()) {
             Ok(mut engine) => {
@@ -318,23 +359,24 @@ impl Consensus {
         }
     }
 
-    fn forget(&mut self, group: GroupId) {
+    fn forget/*>remove_group*/(&mut self, group: GroupId) {
         self.groups.remove(&group);
         self.ticking.remove(&group);
         self.shared.remove(&group);
     }
 
-    fn give_up(&mut self, now: Monotonic, group: GroupId, out: &mut Vec<Out>) {
+    /// Makes the local replica of `group` transfer its leadership and stop campaigning.
+    fn give_up/*>resign*/(&mut self, now: Monotonic, group: GroupId, out: &mut Vec<Out>) {
         self.call(now, group, out, |engine, out| {
             engine.give_up(now, out);
             Ok(())
         });
     }
 
-    /// A node is gone. Only the groups that it led are woken; leaders here note for themselves that
-    /// its replicas do not answer.
-    fn lose(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<Out>) {
-        let mut led = Vec::new();
+    /// Starts elections in the groups that `node` led, and makes local leaders pause replication to
+    /// it.
+    fn lose/*>handle_unreachable*/(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<Out>) {
+        let mut leaderless = Vec::new();
         for group in self.shared() {
             let Some(engine) = self.groups.get_mut(&group) else {
                 continue;
@@ -344,29 +386,31 @@ impl Consensus {
                 if engine.members.may_decide() {
                     engine.unquiesce_if_busy(now, out)
                 } else {
-                    // It leads nobody any more, and the clock shows it.
+                    // The leader has lost its quorum. It needs ticks, so that check-quorum makes it
+                    // step down.
                     engine.unquiesce(now, out)
                 }
                 if std::mem::take(&mut engine.turn.is_changed) && engine.needs_clock() {
                     self.ticking.insert(group);
                 }
             } else if engine.is_led_by(node) || engine.asks_for_vote_of(node) {
-                led.push(group);
+                leaderless.push(group);
             }
         }
-        let count = u32::try_from(led.len()).unwrap_or(u32::MAX);
-        for group in led {
+        let count = u32::try_from(leaderless.len()).unwrap_or(u32::MAX);
+        for group in leaderless {
             self.call(now, group, out, |engine, _| {
                 engine.lose_leader(now, node, count)
             });
         }
     }
 
-    /// Leaders on that node that are quiesced are to say whether they are there.
-    fn ask(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<Out>) {
+    /// Wakes the quiesced followers of leaders on `node`. Each leader must then send a heartbeat,
+    /// or an election follows.
+    fn ask/*>handle_suspected*/(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<Out>) {
         for group in self.shared() {
             let engine = self.groups.get(&group);
-            if engine.is_some_and(|e| e.is_quiesced() && !e.leads() && e.is_led_by(node)) {
+            if engine.is_some_and(|engine| engine.is_quiesced() && !engine.leads() && engine.is_led_by(node)) {
                 self.call(now, group, out, |engine, out| {
                     engine.unquiesce(now, out);
                     Ok(())
@@ -375,10 +419,11 @@ impl Consensus {
         }
     }
 
-    fn find(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<Out>) {
+    /// Makes local leaders resume replication to `node`.
+    fn find/*>handle_reachable*/(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<Out>) {
         for group in self.shared() {
             let engine = self.groups.get(&group);
-            if engine.is_some_and(|e| e.leads() && e.members.on(node).next().is_some()) {
+            if engine.is_some_and(|engine| engine.leads() && engine.members.on(node).next().is_some()) {
                 self.call(now, group, out, |engine, _| {
                     engine.resume(node);
                     Ok(())
@@ -387,8 +432,9 @@ impl Consensus {
         }
     }
 
-    /// Any call but a proposal: the engine gets the proposals that wait first.
-    fn call(
+    /// Runs `work` on a group's engine, after passing its buffered proposals to raft-rs. Every
+    /// input except a proposal goes through here.
+    fn call/*>with_engine*/(
         &mut self,
         now: Monotonic,
         group: impl Into<Key>,
@@ -401,8 +447,10 @@ impl Consensus {
         });
     }
 
-    /// If the work fails, what it did is discarded and the group is quarantined; the others go on.
-    fn enter(
+    /// Runs `work` on a group's engine, and schedules the group for the next flush. If `work`
+    /// fails, its outputs are discarded and only this group is quarantined. An unknown group is
+    /// ignored.
+    fn enter/*>run_or_quarantine*/(
         &mut self,
         now: Monotonic,
         group: impl Into<Key>,
@@ -417,9 +465,9 @@ impl Consensus {
         };
         engine.members.is_short = self.limits.is_short;
         engine.members.is_stuck = self.limits.is_stuck;
-        let before = out.len();
+        let output_count = out.len();
         if let Err(reason) = work(engine, out) {
-            out.truncate(before);
+            out.truncate(output_count);
             engine.unquiesce_followers(out);
             self.forget(group);
             out.push(Out::Quarantined { group, reason });
@@ -435,15 +483,15 @@ impl Consensus {
         engine.note_role(now, &mut self.random, out);
         if std::mem::take(&mut engine.turn.is_changed) {
             if engine.needs_clock() {
-                self.ticking.insert(group)
+                self.ticking.insert(group);
             } else {
-                self.ticking.remove(&group)
-            };
+                self.ticking.remove(&group);
+            }
             if engine.members.is_lone() {
-                self.shared.remove(&group)
+                self.shared.remove(&group);
             } else {
-                self.shared.insert(group)
-            };
+                self.shared.insert(group);
+            }
         }
         if !std::mem::replace(&mut engine.turn.touched, true) {
             self.touched.push(slot);

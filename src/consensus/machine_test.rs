@@ -1,3 +1,5 @@
+//! Tests of a group with a single replica, and helpers that the other tests share.
+
 use bytes::Bytes;
 use corelog_base::{
     Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Member, Monotonic, NodeId, Offset,
@@ -9,48 +11,49 @@ use crate::{Consensus, In, Out, Restored, Spec};
 pub(crate) const GROUP: GroupId = GroupId(5);
 pub(crate) const NOW: Monotonic = Monotonic(0);
 
-fn lone() -> Spec {
-    let me = Member {
+fn lone/*>single_voter_spec*/() -> Spec {
+    let member = Member {
         node: NodeId(1),
         id: 11,
     };
     Spec {
         group: GROUP,
         me: 11,
-        voters: vec![me],
+        voters: vec![member],
         learners: Vec::new(),
     }
 }
 
-/// Steps, flushes, and says each output in a few words.
-pub(crate) fn said(consensus: &mut Consensus, input: In) -> Vec<String> {
+/// Steps `input`, flushes, and returns a short description of each output.
+pub(crate) fn said/*>run_turn*/(consensus: &mut Consensus, input: In) -> Vec<String> {
     let mut out = Vec::new();
     consensus.step(NOW, input, &mut out);
     consensus.flush(NOW, &mut out);
     out.iter().map(words).collect()
 }
 
-pub(crate) fn words(out: &Out) -> String {
-    match out {
+/// Returns the short description of an output that tests and scenario files compare.
+pub(crate) fn words/*>describe_output*/(output: &Out) -> String {
+    match output {
         Out::Append {
             entries,
             hard_state,
             ..
         } => {
-            let entries = entries.iter().map(|e| {
-                let base = e.base_offset;
-                let next = e.next_offset;
-                format!("{:?} {}@{} {base}..{next}", e.kind, e.index, e.term)
+            let entries = entries.iter().map(|entry| {
+                let base = entry.base_offset;
+                let next = entry.next_offset;
+                format!("{:?} {}@{} {base}..{next}", entry.kind, entry.index, entry.term)
             });
             let state = hard_state.map(|s| format!("state {} {} {}", s.term, s.vote, s.commit));
-            let all: Vec<String> = entries.chain(state).collect();
-            format!("append {}", all.join(", "))
+            let parts: Vec<String> = entries.chain(state).collect();
+            format!("append {}", parts.join(", "))
         }
         Out::Committed { entries, .. } => {
-            let last = entries.last().map_or(0, |e| e.index.0);
+            let last = entries.last().map_or(0, |entry| entry.index.0);
             format!("committed {} to {last}", entries.len())
         }
-        Out::Durable { upto, .. } => format!("durable up to {upto}"),
+        Out::Durable { upto: through, .. } => format!("durable up to {through}"),
         Out::Leadership {
             term,
             role,
@@ -62,32 +65,32 @@ pub(crate) fn words(out: &Out) -> String {
         Out::Quarantined { reason, .. } => format!("quarantined: {reason}"),
         Out::Send { .. } => "send".into(),
         Out::Read { from, .. } => format!("read from {from}"),
-        Out::StateLost { why, .. } => format!("forgotten: {why}"),
-        Out::Contradicted { why, .. } => format!("contradicted: {why}"),
-        Out::Recovered { .. } => "recalled".into(),
+        Out::StateLost { why: reason, .. } => format!("state lost: {reason}"),
+        Out::Contradicted { why: reason, .. } => format!("contradicted: {reason}"),
+        Out::Recovered { .. } => "recovered".into(),
         Out::Shortened { .. } => "the end may be lost".into(),
         Out::Members { configuration, .. } => {
             let ids = |list: &[Member]| {
                 let ids = list.iter().map(|member| member.id.to_string());
                 ids.collect::<Vec<_>>().join(" ")
             };
-            let mut said = format!("members {}", ids(&configuration.voters));
+            let mut text = format!("members {}", ids(&configuration.voters));
             if configuration.is_joint() {
-                said += &format!(", with {}", ids(&configuration.before));
+                text += &format!(", with {}", ids(&configuration.before));
             }
             if !configuration.learners.is_empty() {
-                said += &format!(", learning {}", ids(&configuration.learners));
+                text += &format!(", learning {}", ids(&configuration.learners));
             }
-            said
+            text
         }
-        Out::SnapshotNeeded { member, .. } => format!("{} lacks the log's begin", member.id),
-        Out::InstallSnapshot { beginning, .. } => {
-            format!("begins anew at {}", beginning.start.index)
+        Out::SnapshotNeeded { member, .. } => format!("{} needs a snapshot", member.id),
+        Out::InstallSnapshot { beginning: snapshot, .. } => {
+            format!("installs a snapshot at {}", snapshot.start.index)
         }
     }
 }
 
-/// An entry with one record; offsets begin at 0 where indexes begin at 1.
+/// Returns an entry with one record, whose offset is `index - 1`.
 pub(crate) fn entry(index: u64, term: u64) -> Entry {
     let base = index as i64 - 1;
     Entry {
@@ -100,6 +103,8 @@ pub(crate) fn entry(index: u64, term: u64) -> Entry {
     }
 }
 
+/// Returns a record batch header with only the fields that consensus reads: the base offset and the
+/// last offset delta.
 pub(crate) fn batch(base: i64, records: i32) -> Bytes {
     let mut bytes = vec![0u8; 61];
     bytes[..8].copy_from_slice(&base.to_be_bytes());
@@ -135,7 +140,8 @@ pub(crate) fn state_persisted(term: u64, commit: u64) -> In {
     }
 }
 
-fn elected() -> Consensus {
+/// Returns a single voter that leads term 1. Its opening entry is not durable yet.
+fn elected/*>elected_single_voter*/() -> Consensus {
     let mut consensus = Consensus::new(1, NodeId(1));
     let create = In::Create {
         spec: lone(),
@@ -171,8 +177,8 @@ fn commit_follows_durability_and_proposals_share_an_append() {
     consensus.step(NOW, propose(3, 1), &mut out);
     assert!(out.is_empty());
     consensus.flush(NOW, &mut out);
-    let all: Vec<String> = out.iter().map(words).collect();
-    assert_eq!(all, ["append Batch 2@1 0..3, Batch 3@1 3..4"]);
+    let outputs: Vec<String> = out.iter().map(words).collect();
+    assert_eq!(outputs, ["append Batch 2@1 0..3, Batch 3@1 3..4"]);
     assert_eq!(
         said(&mut consensus, persisted(2, 1)),
         ["committed 1 to 2"],
@@ -206,8 +212,8 @@ fn a_restart_keeps_offsets_and_raises_the_term() {
     assert_eq!(campaign[1], "append Opening 10@5 100..100, state 5 11 9");
 }
 
-/// The log start is committed and flushed before what lies before it is settled, and the commit
-/// index of the hard state lags behind.
+/// Checks a restart whose log start was committed and flushed before the earlier entries were
+/// settled. The commit index in the hard state lags behind.
 fn check_restart_before_start(settled: u64) {
     let mut consensus = Consensus::new(1, NodeId(1));
     let restored = Restored {
@@ -236,8 +242,8 @@ fn check_restart_before_start(settled: u64) {
     let campaign = said(&mut consensus, In::Campaign { group: GROUP });
     assert_eq!(campaign[0], "Leader 5 end 4");
     said(&mut consensus, state_persisted(5, 11));
-    let all = said(&mut consensus, persisted(5, 5));
-    assert_eq!(all, ["committed 3 to 5", "ready"]);
+    let outputs = said(&mut consensus, persisted(5, 5));
+    assert_eq!(outputs, ["committed 3 to 5", "ready"]);
 }
 
 #[test]
@@ -263,8 +269,8 @@ fn a_follower_refuses_and_unknown_groups_are_ignored() {
 #[test]
 fn a_batch_at_a_wrong_offset_quarantines_its_group_alone() {
     let mut consensus = elected();
-    let all = said(&mut consensus, propose(7, 1));
-    assert!(all.last().unwrap().starts_with("quarantined: "), "{all:?}");
+    let outputs = said(&mut consensus, propose(7, 1));
+    assert!(outputs.last().unwrap().starts_with("quarantined: "), "{outputs:?}");
     assert_eq!(consensus.followed_at(GROUP, NOW), None);
 }
 
@@ -292,7 +298,7 @@ fn a_compacted_log_keeps_the_terms_that_it_needs() {
     assert_eq!(said(&mut consensus, persisted(3, 1)), ["committed 1 to 3"]);
     let beyond = said(&mut consensus, compact(9, 9));
     assert!(
-        beyond[0].starts_with("quarantined: a log start at 9"),
+        beyond[0].starts_with("quarantined: log start 9 is beyond"),
         "{beyond:?}"
     );
 }
@@ -324,11 +330,12 @@ fn restored_entries_with_a_hole_quarantine_the_group() {
         spec: lone(),
         restored,
     };
-    let all = said(&mut consensus, create);
-    assert_eq!(all, ["quarantined: restored entry 2 does not follow 0"]);
+    let outputs = said(&mut consensus, create);
+    assert_eq!(outputs, ["quarantined: restored entry 2 does not follow 0"]);
 }
 
-/// No batch stays in memory once it is committed and durable: it pins the buffer it came in.
+/// A batch pins the buffer that it arrived in, so it must leave memory once it is committed and
+/// durable.
 #[test]
 fn a_lone_replica_keeps_no_data_of_what_is_done() {
     let mut consensus = elected();

@@ -1,4 +1,4 @@
-//! The members of one group, and what its leader knows of each.
+//! The members of one group, and the state that its leader tracks for each.
 
 use std::time::Duration;
 
@@ -12,36 +12,49 @@ use crate::lost_state::PeerLoss;
 use crate::piggyback::Status;
 use crate::store::Store;
 
-/// How long a member may say nothing, and how much longer if its node is there: see [`Engine::patience`].
-///
-/// [`Engine::patience`]: crate::engine::Engine::patience
-pub(crate) type Time = (Duration, Duration);
+/// A limit on the time since a member last responded or caught up, with an allowance for the rare
+/// heartbeats of a quiesced group.
+#[derive(Clone, Copy)]
+pub(crate) struct PeerTimeout {
+    /// The limit in an active group.
+    pub(crate) base: Duration,
+    /// The extra time for a member that is not marked as silent. Zero in an active group.
+    pub(crate) quiescence_grace: Duration,
+}
 
-pub(crate) struct Peer {
+/// One member of a group, with the state that a leader tracks for it beside the progress in
+/// raft-rs.
+pub(crate) struct Peer/*>PeerState*/ {
     pub(crate) member: Member,
-    /// Also if it loses the vote once the members have changed.
+    /// Whether the member votes. This includes the outgoing voters of a joint configuration.
     pub(crate) is_voter: bool,
-    /// It will have a vote after that.
-    pub(crate) stays: bool,
-    /// When it was last heard from, or when this replica began to lead.
-    pub(crate) heard: Monotonic,
-    /// It has said nothing since its node was lost, or since this replica leads.
+    /// Whether the member is a voter once any joint configuration has ended.
+    pub(crate) stays/*>stays_voter*/: bool,
+    /// The time of the member's last message, or the start of this leadership if that is later.
+    pub(crate) heard/*>last_contact*/: Monotonic,
+    /// Whether no message has arrived from the member since its node was lost, or since this
+    /// leadership began.
     pub(crate) is_silent: bool,
-    /// When its node was lost, if this replica has led since.
-    pub(crate) lost: Option<Monotonic>,
-    /// Its node is there again since, though this member may not be.
-    pub(crate) is_back: bool,
-    /// When it last held all that was committed, as far as this leader has seen.
-    caught_up: Option<Monotonic>,
-    /// The highest commit index that was sent to it.
-    pub(crate) told: u64,
-    pub(crate) question: Question,
-    pub(crate) lost_state: PeerLoss,
+    /// The time at which the member's node last became unreachable while this replica led.
+    pub(crate) lost/*>disconnected_at*/: Option<Monotonic>,
+    /// Whether the member's node has become reachable again. The member itself may not be running
+    /// yet.
+    pub(crate) is_back/*>has_reconnected*/: bool,
+    /// The last time at which this leader saw the member hold all committed entries.
+    caught_up/*>caught_up_at*/: Option<Monotonic>,
+    /// The highest commit index that was sent to the member.
+    pub(crate) told/*>commit_sent*/: u64,
+    /// The state of the check whether earlier appends have reached the member. See `flow.rs`.
+    pub(crate) question/*>delivery_check*/: Question,
+    /// The loss of state that the member has reported, and the progress of its recovery.
+    pub(crate) lost_state/*>recovery*/: PeerLoss,
+    /// The status flags from the member's last response.
     pub(crate) status: Status,
-    /// When it was last sent a snapshot.
-    pub(crate) offered: Option<Monotonic>,
-    /// The last entry that this snapshot covers. What follows is kept for it, as if it held that entry.
-    pub(crate) begins: Option<u64>,
+    /// The time at which the member was last sent a snapshot.
+    pub(crate) offered/*>snapshot_sent_at*/: Option<Monotonic>,
+    /// The last entry covered by the snapshot that the member was sent. The leader retains all
+    /// later entries, as if the member held this one.
+    pub(crate) begins/*>snapshot_index*/: Option<u64>,
 }
 
 impl Peer {
@@ -64,60 +77,63 @@ impl Peer {
         }
     }
 
-    /// Its node can be reached, as far as this leader knows.
-    pub(crate) fn is_there(&self) -> bool {
+    /// Returns whether this leader considers the member's node reachable.
+    pub(crate) fn is_there/*>is_reachable*/(&self) -> bool {
         self.is_back || !self.is_silent
     }
 
-    /// How long it may say nothing.
-    fn within(&self, (time, patience): Time) -> Duration {
+    /// Returns the duration of `timeout` for this member. A silent member gets no grace.
+    fn time_allowed(&self, timeout: PeerTimeout) -> Duration {
         if self.is_silent {
-            time
+            timeout.base
         } else {
-            time.saturating_add(patience)
+            timeout.base.saturating_add(timeout.quiescence_grace)
         }
     }
 }
 
-/// How many others are remembered that have written and are no members here.
-const STRANGERS_MAX: usize = 16;
+/// The most replicas outside the configuration whose nodes are recorded for responses.
+const STRANGERS_MAX/*>NON_MEMBERS_MAX*/: usize = 16;
 
-pub(crate) struct Members {
-    me: u64,
+/// The current configuration of a group, with the liveness and health of each member.
+pub(crate) struct Members/*>GroupMembers*/ {
+    /// The id of the local replica.
+    me/*>local_id*/: u64,
     configuration: Configuration,
-    /// All of them, this one included: the voters first, in the order of their preference.
-    pub(crate) all: Vec<Peer>,
-    /// They have written, and this replica does not know that they are members: its log ends before they
-    /// came, or after they went. The last one is the newest.
-    strangers: Vec<Member>,
-    /// Since when this replica leads, if it does.
-    led_since: Monotonic,
-    /// At the last tick: when that was, and what was committed.
-    ticked: (Monotonic, u64),
-    /// All members that can catch up hold the log up to here; said by the leader.
-    pub(crate) held: LogIndex,
-    /// This replica's disk has little room.
-    pub(crate) is_short: bool,
-    /// This replica's disk takes nothing at present: it hangs, or is full.
-    pub(crate) is_stuck: bool,
-    /// Some records of this replica are corrupt.
+    /// All members, including the local replica. The voters come first, in order of preference.
+    pub(crate) all/*>peers*/: Vec<Peer>,
+    /// The replicas outside the local configuration that may need a response, newest last. The
+    /// local log ends before they joined, or after they left.
+    strangers/*>non_members*/: Vec<Member>,
+    /// The time at which this replica last became the leader.
+    led_since/*>leader_since*/: Monotonic,
+    /// The time of the leader's last tick, and the commit index at that time.
+    ticked/*>last_tick*/: (Monotonic, u64),
+    /// The last entry held by all members that can catch up, as reported by the leader.
+    pub(crate) held/*>replicated_to_all*/: LogIndex,
+    /// Whether the local disk has little free space.
+    pub(crate) is_short/*>is_low_on_space*/: bool,
+    /// Whether the local disk currently accepts no writes, because it hangs or is full.
+    pub(crate) is_stuck/*>is_disk_stuck*/: bool,
+    /// Whether some records of the local replica are corrupt.
     pub(crate) is_corrupt: bool,
-    /// The number in heartbeats. It rises at each tick: see `lease.rs`.
-    pub(crate) round: u64,
+    /// The round number that heartbeats carry. It increases on each tick: see `lease.rs`.
+    pub(crate) round/*>heartbeat_round*/: u64,
 }
 
 impl Members {
-    /// This replica is one of them, or is about to be.
+    /// Starts to track the members of `configuration`. Replica `local_id` is one of them, or is
+    /// about to join.
     ///
     /// # Errors
-    /// If these are no members that could agree: an id twice or 0.
-    pub(crate) fn new(me: u64, configuration: Configuration) -> Result<Self, String> {
+    /// If the configuration is invalid, or `local_id` is 0.
+    pub(crate) fn new(local_id: u64, configuration: Configuration) -> Result<Self, String> {
         configuration.check()?;
-        if me == 0 {
-            return Err("a replica without an id".to_owned());
+        if local_id == 0 {
+            return Err("the local replica has the invalid id 0".to_owned());
         }
         let mut members = Self {
-            me,
+            me: local_id,
             configuration: Configuration::default(),
             all: Vec::new(),
             strangers: Vec::new(),
@@ -137,141 +153,159 @@ impl Members {
         &self.configuration
     }
 
-    /// These are the members now. What is known of those that stay is kept.
-    pub(crate) fn change(&mut self, now: Monotonic, configuration: Configuration) {
-        let mut known = std::mem::take(&mut self.all);
+    /// Replaces the configuration, and keeps the tracked state of the members that remain.
+    pub(crate) fn change/*>set_configuration*/(&mut self, now: Monotonic, configuration: Configuration) {
+        let mut previous = std::mem::take(&mut self.all);
         for member in configuration.members() {
-            let at = known.iter().position(|peer| peer.member == member);
-            let mut peer = at.map_or_else(|| Peer::new(member, now), |at| known.swap_remove(at));
+            let position = previous.iter().position(|peer| peer.member == member);
+            let mut peer = position.map_or_else(|| Peer::new(member, now), |position| previous.swap_remove(position));
             peer.stays = configuration.voters.contains(&member);
             peer.is_voter = peer.stays || configuration.before.contains(&member);
             self.all.push(peer);
         }
-        // They may write until they have heard of it.
-        for peer in known {
+        // Removed members may keep sending messages until they receive the new configuration.
+        for peer in previous {
             self.meet(peer.member);
         }
         self.configuration = configuration;
     }
 
-    /// Somebody has written.
-    pub(crate) fn meet(&mut self, member: Member) {
+    /// Records the node of a replica outside the configuration, so that responses can reach it.
+    pub(crate) fn meet/*>record_non_member*/(&mut self, member: Member) {
         if self.get(member.id).is_some() {
             return;
         }
-        self.strangers.retain(|known| known.id != member.id);
+        self.strangers.retain(|other| other.id != member.id);
         self.strangers.push(member);
         if self.strangers.len() > STRANGERS_MAX {
             self.strangers.remove(0);
         }
     }
 
-    /// The order of preference is said by the target.
-    pub(crate) fn prefer(&mut self, voters: &[Member]) {
-        let place = |peer: &Peer| voters.iter().position(|m| *m == peer.member);
+    /// Sorts the members by leader preference, which is the order of the target's `voters`.
+    /// Learners come last.
+    pub(crate) fn prefer/*>sort_by_preference*/(&mut self, voters: &[Member]) {
+        let rank = |peer: &Peer| voters.iter().position(|voter| *voter == peer.member);
         self.all
-            .cold_sort_by_key(|peer| (!peer.is_voter, place(peer).unwrap_or(usize::MAX)));
+            .cold_sort_by_key(|peer| (!peer.is_voter, rank(peer).unwrap_or(usize::MAX)));
     }
 
-    /// Agrees with nobody: it needs no clock.
-    pub(crate) fn is_lone(&self) -> bool {
+    /// Returns whether the local replica is the group's only member.
+    pub(crate) fn is_lone/*>is_sole_member*/(&self) -> bool {
         self.all.len() == 1 && self.all[0].member.id == self.me
     }
 
+    /// Returns the tracked state of the member with this replica id.
     pub(crate) fn get(&self, id: u64) -> Option<&Peer> {
         self.all.iter().find(|peer| peer.member.id == id)
     }
 
+    /// Returns the tracked state of the member with this replica id, for updating.
     pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut Peer> {
         self.all.iter_mut().find(|peer| peer.member.id == id)
     }
 
-    /// Where a replica is that this one has to do with.
-    pub(crate) fn member(&self, id: u64) -> Option<Member> {
-        let stranger = || self.strangers.iter().find(|member| member.id == id);
-        let known = self.get(id).map(|peer| peer.member);
-        known.or_else(|| stranger().copied())
+    /// Returns replica `id` with its node, if it is a member or a recorded non-member.
+    pub(crate) fn member/*>locate*/(&self, id: u64) -> Option<Member> {
+        let non_member = || self.strangers.iter().find(|member| member.id == id);
+        let configured = self.get(id).map(|peer| peer.member);
+        configured.or_else(|| non_member().copied())
     }
 
-    pub(crate) fn is_heard(&self, id: u64, now: Monotonic, silence_max: Time) -> bool {
+    /// Returns whether replica `id` has sent a message within `silence_max`. Always true for the
+    /// local replica.
+    pub(crate) fn is_heard/*>is_responsive*/(&self, id: u64, now: Monotonic, silence_max: PeerTimeout) -> bool {
         let peer = self.get(id);
-        let is_heard =
-            |peer: &Peer| !peer.is_silent && now.since(peer.heard) <= peer.within(silence_max);
-        id == self.me || peer.is_some_and(is_heard)
+        let is_responsive =
+            |peer: &Peer| !peer.is_silent && now.since(peer.heard) <= peer.time_allowed(silence_max);
+        id == self.me || peer.is_some_and(is_responsive)
     }
 
-    /// Whether a majority of the voters has not fallen silent, as their leader sees it.
-    pub(crate) fn may_decide(&self) -> bool {
+    /// Returns whether this leader and the voters that are not silent form a majority.
+    pub(crate) fn may_decide/*>has_responsive_majority*/(&self) -> bool {
         let voters = self.all.iter().filter(|peer| peer.is_voter);
-        let (there, silent): (Vec<&Peer>, Vec<&Peer>) =
+        let (responsive, silent): (Vec<&Peer>, Vec<&Peer>) =
             voters.partition(|peer| peer.member.id == self.me || !peer.is_silent);
-        there.len() > silent.len()
+        responsive.len() > silent.len()
     }
 
-    /// Those on this node, without this replica.
-    pub(crate) fn on(&self, node: NodeId) -> impl Iterator<Item = u64> {
+    /// Returns the replica ids of the other members on `node`.
+    pub(crate) fn on/*>ids_on_node*/(&self, node: NodeId) -> impl Iterator<Item = u64> {
         let others = self.others().filter(move |peer| peer.member.node == node);
         others.map(|peer| peer.member.id)
     }
 
+    /// Returns all members except the local replica, voters first.
     pub(crate) fn others(&self) -> impl DoubleEndedIterator<Item = &Peer> {
         self.all.iter().filter(|peer| peer.member.id != self.me)
     }
 
-    /// This replica leads from now on, and knows nothing of the others yet.
-    pub(crate) fn lead(&mut self, now: Monotonic, committed: u64) {
+    /// Resets the tracked state of all members, because the local replica has become the leader.
+    pub(crate) fn lead/*>reset_for_new_leader*/(&mut self, now: Monotonic, committed: u64) {
         self.led_since = now;
         self.ticked = (now, committed);
         for peer in &mut self.all {
-            (peer.heard, peer.is_silent, peer.caught_up) = (now, true, None);
+            peer.heard = now;
+            peer.is_silent = true;
+            peer.caught_up = None;
             peer.is_back = false;
-            (peer.told, peer.question) = (0, Question::None);
-            (peer.lost_state, peer.offered, peer.begins) = (PeerLoss::default(), None, None);
+            peer.told = 0;
+            peer.question = Question::None;
+            peer.lost_state = PeerLoss::default();
+            peer.offered = None;
+            peer.begins = None;
         }
     }
 
-    /// At each tick, and when the opening entry is committed. Under a steady load the slowest
-    /// member never holds all that is committed now, but soon what was committed at the last tick:
-    /// then it had caught up at that time.
-    pub(crate) fn look(&mut self, node: &RawNode<Store>, now: Monotonic) {
-        for at in 0..self.all.len() {
-            self.all[at].caught_up = self.caught_up(&self.all[at], node);
+    /// Updates the time at which each member last held all committed entries. Called on each tick,
+    /// and when the opening entry commits.
+    pub(crate) fn look/*>update_caught_up_times*/(&mut self, raw_node: &RawNode<Store>, now: Monotonic) {
+        for position in 0..self.all.len() {
+            self.all[position].caught_up = self.caught_up(&self.all[position], raw_node);
         }
-        self.ticked = (now, node.raft.raft_log.committed);
+        self.ticked = (now, raw_node.raft.raft_log.committed);
     }
 
-    fn caught_up(&self, peer: &Peer, node: &RawNode<Store>) -> Option<Monotonic> {
-        let matched = matched(node, peer);
-        let (at, committed) = self.ticked;
-        if matched >= node.raft.raft_log.committed {
+    /// Returns the last time at which `peer` is known to have held all committed entries.
+    ///
+    /// Under steady load, the slowest member never holds all that is committed now. But it soon
+    /// holds what was committed at the last tick, and then counts as caught up at that time.
+    fn caught_up/*>caught_up_at*/(&self, peer: &Peer, raw_node: &RawNode<Store>) -> Option<Monotonic> {
+        let matched = matched(raw_node, peer);
+        let (tick_time, committed_at_tick) = self.ticked;
+        if matched >= raw_node.raft.raft_log.committed {
             peer.caught_up.max(Some(peer.heard))
-        } else if matched >= committed && peer.heard >= at {
-            peer.caught_up.max(Some(at))
+        } else if matched >= committed_at_tick && peer.heard >= tick_time {
+            peer.caught_up.max(Some(tick_time))
         } else {
             peer.caught_up
         }
     }
 
-    /// How many committed entries a member lacks, and when it last had all. None if it lacks none.
-    pub(crate) fn lag(&self, peer: &Peer, node: &RawNode<Store>) -> Option<(u64, Monotonic)> {
-        let progress = node.raft.prs().get(peer.member.id)?;
-        // A member that has acknowledged nothing to this leader is taken to have what lies before the next probe.
-        let held = match progress.matched {
+    /// Returns how many committed entries `peer` lacks, and when it last had all. Returns `None` if
+    /// it lacks none.
+    pub(crate) fn lag(&self, peer: &Peer, raw_node: &RawNode<Store>) -> Option<(u64, Monotonic)> {
+        let progress = raw_node.raft.prs().get(peer.member.id)?;
+        // If the member has acknowledged nothing to this leader, assume that it has all entries
+        // before the next probe.
+        let last_index = match progress.matched {
             0 => progress.next_idx.saturating_sub(1),
             matched => matched,
         };
-        let entries = node.raft.raft_log.committed.saturating_sub(held);
-        let since = || self.caught_up(peer, node).unwrap_or(self.led_since);
-        (entries > 0).then(|| (entries, since()))
+        let missing = raw_node.raft.raft_log.committed.saturating_sub(last_index);
+        let since = || self.caught_up(peer, raw_node).unwrap_or(self.led_since);
+        (missing > 0).then(|| (missing, since()))
     }
 
-    /// Whether a member holds what was committed at the last tick: it can decide, or take over, at once.
-    pub(crate) fn is_close(&self, node: &RawNode<Store>, id: u64) -> bool {
+    /// Returns whether member `id` is intact and holds all that was committed at the last tick.
+    /// Such a member can help to commit, or take over, at once.
+    pub(crate) fn is_close/*>is_caught_up*/(&self, raw_node: &RawNode<Store>, id: u64) -> bool {
         self.get(id)
-            .is_some_and(|peer| peer.lost_state.is_intact() && matched(node, peer) >= self.ticked.1)
+            .is_some_and(|peer| peer.lost_state.is_intact() && matched(raw_node, peer) >= self.ticked.1)
     }
 
-    /// What a member says of its records and its disk. This replica knows that of itself.
+    /// Returns the status flags that member `id` last reported. For the local replica, returns its
+    /// own corruption and disk flags.
     fn health(&self, id: u64) -> Status {
         if id == self.me {
             Status {
@@ -284,104 +318,111 @@ impl Members {
         }
     }
 
-    /// Whether some records of a member are corrupt.
+    /// Returns whether some records of member `id` are corrupt.
     pub(crate) fn is_corrupt(&self, id: u64) -> bool {
         self.health(id).is_corrupt
     }
 
-    /// Some other voter could take over now, and do what this replica's disk can't do at present.
-    pub(crate) fn is_outdone(&self, node: &RawNode<Store>) -> bool {
-        let could = |peer: &Peer| {
-            let works = peer.stays && !peer.is_silent && !peer.status.is_stuck;
-            works && self.is_close(node, peer.member.id)
+    /// Returns whether the local disk is stuck, and a voter with a working disk could take over
+    /// now.
+    pub(crate) fn is_outdone/*>has_healthier_successor*/(&self, raw_node: &RawNode<Store>) -> bool {
+        let can_take_over = |peer: &Peer| {
+            let is_healthy = peer.stays && !peer.is_silent && !peer.status.is_stuck;
+            is_healthy && self.is_close(raw_node, peer.member.id)
         };
-        self.is_stuck && self.others().any(could)
+        self.is_stuck && self.others().any(can_take_over)
     }
 
-    /// The voter that holds most of the log, of those that were heard from within `silence_max`. Of those that can take
-    /// over at once, the ones whose disks work and whose records are sound come first.
-    pub(crate) fn furthest(
+    /// Returns the id of the best next leader among the intact voters that responded within
+    /// `silence_max`. The criteria are, in order: caught up, working disk, no corruption, longest
+    /// log, and preference.
+    pub(crate) fn furthest/*>best_successor*/(
         &self,
-        node: &RawNode<Store>,
+        raw_node: &RawNode<Store>,
         now: Monotonic,
-        silence_max: Time,
+        silence_max: PeerTimeout,
     ) -> Option<u64> {
-        let able = self.others().filter(|peer| {
-            let is_heard = now.since(peer.heard) <= peer.within(silence_max);
-            peer.stays && peer.lost_state.is_intact() && is_heard
+        let eligible = self.others().filter(|peer| {
+            let is_responsive = now.since(peer.heard) <= peer.time_allowed(silence_max);
+            peer.stays && peer.lost_state.is_intact() && is_responsive
         });
-        // Of equals, the last of the reversed: the preferred one.
-        let worth = |peer: &&Peer| {
-            let says = peer.status;
-            let is_close = self.is_close(node, peer.member.id);
-            let is_sound = (!says.is_stuck, !says.is_corrupt);
-            (is_close, is_sound, matched(node, peer))
+        let fitness = |peer: &&Peer| {
+            let status = peer.status;
+            let is_caught_up = self.is_close(raw_node, peer.member.id);
+            let health = (!status.is_stuck, !status.is_corrupt);
+            (is_caught_up, health, matched(raw_node, peer))
         };
-        let best = able.rev().max_by_key(worth);
+        // `max_by_key` returns the last of equals, so the reversal picks the preferred voter.
+        let best = eligible.rev().max_by_key(fitness);
         best.map(|peer| peer.member.id)
     }
 
-    /// Up to here the log is held by all other members, but for those that need a snapshot anyway.
-    pub(crate) fn held_by_others(&self, node: &RawNode<Store>) -> LogIndex {
-        // Who lacks the begin of the log already must begin anew, wherever that is, unless it has been told
-        // where. Of one that has not answered this leader, nobody knows.
-        let start = node.store().start().0;
-        let holds = |peer: &Peer| holds(node, peer).max(peer.begins.unwrap_or(0));
-        let lacks_begin = |peer: &Peer| {
-            let holds = holds(peer);
-            holds + 1 < start && (holds > 0 || !peer.lost_state.is_intact())
+    /// Returns the last entry that all other members hold, ignoring those that need a snapshot
+    /// anyway. Returns `u64::MAX` if no member is left.
+    pub(crate) fn held_by_others/*>replicated_to_others*/(&self, raw_node: &RawNode<Store>) -> LogIndex {
+        // A member whose log ends before our start needs a snapshot wherever the start moves,
+        // unless it was already sent one. The log of a member that has not responded to this leader
+        // is unknown, so entries are retained for it.
+        let start = raw_node.store().start().0;
+        let last_index_of = |peer: &Peer| holds(raw_node, peer).max(peer.begins.unwrap_or(0));
+        let needs_snapshot = |peer: &Peer| {
+            let last_index = last_index_of(peer);
+            last_index + 1 < start && (last_index > 0 || !peer.lost_state.is_intact())
         };
         let waited_for = self
             .others()
-            .filter(|peer| peer.lost_state.may_recover() && !lacks_begin(peer));
-        LogIndex(waited_for.map(holds).min().unwrap_or(u64::MAX))
+            .filter(|peer| peer.lost_state.may_recover() && !needs_snapshot(peer));
+        LogIndex(waited_for.map(last_index_of).min().unwrap_or(u64::MAX))
     }
 
-    /// The last entry that a quorum holds durably, of voters that are not corrupt and have lost nothing.
-    pub(crate) fn held_by_sound_quorum(&self, node: &RawNode<Store>) -> LogIndex {
-        let held = |id| {
-            let sound = self
+    /// Returns the last entry that is durable on a quorum of voters that are not corrupt and have
+    /// lost nothing.
+    pub(crate) fn held_by_sound_quorum/*>replicated_to_intact_quorum*/(&self, raw_node: &RawNode<Store>) -> LogIndex {
+        let intact_index = |id| {
+            let intact = self
                 .get(id)
                 .filter(|peer| peer.lost_state.is_intact() && !self.is_corrupt(id));
-            sound.map_or(0, |peer| matched(node, peer))
+            intact.map_or(0, |peer| matched(raw_node, peer))
         };
-        let by_quorum = |index: &u64| {
+        let is_on_quorum = |index: &u64| {
             self.configuration()
-                .has_quorum(|voter| held(voter.id) >= *index)
+                .has_quorum(|voter| intact_index(voter.id) >= *index)
         };
-        let all = self.all.iter().map(|peer| held(peer.member.id));
-        LogIndex(all.filter(by_quorum).max().unwrap_or(0))
+        let indexes = self.all.iter().map(|peer| intact_index(peer.member.id));
+        LogIndex(indexes.filter(is_on_quorum).max().unwrap_or(0))
     }
 
-    /// The last entry that so many voters hold durably, or all if they are fewer.
-    pub(crate) fn held_by(&self, node: &RawNode<Store>, count: usize) -> LogIndex {
+    /// Returns the last entry that is durable on `count` voters, or on all voters if there are
+    /// fewer.
+    pub(crate) fn held_by/*>replicated_to*/(&self, raw_node: &RawNode<Store>, count: usize) -> LogIndex {
         let voters = self.all.iter().filter(|peer| peer.is_voter);
-        let mut held: Vec<u64> = voters.map(|peer| matched(node, peer)).collect();
-        held.sort_unstable_by(|a, b| b.cmp(a));
-        held.truncate(count);
-        LogIndex(held.last().copied().unwrap_or(0))
+        let mut indexes: Vec<u64> = voters.map(|peer| matched(raw_node, peer)).collect();
+        indexes.sort_unstable_by(|a, b| b.cmp(a));
+        indexes.truncate(count);
+        LogIndex(indexes.last().copied().unwrap_or(0))
     }
 
-    /// Every voter, as the leader sees it.
-    pub(crate) fn standings(
+    /// Returns the status of every voter as the leader sees it. A voter is in sync if it is intact
+    /// and has caught up within `lag_max`.
+    pub(crate) fn standings/*>voter_statuses*/(
         &self,
-        node: &RawNode<Store>,
+        raw_node: &RawNode<Store>,
         now: Monotonic,
-        lag_max: Time,
+        lag_max: PeerTimeout,
     ) -> impl Iterator<Item = Standing> {
         let voters = self.all.iter().filter(|peer| peer.is_voter);
         voters.map(move |peer| {
-            let caught_up = self.caught_up(peer, node);
-            let lag_max = peer.within(lag_max);
+            let caught_up = self.caught_up(peer, raw_node);
+            let lag_max = peer.time_allowed(lag_max);
             let is_in_sync = peer.member.id == self.me
                 || peer.lost_state.is_intact()
-                    && caught_up.is_some_and(|at| now.since(at) <= lag_max);
+                    && caught_up.is_some_and(|time| now.since(time) <= lag_max);
             Standing {
                 member: peer.member,
                 behind_since: (!is_in_sync).then(|| caught_up.unwrap_or(self.led_since)),
                 back_since: peer
                     .lost
-                    .filter(|lost| peer.is_there() && caught_up.is_none_or(|at| at <= *lost)),
+                    .filter(|lost_at| peer.is_there() && caught_up.is_none_or(|time| time <= *lost_at)),
                 is_away: peer.member.id != self.me && !peer.is_there(),
                 has_forgotten: !peer.lost_state.is_intact(),
                 is_corrupt: self.is_corrupt(peer.member.id),
@@ -391,18 +432,18 @@ impl Members {
     }
 }
 
-/// How much of the leader's log a member has. What one has acknowledged that has lost something
-/// counts no more, but where its log ended is known.
-fn holds(node: &RawNode<Store>, peer: &Peer) -> u64 {
-    let progress = node.raft.prs().get(peer.member.id);
+/// Returns the last entry of the leader's log that `peer` is taken to have. After a loss, its
+/// acknowledgements no longer count, so this is the end of the log that it reported.
+fn holds/*>estimated_last_index*/(raw_node: &RawNode<Store>, peer: &Peer) -> u64 {
+    let progress = raw_node.raft.prs().get(peer.member.id);
     progress.map_or(0, |progress| match progress.matched {
         0 if !peer.lost_state.is_intact() => progress.next_idx.saturating_sub(1),
         matched => matched,
     })
 }
 
-/// How much of the leader's log a member holds durably.
-fn matched(node: &RawNode<Store>, peer: &Peer) -> u64 {
-    let progress = node.raft.prs().get(peer.member.id);
+/// Returns Raft's match index: the last entry of the leader's log that is durable on `peer`.
+fn matched/*>match_index*/(raw_node: &RawNode<Store>, peer: &Peer) -> u64 {
+    let progress = raw_node.raft.prs().get(peer.member.id);
     progress.map_or(0, |progress| progress.matched)
 }

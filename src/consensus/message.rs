@@ -1,28 +1,39 @@
-//! What replicas of a group on different brokers say to each other: our own bytes, not protobuf.
+//! The wire format of the Raft messages between nodes. It is our own encoding, not protobuf.
 //!
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 2 |
-//! | 1 | kind: its place in `KINDS` |
+//! | 1 | kind: its position in [`KINDS`] |
 //! | 1 | flags: bit 0 is *reject*, the others 0 |
 //! | 1 | 0 |
 //! | 4 | number of entries |
-//! | 96 | group, from, to, term, log term, index, commit, commit term, reject hint, held, forgot, recall |
+//! | 72 | group, from, to, term, log term, index, commit, commit term, reject hint |
+//! | 24 | three piggyback words: see `piggyback.rs` |
 //! | 4 | priority of the candidate |
 //! | 8 | 0 |
 //! | 4 + n | length of the context, and the context |
 //!
-//! then for each entry: type u8 (0 an entry, 1 a change of members), length of its context u8,
-//! 0 u16, length of its data u32, term u64, index u64, context, data. The entries follow each other
-//! from `index + 1` on, terms begin at 1, never fall, and are at most the message's. There is one
-//! encoding of each message. The data of decoded entries are slices of the buffer that came in.
+//! The entries follow, each with this layout:
 //!
-//! *Held*, *forgot* and *recall* are ours: see `piggyback.rs`. The other fields are the engine's.
+//! | bytes | field (little-endian) |
+//! |---|---|
+//! | 1 | type: 0 for a normal entry, 1 for a configuration |
+//! | 1 | length of the context |
+//! | 2 | 0 |
+//! | 4 | length of the data |
+//! | 16 | term, index |
+//! | n | context, then data |
 //!
-//! The last kind, where a log begins (`snapshot.rs`), has in its context the first offset that may be read i64,
-//! the offset before the first entry i64, and the state as of there. With *reject* there are members before the
-//! state: the index of their entry u64, its length u32, and its data. Only members that say that they know
-//! it are sent it. In a heartbeat, the context is a number that comes back with the answer.
+//! The entries are consecutive from `index + 1`. Their terms are at least 1, never decrease, and
+//! don't exceed the message's term. Each message has exactly one encoding. The data of decoded
+//! entries are slices of the received buffer.
+//!
+//! The context of a heartbeat is a round number, which the response echoes.
+//!
+//! The context of a snapshot (`snapshot.rs`) has the first readable offset i64, the base offset of
+//! the next entry i64, and the application's state. If *reject* is set, a configuration entry
+//! precedes the state: its index u64, its length u32, and its data. Only members that report
+//! support for snapshots are sent one.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{Gathered, GroupId, LogIndex, NodeId, crc32c, crc32c_combine};
@@ -30,33 +41,42 @@ use raft::prelude::{Entry as RaftEntry, EntryType, Message, MessageType};
 
 use crate::piggyback::{FromLeader, FromMember, Piggyback, Strain};
 
+/// The format version of a Raft message.
 const VERSION: u8 = 2;
+/// The size of a message without its context and entries.
 const HEADER_BYTES: usize = 120;
-const ENTRY_BYTES: usize = 24;
-/// Shorter data is copied behind its header: that costs less than one more part to count, sum and send.
+/// The encoded size of an entry without its context and data.
+const ENTRY_BYTES/*>ENTRY_HEADER_BYTES*/: usize = 24;
+/// The smallest entry data that is sent without copying. Copying shorter data costs less than
+/// counting, checksumming and sending one more part.
 const GATHERED_BYTES_MIN: usize = 2048;
-/// A record batch has its CRC32C in the four bytes before this place, and it covers all from here on.
-const BATCH_SUMMED_AT: usize = 21;
+/// The position in a record batch at which its CRC32C field ends. The checksum covers all bytes
+/// from here on.
+const BATCH_SUMMED_AT/*>BATCH_CRC_END*/: usize = 21;
 
-/// One message of one group.
+/// A Raft message between two replicas of one group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerMessage {
     group: GroupId,
-    /// Boxed, because each input and output of consensus is as large as the largest one.
+    /// The raft-rs message. It is boxed because it would otherwise set the size of every consensus
+    /// input and output.
     pub(crate) raft: Box<Message>,
+    /// Our own fields, which travel with the Raft message.
     pub(crate) piggyback: Piggyback,
-    /// The node that it came from, as the way between nodes knows it. It does not travel.
+    /// The node from which the transport received the message. Not encoded.
     pub(crate) sender: Option<NodeId>,
-    /// Entries from this one on were proposed in this turn. It does not travel.
+    /// The first entry that was proposed in this turn. Batches from there on have a freshly
+    /// verified checksum. Not encoded.
     proposed_from: Option<LogIndex>,
 }
 
-/// The bytes are not a message of a version that is known here.
+/// The error for bytes that are not a valid Raft message of a supported version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MessageError;
+pub struct MessageError/*>MessageDecodeError*/;
 
-/// The kinds that travel, by their number on the wire: frozen.
-pub(crate) const KINDS: [MessageType; 10] = [
+/// The message types that are sent between nodes. A type's position is its number on the wire, so
+/// the order must never change.
+pub(crate) const KINDS/*>WIRE_MESSAGE_TYPES*/: [MessageType; 10] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
     MessageType::MsgRequestVote,
@@ -70,6 +90,7 @@ pub(crate) const KINDS: [MessageType; 10] = [
 ];
 
 impl PeerMessage {
+    /// Wraps a raft-rs message, with empty piggybacked fields.
     pub(crate) fn new(group: GroupId, raft: Message) -> Self {
         Self {
             group,
@@ -80,32 +101,34 @@ impl PeerMessage {
         }
     }
 
-    /// What its sender says as a leader; nothing if it is another member's.
-    pub(crate) fn of_leader(&self) -> FromLeader {
+    /// Returns the fields that a leader has piggybacked, or defaults if the message is not a
+    /// leader's.
+    pub(crate) fn of_leader/*>leader_piggyback*/(&self) -> FromLeader {
         match self.piggyback {
             Piggyback::Leader(leader) => leader,
             Piggyback::Member(_) => FromLeader::default(),
         }
     }
 
-    /// What its sender says of itself. None if it speaks as a leader.
-    pub(crate) fn of_member(&self) -> Option<FromMember> {
+    /// Returns the status and loss that the sender reports, or `None` for a leader's message.
+    pub(crate) fn of_member/*>member_piggyback*/(&self) -> Option<FromMember> {
         match self.piggyback {
             Piggyback::Leader(_) => None,
             Piggyback::Member(member) => Some(member),
         }
     }
 
-    /// With the words *held*, *forgot* and *recall* as they travel.
+    /// Sets the piggybacked fields from their three words on the wire.
     #[cfg(test)]
-    pub(crate) fn with_words(mut self, words: [u64; 3]) -> Self {
+    pub(crate) fn with_words/*>with_piggyback_words*/(mut self, words: [u64; 3]) -> Self {
         self.piggyback = Piggyback::decode(words, &mut self.raft);
         self
     }
 
-    /// It came from this node. A replica answers members that it has not heard of yet there.
+    /// Records the node that the message came from. Responses go there if the sender is not a known
+    /// member yet.
     #[must_use]
-    pub fn from_node(self, node: NodeId) -> Self {
+    pub fn from_node/*>with_sender*/(self, node: NodeId) -> Self {
         Self {
             sender: Some(node),
             ..self
@@ -116,204 +139,223 @@ impl PeerMessage {
         self.group
     }
 
-    /// Whether it is part of the log that a leader sends. These messages may be long, and must keep their order: an
-    /// append without entries that overtakes others is refused, and the leader then sends all of them again.
-    pub fn is_of_log(&self) -> bool {
+    /// Returns whether the message replicates the leader's log.
+    ///
+    /// These messages may be long, and must keep their order. An empty append that overtakes others
+    /// is rejected, and the leader then resends all of them.
+    pub fn is_of_log/*>is_append_or_snapshot*/(&self) -> bool {
         let kind = self.raft.get_msg_type();
         matches!(kind, MessageType::MsgAppend | MessageType::MsgSnapshot)
     }
 
-    /// If it brings entries to append: the one that they follow.
+    /// Returns the index that precedes the message's entries, or `None` unless it is an append with
+    /// entries.
     pub fn appends_after(&self) -> Option<LogIndex> {
-        let appends = self.raft.get_msg_type() == MessageType::MsgAppend;
-        let brings = appends && !self.raft.entries.is_empty();
-        brings.then_some(LogIndex(self.raft.index))
+        let is_append = self.raft.get_msg_type() == MessageType::MsgAppend;
+        let has_entries = is_append && !self.raft.entries.is_empty();
+        has_entries.then_some(LogIndex(self.raft.index))
     }
 
-    /// Whether all of its entries were committed before it was sent, so that no producer waits for them.
+    /// Returns whether the message has entries that were all committed before it was sent, so that
+    /// no producer waits for them.
     pub fn is_committed(&self) -> bool {
         let last = self.raft.entries.last();
         last.is_some_and(|last| last.index <= self.raft.commit)
     }
 
-    /// The node that it came from, and what it says of its producers. None if it speaks as a leader.
-    pub fn strain(&self) -> Option<(NodeId, Strain)> {
+    /// Returns the sender's node and the producer load that it reports, or `None` for a leader's
+    /// message.
+    pub fn strain/*>sender_load*/(&self) -> Option<(NodeId, Strain)> {
         Some((self.sender?, self.of_member()?.status.strain))
     }
 
-    /// Says how this node's producers fare, unless it speaks as a leader.
-    pub fn set_strain(&mut self, strain: Strain) {
+    /// Sets the producer load that this node reports. Has no effect on a leader's message.
+    pub fn set_strain/*>set_load*/(&mut self, load: Strain) {
         if let Piggyback::Member(member) = &mut self.piggyback {
-            member.status.strain = strain;
+            member.status.strain = load;
         }
     }
 
-    /// What is left is an append that its leader could have sent.
+    /// Removes all entries. The result is a valid empty append, which the leader could have sent.
     pub fn drop_entries(&mut self) {
         self.raft.entries.clear();
     }
 
-    /// The replica id that it is for.
+    /// Returns the replica id of the receiver.
     pub fn to(&self) -> u64 {
         self.raft.to
     }
 
-    /// Whether both acknowledge entries to the same leader, and this one says all that the earlier one does.
+    /// Returns whether this acknowledgement makes `earlier` redundant: both go to the same leader
+    /// with the same status, and this one covers at least the same entries.
     pub(crate) fn supersedes(&self, earlier: &Self) -> bool {
-        let acknowledges = |message: &Self| {
-            let m = &message.raft;
-            let is_ack = m.get_msg_type() == MessageType::MsgAppendResponse && !m.reject;
-            is_ack.then_some((message.group, m.to, m.term))
+        let ack_target = |message: &Self| {
+            let raft = &message.raft;
+            let is_ack = raft.get_msg_type() == MessageType::MsgAppendResponse && !raft.reject;
+            is_ack.then_some((message.group, raft.to, raft.term))
         };
-        acknowledges(self).is_some()
-            && acknowledges(self) == acknowledges(earlier)
+        ack_target(self).is_some()
+            && ack_target(self) == ack_target(earlier)
             && self.piggyback == earlier.piggyback
             && self.raft.index >= earlier.raft.index
     }
 
-    /// The batches from this entry on have just been checked against their own checksums, so they need not be read for
-    /// the message's. One that is sent again is read: if it had changed in memory, no follower would ever take the message.
-    pub(crate) fn note_proposed(&mut self, from: LogIndex) {
+    /// Marks the batches from index `from` on as just verified, so that encoding reuses their
+    /// checksums instead of reading them.
+    ///
+    /// A resent batch must be read. If it had changed in memory, no follower would ever accept a
+    /// message with its old checksum.
+    pub(crate) fn note_proposed/*>mark_newly_proposed*/(&mut self, from: LogIndex) {
         self.proposed_from = Some(from);
     }
 
-    /// The CRC32C of an entry's data, if it is known without reading them.
-    fn known_sum(&self, entry: &RaftEntry) -> Option<u32> {
+    /// Returns the CRC32C of an entry's data, derived from the checksum in a newly proposed batch.
+    /// Returns `None` for other entries.
+    fn known_sum/*>precomputed_crc*/(&self, entry: &RaftEntry) -> Option<u32> {
         let is_batch = entry.get_entry_type() == EntryType::EntryNormal && entry.context.is_empty();
         self.proposed_from
             .filter(|from| is_batch && from.0 <= entry.index)?;
-        let (head, summed) = entry.data.split_at_checked(BATCH_SUMMED_AT)?;
-        let sum = u32::from_be_bytes(*head.last_chunk()?);
-        Some(crc32c_combine(crc32c(head), sum, summed.len() as u64))
+        let (head, covered) = entry.data.split_at_checked(BATCH_SUMMED_AT)?;
+        let crc = u32::from_be_bytes(*head.last_chunk()?);
+        Some(crc32c_combine(crc32c(head), crc, covered.len() as u64))
     }
 
-    /// Behind `prefix`: the headers with short entries, and the data of long ones as they are.
+    /// Encodes the message after `prefix`. Headers and short entries are copied. The data of long
+    /// entries become separate parts without a copy.
     ///
     /// # Panics
-    /// If the engine made a kind of message that does not travel, or an entry of 4 GiB.
+    /// If the message type is local to raft-rs, or an entry has 4 GiB or more.
     pub fn encode(&self, prefix: &[u8]) -> Gathered {
-        let m = &self.raft;
-        let kind = KINDS.iter().position(|k| *k == m.get_msg_type());
-        let kind = kind.expect("only these kinds leave a replica");
+        let raft = &self.raft;
         let is_copied = |entry: &RaftEntry| entry.data.len() < GATHERED_BYTES_MIN;
-        let copied = |entry| {
+        let copied_bytes = |entry| {
             if is_copied(entry) {
                 entry.data.len()
             } else {
                 0
             }
         };
-        let entries = m
+        let entry_sizes = raft
             .entries
             .iter()
-            .map(|entry| ENTRY_BYTES + entry.context.len() + copied(entry));
-        let bytes = prefix.len() + HEADER_BYTES + m.context.len() + entries.sum::<usize>();
-        let mut head = BytesMut::with_capacity(bytes);
+            .map(|entry| ENTRY_BYTES + entry.context.len() + copied_bytes(entry));
+        let capacity = prefix.len() + HEADER_BYTES + raft.context.len() + entry_sizes.sum::<usize>();
+        let mut buffer = BytesMut::with_capacity(capacity);
         let mut parts = Gathered::default();
-        head.put_slice(prefix);
-        head.put_u8(VERSION);
-        head.put_u8(length(kind));
-        head.put_u8(u8::from(m.reject));
-        head.put_u8(0);
-        head.put_u32_le(length(m.entries.len()));
-        let [reject_hint, held, forgot, recall] = self.piggyback.encode(m);
-        for word in [
-            self.group.0,
-            m.from,
-            m.to,
-            m.term,
-            m.log_term,
-            m.index,
-            m.commit,
-            m.commit_term,
-            reject_hint,
-            held,
-            forgot,
-            recall,
-        ] {
-            head.put_u64_le(word);
-        }
-        head.put_u32_le(u32::try_from(m.priority).unwrap_or(0));
-        head.put_u64_le(0);
-        head.put_u32_le(length(m.context.len()));
-        head.put_slice(&m.context);
-        for entry in m.entries.iter() {
-            head.put_u8(u8::from(entry.get_entry_type() != EntryType::EntryNormal));
-            head.put_u8(length(entry.context.len()));
-            head.put_u16_le(0);
-            head.put_u32_le(length(entry.data.len()));
-            head.put_u64_le(entry.term);
-            head.put_u64_le(entry.index);
-            head.put_slice(&entry.context);
+        buffer.put_slice(prefix);
+        self.encode_header(&mut buffer);
+        for entry in raft.entries.iter() {
+            buffer.put_u8(u8::from(entry.get_entry_type() != EntryType::EntryNormal));
+            buffer.put_u8(length(entry.context.len()));
+            buffer.put_u16_le(0);
+            buffer.put_u32_le(length(entry.data.len()));
+            buffer.put_u64_le(entry.term);
+            buffer.put_u64_le(entry.index);
+            buffer.put_slice(&entry.context);
             if is_copied(entry) {
-                head.put_slice(&entry.data);
+                buffer.put_slice(&entry.data);
                 continue;
             }
-            parts.push(head.split().freeze());
+            parts.push(buffer.split().freeze());
             match self.known_sum(entry) {
-                Some(sum) => parts.push_summed(entry.data.clone(), sum),
+                Some(crc) => parts.push_summed(entry.data.clone(), crc),
                 None => parts.push(entry.data.clone()),
             }
         }
-        if !head.is_empty() {
-            parts.push(head.freeze());
+        if !buffer.is_empty() {
+            parts.push(buffer.freeze());
         }
         parts
     }
 
-    /// The reverse of [`PeerMessage::encode`]; nothing is allocated by a count that the bytes do
-    /// not cover.
+    /// Writes the fixed header and the context of the message to `buffer`.
+    fn encode_header(&self, buffer: &mut BytesMut) {
+        let raft = &self.raft;
+        let kind = KINDS.iter().position(|known_kind| *known_kind == raft.get_msg_type());
+        let kind = kind.expect("only message types with a wire number are sent");
+        buffer.put_u8(VERSION);
+        buffer.put_u8(length(kind));
+        buffer.put_u8(u8::from(raft.reject));
+        buffer.put_u8(0);
+        buffer.put_u32_le(length(raft.entries.len()));
+        let [reject_hint, word_1, word_2, word_3] = self.piggyback.encode(raft);
+        for word in [
+            self.group.0,
+            raft.from,
+            raft.to,
+            raft.term,
+            raft.log_term,
+            raft.index,
+            raft.commit,
+            raft.commit_term,
+            reject_hint,
+            word_1,
+            word_2,
+            word_3,
+        ] {
+            buffer.put_u64_le(word);
+        }
+        buffer.put_u32_le(u32::try_from(raft.priority).unwrap_or(0));
+        buffer.put_u64_le(0);
+        buffer.put_u32_le(length(raft.context.len()));
+        buffer.put_slice(&raft.context);
+    }
+
+    /// Decodes a message written by [`PeerMessage::encode`]. Allocations are bounded by the length
+    /// of the input, whatever counts it claims.
     ///
     /// # Errors
-    /// If the bytes are not exactly one message of a known version, as the layout above has it.
+    /// If the bytes are not exactly one valid message of a supported version.
     pub fn decode(mut bytes: Bytes) -> Result<Self, MessageError> {
         if bytes.len() < HEADER_BYTES || bytes.get_u8() != VERSION {
             return Err(MessageError);
         }
-        let mut m = Message::default();
+        let mut raft = Message::default();
         let kind = KINDS.get(usize::from(bytes.get_u8())).ok_or(MessageError)?;
-        m.set_msg_type(*kind);
+        raft.set_msg_type(*kind);
         let flags = bytes.get_u8();
-        let zero = bytes.get_u8();
-        if flags > 1 || zero != 0 {
+        let reserved = bytes.get_u8();
+        if flags > 1 || reserved != 0 {
             return Err(MessageError);
         }
-        m.reject = flags == 1;
-        let entries = bytes.get_u32_le();
+        raft.reject = flags == 1;
+        let entry_count = bytes.get_u32_le();
         let group = GroupId(bytes.get_u64_le());
-        m.from = bytes.get_u64_le();
-        m.to = bytes.get_u64_le();
-        m.term = bytes.get_u64_le();
-        m.log_term = bytes.get_u64_le();
-        m.index = bytes.get_u64_le();
-        m.commit = bytes.get_u64_le();
-        m.commit_term = bytes.get_u64_le();
-        m.reject_hint = bytes.get_u64_le();
+        raft.from = bytes.get_u64_le();
+        raft.to = bytes.get_u64_le();
+        raft.term = bytes.get_u64_le();
+        raft.log_term = bytes.get_u64_le();
+        raft.index = bytes.get_u64_le();
+        raft.commit = bytes.get_u64_le();
+        raft.commit_term = bytes.get_u64_le();
+        raft.reject_hint = bytes.get_u64_le();
         let words = [(); 3].map(|()| bytes.get_u64_le());
-        let piggyback = Piggyback::decode(words, &mut m);
-        m.priority = i64::from(bytes.get_u32_le());
+        let piggyback = Piggyback::decode(words, &mut raft);
+        raft.priority = i64::from(bytes.get_u32_le());
         if bytes.get_u64_le() != 0 {
             return Err(MessageError);
         }
-        let context = bytes.get_u32_le();
-        m.context = take(&mut bytes, context)?;
-        m.entries = Vec::with_capacity((entries as usize).min(bytes.len() / ENTRY_BYTES)).into();
-        let mut before = (m.index, m.log_term);
-        for _ in 0..entries {
+        let context_bytes = bytes.get_u32_le();
+        raft.context = take(&mut bytes, context_bytes)?;
+        raft.entries = Vec::with_capacity((entry_count as usize).min(bytes.len() / ENTRY_BYTES)).into();
+        let mut previous_index = raft.index;
+        let mut previous_term = raft.log_term;
+        for _ in 0..entry_count {
             let entry = decode_entry(&mut bytes)?;
-            let follows = before.0.checked_add(1) == Some(entry.index);
-            if !follows || entry.term < before.1.max(1) || entry.term > m.term {
+            let follows = previous_index.checked_add(1) == Some(entry.index);
+            if !follows || entry.term < previous_term.max(1) || entry.term > raft.term {
                 return Err(MessageError);
             }
-            before = (entry.index, entry.term);
-            m.entries.push(entry);
+            previous_index = entry.index;
+            previous_term = entry.term;
+            raft.entries.push(entry);
         }
         if !bytes.is_empty() {
             return Err(MessageError);
         }
         Ok(Self {
             group,
-            raft: Box::new(m),
+            raft: Box::new(raft),
             piggyback,
             sender: None,
             proposed_from: None,
@@ -321,6 +363,7 @@ impl PeerMessage {
     }
 }
 
+/// Decodes one entry from the front of `bytes`, without copying its data.
 fn decode_entry(bytes: &mut Bytes) -> Result<RaftEntry, MessageError> {
     if bytes.len() < ENTRY_BYTES {
         return Err(MessageError);
@@ -331,19 +374,20 @@ fn decode_entry(bytes: &mut Bytes) -> Result<RaftEntry, MessageError> {
         1 => EntryType::EntryConfChangeV2,
         _ => return Err(MessageError),
     });
-    let context = bytes.get_u8();
+    let context_bytes = bytes.get_u8();
     if bytes.get_u16_le() != 0 {
         return Err(MessageError);
     }
-    let data = bytes.get_u32_le();
+    let data_bytes = bytes.get_u32_le();
     entry.term = bytes.get_u64_le();
     entry.index = bytes.get_u64_le();
-    entry.context = take(bytes, u32::from(context))?;
-    entry.data = take(bytes, data)?;
+    entry.context = take(bytes, u32::from(context_bytes))?;
+    entry.data = take(bytes, data_bytes)?;
     Ok(entry)
 }
 
-fn take(bytes: &mut Bytes, count: u32) -> Result<Bytes, MessageError> {
+/// Splits `count` bytes off the front of `bytes`, or fails if there are fewer.
+fn take/*>take_bytes*/(bytes: &mut Bytes, count: u32) -> Result<Bytes, MessageError> {
     let count = usize::try_from(count).map_err(|_| MessageError)?;
     if count > bytes.len() {
         return Err(MessageError);
@@ -351,8 +395,9 @@ fn take(bytes: &mut Bytes, count: u32) -> Result<Bytes, MessageError> {
     Ok(bytes.split_to(count))
 }
 
-/// A length of what we made ourselves, in the field's width.
-fn length<T: TryFrom<usize>>(length: usize) -> T {
+/// Converts a length in an outgoing message to the width of its field, and panics if it doesn't
+/// fit.
+fn length/*>narrow_length*/<T: TryFrom<usize>>(length: usize) -> T {
     let narrow = T::try_from(length).ok();
-    narrow.expect("what an engine makes is bounded by MESSAGE_BYTES_MAX and one batch")
+    narrow.expect("an outgoing message is bounded by MESSAGE_BYTES_MAX and one batch")
 }

@@ -1,3 +1,5 @@
+//! Tests of the message codec: golden bytes, round trips, and malformed input.
+
 use bytes::Bytes;
 use corelog_base::{GroupId, LogIndex, Random, crc32c};
 use corelog_fuzz::{Counting, Fuzz, Seed};
@@ -9,43 +11,58 @@ use crate::PeerMessage;
 static ALLOCATOR: Counting = Counting;
 
 fn entry(term: u64, index: u64, context: &'static [u8], data: Vec<u8>) -> RaftEntry {
-    let mut entry = RaftEntry::default();
-    (entry.term, entry.index) = (term, index);
-    entry.context = Bytes::from_static(context);
-    entry.data = Bytes::from(data);
-    entry
+    RaftEntry {
+        term,
+        index,
+        context: Bytes::from_static(context),
+        data: Bytes::from(data),
+        ..RaftEntry::default()
+    }
 }
 
-fn sample() -> PeerMessage {
-    let mut m = Message::default();
-    m.set_msg_type(MessageType::MsgAppend);
-    (m.from, m.to, m.term, m.index, m.log_term) = (1, 2, 7, 40, 5);
-    (m.commit, m.commit_term) = (39, 4);
-    m.context = Bytes::from_static(b"ctx");
+/// Returns an append with three entries of different sizes.
+fn sample/*>sample_append*/() -> PeerMessage {
+    let mut raft = Message::default();
+    raft.set_msg_type(MessageType::MsgAppend);
+    raft.from = 1;
+    raft.to = 2;
+    raft.term = 7;
+    raft.index = 40;
+    raft.log_term = 5;
+    raft.commit = 39;
+    raft.commit_term = 4;
+    raft.context = Bytes::from_static(b"ctx");
     for i in 0..3u8 {
         let data = vec![i; 100 * usize::from(i)];
-        m.entries
+        raft.entries
             .push(entry(6, 41 + u64::from(i), b"123456789", data));
     }
-    PeerMessage::new(GroupId(9), m).with_words([38, 77, 43])
+    PeerMessage::new(GroupId(9), raft).with_words([38, 77, 43])
 }
 
-fn joined(message: &PeerMessage) -> Bytes {
+fn joined/*>encode_to_bytes*/(message: &PeerMessage) -> Bytes {
     Bytes::from(message.encode(&[]).concat())
 }
 
 #[test]
 fn golden_bytes() {
-    let mut m = Message::default();
-    m.set_msg_type(MessageType::MsgAppendResponse);
-    (m.from, m.to, m.term, m.log_term, m.index) = (1, 2, 4, 3, 5);
-    (m.commit, m.commit_term, m.reject_hint, m.reject) = (6, 7, 8, true);
-    m.context = Bytes::from_static(b"c");
+    let mut raft = Message::default();
+    raft.set_msg_type(MessageType::MsgAppendResponse);
+    raft.from = 1;
+    raft.to = 2;
+    raft.term = 4;
+    raft.log_term = 3;
+    raft.index = 5;
+    raft.commit = 6;
+    raft.commit_term = 7;
+    raft.reject_hint = 8;
+    raft.reject = true;
+    raft.context = Bytes::from_static(b"c");
     let mut change = entry(3, 6, b"k", b"data".to_vec());
     change.set_entry_type(EntryType::EntryConfChangeV2);
-    m.entries.push(change);
-    m.priority = 12;
-    let message = PeerMessage::new(GroupId(0x0102), m).with_words([9, 10, 11]);
+    raft.entries.push(change);
+    raft.priority = 12;
+    let message = PeerMessage::new(GroupId(0x0102), raft).with_words([9, 10, 11]);
     let mut golden = vec![2, 1, 1, 0, 1, 0, 0, 0];
     for word in [0x0102u64, 1, 2, 4, 3, 5, 6, 7, 8, 9, 10, 11] {
         golden.extend(word.to_le_bytes());
@@ -77,9 +94,9 @@ fn the_numbers_of_kinds_are_frozen() {
         MsgSnapshot,
     ];
     for (number, kind) in kinds.into_iter().enumerate() {
-        let mut m = Message::default();
-        m.set_msg_type(kind);
-        let bytes = joined(&PeerMessage::new(GroupId(1), m));
+        let mut raft = Message::default();
+        raft.set_msg_type(kind);
+        let bytes = joined(&PeerMessage::new(GroupId(1), raft));
         assert_eq!(usize::from(bytes[1]), number);
     }
     let mut unknown = joined(&sample()).to_vec();
@@ -90,10 +107,10 @@ fn the_numbers_of_kinds_are_frozen() {
 #[test]
 fn data_is_a_slice_of_what_came_in_and_leaves_as_it_is() {
     let bytes = joined(&sample());
-    let inside = |part: &Bytes, whole: &Bytes| {
+    let inside = |part: &Bytes, buffer: &Bytes| {
         let part = part.as_ptr_range();
-        let whole = whole.as_ptr_range();
-        whole.start <= part.start && part.end <= whole.end
+        let buffer = buffer.as_ptr_range();
+        buffer.start <= part.start && part.end <= buffer.end
     };
     let message = PeerMessage::decode(bytes.clone()).unwrap();
     assert_eq!(message, sample());
@@ -102,11 +119,11 @@ fn data_is_a_slice_of_what_came_in_and_leaves_as_it_is() {
     assert!(inside(&message.raft.entries[2].data, &bytes));
 }
 
-/// A record batch, as far as its checksum goes.
+/// Returns `bytes` bytes with a valid CRC32C where a record batch has it.
 fn batch(bytes: usize) -> Vec<u8> {
-    let mut batch: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
-    let sum = crc32c(&batch[21..]);
-    batch[17..21].copy_from_slice(&sum.to_be_bytes());
+    let mut batch: Vec<u8> = (0..bytes).map(|position| (position % 251) as u8).collect();
+    let crc = crc32c(&batch[21..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
     batch
 }
 
@@ -128,13 +145,13 @@ fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
     }
     message.note_proposed(LogIndex(45));
     let parts = message.encode(b"prefix");
-    let whole = parts.concat();
-    assert_eq!(parts.crc(), crc32c(&whole));
+    let encoded = parts.concat();
+    assert_eq!(parts.crc(), crc32c(&encoded));
     let is_part = |e: &&RaftEntry| parts.iter().any(|part| part.as_ptr() == e.data.as_ptr());
     let gathered = message.raft.entries.iter().filter(is_part).map(|e| e.index);
     assert_eq!(gathered.collect::<Vec<_>>(), [44, 46, 47, 48]);
-    let came = PeerMessage::decode(Bytes::from(whole).slice(6..)).unwrap();
-    assert_eq!(came.raft, message.raft);
+    let decoded = PeerMessage::decode(Bytes::from(encoded).slice(6..)).unwrap();
+    assert_eq!(decoded.raft, message.raft);
 }
 
 #[test]
@@ -153,10 +170,10 @@ fn every_cut_and_every_tail_is_refused() {
 #[test]
 fn entries_must_follow_each_other() {
     let breaks: [fn(&mut Message); 4] = [
-        |m| m.index += 1,
-        |m| m.entries[1].index += 1,
-        |m| m.entries[1].term -= 1,
-        |m| m.term = 5,
+        |raft| raft.index += 1,
+        |raft| raft.entries[1].index += 1,
+        |raft| raft.entries[1].term -= 1,
+        |raft| raft.term = 5,
     ];
     for (number, break_it) in breaks.into_iter().enumerate() {
         let mut message = sample();
@@ -165,7 +182,7 @@ fn entries_must_follow_each_other() {
     }
 }
 
-/// Whatever is accepted is the one encoding of what it says, and is covered by its bytes.
+/// Any accepted mutant must encode back to exactly the same bytes.
 #[test]
 fn mutations_never_panic_and_never_alias() {
     let bytes = joined(&sample());
@@ -174,8 +191,8 @@ fn mutations_never_panic_and_never_alias() {
     for _ in 0..50_000 {
         let mut mutated = bytes.to_vec();
         for _ in 0..=random.below(4) {
-            let at = random.below(mutated.len() as u64) as usize;
-            mutated[at] = random.next_u64() as u8;
+            let position = random.below(mutated.len() as u64) as usize;
+            mutated[position] = random.next_u64() as u8;
         }
         let mutated = Bytes::from(mutated);
         if let Ok(message) = PeerMessage::decode(mutated.clone()) {
@@ -222,5 +239,5 @@ fn mutations() {
             assert_eq!(joined(&message), bytes, "one form for each message");
         }
     });
-    assert!(accepted > 3, "no mutant is sound");
+    assert!(accepted > 3, "no mutant was accepted");
 }

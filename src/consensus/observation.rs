@@ -1,4 +1,5 @@
-//! What metrics show of a group: how far its followers lag, and why its leader was elected. No decision depends on it.
+//! The data that metrics show for a group: follower lag, and the reason for the last election. No
+//! decision depends on them.
 
 use std::time::Duration;
 
@@ -6,57 +7,59 @@ use corelog_base::{GroupId, Monotonic, NodeId};
 
 use crate::machine::Consensus;
 
-/// Why a replica has campaigned.
+/// The reason why a replica started an election.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum ElectionReason {
     /// The replica is new or has just started, and has known no leader.
     #[default]
     Start,
-    /// The leader has handed over.
+    /// The previous leader transferred its leadership.
     Transfer,
     /// The connections to the leader's node have closed.
     LeaderLost,
-    /// No leader was heard within the election timeout.
+    /// No message from a leader arrived within the election timeout.
     Timeout,
 }
 
-/// A member that lacks committed entries, as its leader sees it.
+/// How far a member lags behind the commit index, as its leader sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerLag {
     pub node: NodeId,
-    pub entries: u64,
-    /// How many entries the leader's log has.
-    pub of_entries: u64,
-    /// Since it last had all that was committed.
+    /// The number of committed entries that the member lacks.
+    pub entries/*>missing_entries*/: u64,
+    /// The number of entries in the leader's log.
+    pub of_entries/*>total_entries*/: u64,
+    /// The time since the member last held all committed entries.
     pub time: Duration,
 }
 
 impl Consensus {
-    /// Of this replica's last campaign.
+    /// Returns the reason for the last campaign of the group's local replica.
     pub fn election_reason(&self, group: GroupId) -> ElectionReason {
         let engine = self.groups.get(&group);
         engine.map_or_else(ElectionReason::default, |engine| engine.elected_for)
     }
 
-    /// Voters and learners alike; nobody if this replica does not lead.
-    pub fn lags(&self, group: GroupId, now: Monotonic) -> impl Iterator<Item = FollowerLag> {
+    /// Returns the lag of each voter and learner that lacks committed entries. Empty unless this
+    /// replica leads.
+    pub fn lags/*>follower_lags*/(&self, group: GroupId, now: Monotonic) -> impl Iterator<Item = FollowerLag> {
         let engine = self.groups.get(&group).filter(|engine| engine.leads());
         engine.into_iter().flat_map(move |engine| {
             let store = engine.node.store();
-            let of_entries = (store.last().0.0 + 1).saturating_sub(store.start().0);
-            // The members of a group that was quiesced have had no reason to say anything.
-            let has_rested = !engine.patience(now).is_zero();
+            let total_entries = (store.last().0.0 + 1).saturating_sub(store.start().0);
+            // The members of a quiesced group rarely respond, so the idle time is not lag.
+            let was_quiesced = !engine.patience(now).is_zero();
             engine.members.others().filter_map(move |peer| {
-                let (entries, since) = engine.members.lag(peer, &engine.node)?;
-                let time = if has_rested && peer.is_there() {
+                let (missing, since) = engine.members.lag(peer, &engine.node)?;
+                let time = if was_quiesced && peer.is_there() {
                     Duration::ZERO
                 } else {
                     now.since(since)
                 };
                 Some(FollowerLag {
                     node: peer.member.node,
-                    entries: entries.min(of_entries),
-                    of_entries,
+                    entries: missing.min(total_entries),
+                    of_entries: total_entries,
                     time,
                 })
             })

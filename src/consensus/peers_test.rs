@@ -1,4 +1,4 @@
-//! One replica of three, with the test as its peers.
+//! Tests of one replica in a group of three. The test plays the other two.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn replica(id: u64) -> Member {
     }
 }
 
-/// Member 11 of three, at term 1, with three entries of term 1 that are durable.
+/// Returns member 11 of three in term 1, with three durable entries of that term.
 fn one_of_three() -> Consensus {
     let mut consensus = Consensus::new(1, NodeId(11));
     let spec = Spec {
@@ -44,23 +44,29 @@ fn one_of_three() -> Consensus {
     consensus
 }
 
-pub(crate) fn from_peer(kind: MessageType, term: u64, more: impl FnOnce(&mut Message)) -> In {
+/// Returns a message from replica 12 to replica 11, after `customize` has changed it.
+pub(crate) fn from_peer(kind: MessageType, term: u64, customize: impl FnOnce(&mut Message)) -> In {
     let mut m = Message::default();
     m.set_msg_type(kind);
-    (m.from, m.to, m.term) = (12, 11, term);
-    more(&mut m);
+    m.from = 12;
+    m.to = 11;
+    m.term = term;
+    customize(&mut m);
     In::Peer(PeerMessage::new(GROUP, m))
 }
 
-/// From replica 12: entries after `index`, one a term given, each a batch of one record.
+/// Returns an append from replica 12 that follows the entry with the index and term `after`. It has
+/// one single-record batch per item of `terms`.
 fn append(term: u64, after: (u64, u64), terms: &[u64]) -> In {
     from_peer(MessageType::MsgAppend, term, |m| {
         (m.index, m.log_term) = after;
         for (index, term) in (after.0 + 1..).zip(terms) {
-            let mut entry = raft::prelude::Entry::default();
-            (entry.index, entry.term) = (index, *term);
-            entry.data = batch(index as i64 - 1, 1);
-            m.entries.push(entry);
+            m.entries.push(raft::prelude::Entry {
+                index,
+                term: *term,
+                data: batch(index as i64 - 1, 1),
+                ..Default::default()
+            });
         }
     })
 }
@@ -68,12 +74,12 @@ fn append(term: u64, after: (u64, u64), terms: &[u64]) -> In {
 #[test]
 fn a_follower_answers_once_what_it_took_is_durable() {
     let mut consensus = one_of_three();
-    let all = said(&mut consensus, append(2, (3, 1), &[2, 2]));
-    let follows = [
+    let outputs = said(&mut consensus, append(2, (3, 1), &[2, 2]));
+    let expected = [
         "Follower 2 end 5",
         "append Batch 4@2 3..4, Batch 5@2 4..5, state 2 0 0",
     ];
-    assert_eq!(all, follows);
+    assert_eq!(outputs, expected);
     assert!(said(&mut consensus, persisted(5, 2)).is_empty());
     let state = In::HardStatePersisted {
         group: GROUP,
@@ -93,8 +99,8 @@ fn one_flush_is_acknowledged_once() {
     assert_eq!(said(&mut consensus, persisted(5, 1)), ["send"]);
 }
 
-/// Term 2's entries here are replaced by one of term 1 from the leader of term 3: the index that
-/// was durable before says nothing about it.
+/// The leader of term 3 replaces entries of term 2 with one of term 1. The earlier flush of the
+/// same index does not cover the new entry.
 #[test]
 fn what_replaces_other_entries_waits_for_its_own_flush() {
     let mut consensus = one_of_three();
@@ -107,9 +113,9 @@ fn what_replaces_other_entries_waits_for_its_own_flush() {
         },
     };
     said(&mut consensus, state(2));
-    let cuts = append(3, (3, 1), &[1]);
+    let truncating = append(3, (3, 1), &[1]);
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, cuts), none, "it waits for the flush");
+    assert_eq!(said(&mut consensus, truncating), none, "it waits for the flush");
     assert_eq!(
         said(&mut consensus, persisted(6, 2)),
         [
@@ -143,11 +149,11 @@ fn a_message_for_an_earlier_assignment_is_ignored() {
     let from_another = from_peer(MessageType::MsgHeartbeat, 5, |m| m.from = 7);
     assert_eq!(said(&mut consensus, from_another), none);
     let right = from_peer(MessageType::MsgHeartbeat, 5, |_| {});
-    let follows = ["send", "Follower 5 end 3", "append state 5 0 0"];
-    assert_eq!(said(&mut consensus, right), follows);
+    let expected = ["send", "Follower 5 end 3", "append state 5 0 0"];
+    assert_eq!(said(&mut consensus, right), expected);
 }
 
-/// Member 11 leads term 2 with replica 12, and the opening entry is committed.
+/// Returns member 11 as the leader of term 2. Its opening entry was committed with replica 12.
 pub(crate) fn leader_of_three() -> Consensus {
     let mut consensus = one_of_three();
     let campaign = said(&mut consensus, In::Campaign { group: GROUP });
@@ -163,18 +169,19 @@ pub(crate) fn leader_of_three() -> Consensus {
     let led = said(&mut consensus, granted);
     assert_eq!(led[0], "Leader 2 end 3");
     assert_eq!(led[3], "append Opening 4@2 3..3");
-    let stored = from_peer(MessageType::MsgAppendResponse, 2, |m| m.index = 4);
-    said(&mut consensus, stored);
+    let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| m.index = 4);
+    said(&mut consensus, ack);
     let committed = said(&mut consensus, persisted(4, 2));
     assert_eq!(committed, ["send", "committed 4 to 4", "ready"]);
     consensus
 }
 
-/// It may be the leader that has just died. Once its vote is needed, no other target takes it back.
+/// The silent member may be the previous leader, which has just died. Once the group needs its
+/// vote, no other target can undo that.
 #[test]
 fn a_new_leader_counts_on_nobody_that_has_not_answered_it() {
     let mut consensus = leader_of_three();
-    let wish = |other, epoch| In::TargetConfiguration {
+    let target = |other, epoch| In::TargetConfiguration {
         group: GROUP,
         wish: TargetConfiguration {
             voters: vec![replica(11), replica(other)],
@@ -183,8 +190,8 @@ fn a_new_leader_counts_on_nobody_that_has_not_answered_it() {
         },
     };
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, wish(13, 1)), none);
-    let changed = said(&mut consensus, wish(12, 2));
+    assert_eq!(said(&mut consensus, target(13, 1)), none);
+    let changed = said(&mut consensus, target(12, 2));
     assert!(
         changed.contains(&"append Members 5@2 3..3".to_owned()),
         "{changed:?}"
@@ -200,10 +207,11 @@ fn a_handover_that_fails_gives_the_leadership_back() {
     };
     let none: [&str; 0] = [];
     assert_eq!(said(&mut consensus, transfer()), none, "it has not kept up");
-    let stored = from_peer(MessageType::MsgAppendResponse, 2, |m| {
-        (m.from, m.index) = (13, 4);
+    let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
+        m.from = 13;
+        m.index = 4;
     });
-    said(&mut consensus, stored);
+    said(&mut consensus, ack);
     assert_eq!(said(&mut consensus, transfer()), ["send"]);
     assert_eq!(said(&mut consensus, propose(3, 1)), ["refused"]);
     let mut again = Vec::new();
@@ -212,7 +220,7 @@ fn a_handover_that_fails_gives_the_leadership_back() {
         again.extend(said(&mut consensus, active));
         again.extend(said(&mut consensus, In::Tick));
     }
-    again.retain(|said| said != "send");
+    again.retain(|output| output != "send");
     assert_eq!(again, ["Leader 2 end 3", "ready"]);
     let taken = said(&mut consensus, propose(3, 1));
     assert!(
@@ -221,7 +229,7 @@ fn a_handover_that_fails_gives_the_leadership_back() {
     );
 }
 
-/// F10: a follower whose disk is slow is not dead.
+/// A follower with a slow disk must not look dead.
 #[test]
 fn a_heartbeat_is_answered_while_an_append_is_flushed() {
     let mut consensus = one_of_three();
@@ -230,10 +238,10 @@ fn a_heartbeat_is_answered_while_an_append_is_flushed() {
     assert_eq!(said(&mut consensus, heartbeat), ["send"]);
 }
 
-/// F13: the second proposal was made before anybody knew that the first was refused. It would leave
-/// a gap of offsets.
+/// The second proposal was made before the refusal of the first was known. It would leave a gap in
+/// the offsets.
 #[test]
-fn after_a_refusal_nothing_is_taken_until_the_leadership_is_said_again() {
+fn after_a_refusal_nothing_is_taken_until_the_leadership_is_said_again/*>after_a_refusal_nothing_is_accepted_until_the_leadership_is_reported_again*/() {
     let mut consensus = leader_of_three();
     let transfer = In::Transfer {
         group: GROUP,
@@ -242,7 +250,7 @@ fn after_a_refusal_nothing_is_taken_until_the_leadership_is_said_again() {
     said(&mut consensus, transfer);
     assert_eq!(said(&mut consensus, propose(3, 1)), ["refused"]);
     let mut out = Vec::new();
-    // Until the handover has failed.
+    // Tick until the leader transfer has timed out.
     for _ in 0..10 {
         let active = from_peer(MessageType::MsgHeartbeatResponse, 2, |_| {});
         consensus.step(NOW, active, &mut out);
@@ -250,12 +258,12 @@ fn after_a_refusal_nothing_is_taken_until_the_leadership_is_said_again() {
     }
     consensus.step(NOW, propose(4, 1), &mut out);
     consensus.flush(NOW, &mut out);
-    let mut all: Vec<String> = out.iter().map(words).collect();
-    all.retain(|said| said != "send");
-    assert_eq!(all, ["refused", "Leader 2 end 3", "ready"]);
+    let mut outputs: Vec<String> = out.iter().map(words).collect();
+    outputs.retain(|output| output != "send");
+    assert_eq!(outputs, ["refused", "Leader 2 end 3", "ready"]);
 }
 
-/// F12: under a steady load the slowest follower never holds all that is committed.
+/// Under steady load, the slowest follower never holds all committed entries.
 #[test]
 fn a_follower_that_is_always_a_little_behind_is_in_sync() {
     let mut consensus = leader_of_three();
@@ -266,17 +274,18 @@ fn a_follower_that_is_always_a_little_behind_is_in_sync() {
         consensus.step(now, propose(index as i64 - 2, 1), &mut out);
         consensus.flush(now, &mut out);
         for (from, index) in [(12, index), (13, index - 1)] {
-            let stored = from_peer(MessageType::MsgAppendResponse, 2, |m| {
-                (m.from, m.index) = (from, index);
+            let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
+                m.from = from;
+                m.index = index;
             });
-            consensus.step(now, stored, &mut out);
+            consensus.step(now, ack, &mut out);
         }
         consensus.step(now, persisted(index, 2), &mut out);
         consensus.step(now, In::Tick, &mut out);
         consensus.flush(now, &mut out);
     }
     let mut in_sync = consensus.standings(GROUP, now, Duration::from_secs(1));
-    in_sync.retain(|standing| standing.behind_since.is_none());
+    in_sync.retain(|status| status.behind_since.is_none());
     assert_eq!(in_sync.len(), 3, "{in_sync:?}");
 }
 
@@ -289,28 +298,30 @@ fn a_leader_knows_how_many_hold_an_entry() {
         |consensus: &Consensus| [1, 2, 3, 4].map(|count| consensus.held_by(GROUP, count).0 == 5);
     assert_eq!(all_hold(&consensus), [true, false, false, false]);
     for (from, expected) in [(12, [true, true, false, false]), (13, [true; 4])] {
-        let stored = from_peer(MessageType::MsgAppendResponse, 2, |m| {
-            (m.from, m.index) = (from, 5);
+        let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
+            m.from = from;
+            m.index = 5;
         });
-        said(&mut consensus, stored);
+        said(&mut consensus, ack);
         assert_eq!(
             all_hold(&consensus),
             expected,
-            "four are asked for, there are three"
+            "a count of four means all three voters"
         );
     }
 }
 
-/// F3: a leader whose disk hangs holds up a group whose other members would do without it.
+/// A leader whose disk hangs holds up a group that could commit without it.
 #[test]
 fn a_leader_whose_disk_hangs_hands_over() {
     let mut consensus = leader_of_three();
     said(&mut consensus, propose(3, 1));
     for from in [12, 13] {
-        let stored = from_peer(MessageType::MsgAppendResponse, 2, |m| {
-            (m.from, m.index) = (from, 5);
+        let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
+            m.from = from;
+            m.index = 5;
         });
-        said(&mut consensus, stored);
+        said(&mut consensus, ack);
     }
     let mut out = Vec::new();
     let later = NOW + Duration::from_millis(1_100);
@@ -320,7 +331,7 @@ fn a_leader_whose_disk_hangs_hands_over() {
     }
     consensus.step(later, In::Tick, &mut out);
     consensus.flush(later, &mut out);
-    let is_handed_over = out.iter().any(|out| match out {
+    let is_handed_over = out.iter().any(|output| match output {
         Out::Send { message, .. } => message.raft.get_msg_type() == MessageType::MsgTimeoutNow,
         _ => false,
     });
@@ -335,20 +346,24 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
     };
     let mut consensus = leader_of_three();
     consensus.set_limits(limits);
-    // Committed by 11 and 12; 13 has nothing, and nothing is kept for it.
+    // Replicas 11 and 12 commit the entry. Replica 13 has nothing, and nothing stays in memory for
+    // it.
     said(&mut consensus, propose(3, 2));
-    let stored = from_peer(MessageType::MsgAppendResponse, 2, |m| m.index = 5);
-    said(&mut consensus, stored);
+    let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| m.index = 5);
+    said(&mut consensus, ack);
     assert_eq!(said(&mut consensus, persisted(5, 2)), ["committed 1 to 5"]);
     let behind = || {
         from_peer(MessageType::MsgAppendResponse, 2, |m| {
-            (m.from, m.index, m.reject, m.reject_hint) = (13, 3, true, 0);
+            m.from = 13;
+            m.index = 3;
+            m.reject = true;
+            m.reject_hint = 0;
         })
     };
     assert_eq!(said(&mut consensus, behind()), ["read from 1"]);
     let none: [&str; 0] = [];
     let heartbeat = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| m.from = 13);
-    assert_eq!(said(&mut consensus, heartbeat), none, "it is under way");
+    assert_eq!(said(&mut consensus, heartbeat), none, "the read is in flight");
     let read = LogIndex(1)..LogIndex(4);
     assert_eq!(consensus.awaits(GROUP, read.start), [NodeId(13)]);
     assert_eq!(consensus.awaits(GROUP, LogIndex(2)), []);
@@ -367,27 +382,28 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
     let indexes: Vec<u64> = message.raft.entries.iter().map(|e| e.index).collect();
     assert_eq!((message.to(), indexes), (13, vec![1, 2, 3]));
     assert!(consensus.are_underway(GROUP, &read));
-    let stored = from_peer(MessageType::MsgAppendResponse, 2, |m| {
-        (m.from, m.index) = (13, 3);
+    let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
+        m.from = 13;
+        m.index = 3;
     });
-    assert_eq!(said(&mut consensus, stored), ["read from 4"]);
+    assert_eq!(said(&mut consensus, ack), ["read from 4"]);
     assert!(!consensus.are_underway(GROUP, &read));
 }
 
 /// raft-rs panics on a commit index beyond the log.
 #[test]
-fn a_replica_that_has_forgotten_records_ends_nothing() {
+fn a_replica_that_has_forgotten_records_ends_nothing/*>a_replica_that_has_lost_records_does_not_panic*/() {
     let mut consensus = one_of_three();
     let beyond = from_peer(MessageType::MsgHeartbeat, 1, |m| m.commit = 99);
-    let all = said(&mut consensus, beyond);
-    assert!(all[0].starts_with("forgotten: index 99"), "{all:?}");
+    let outputs = said(&mut consensus, beyond);
+    assert!(outputs[0].starts_with("state lost: index 99"), "{outputs:?}");
     let none: [&str; 0] = [];
     assert_eq!(said(&mut consensus, In::Tick), none);
 }
 
-/// The members are changing from 11 and 12 to 11 and 13, so neither of the others can be done without.
+/// The voters are changing from 11 and 12 to 11 and 13, so an election needs both of the others.
 #[test]
-fn a_voter_that_lost_its_disk_between_two_rounds_of_asking_counts() {
+fn a_voter_that_lost_its_disk_between_two_rounds_of_asking_counts/*>a_voter_that_lost_its_disk_between_two_pre_vote_rounds_counts*/() {
     let mut consensus = Consensus::new(1, NodeId(11));
     let configuration = Configuration {
         voters: vec![replica(11), replica(13)],
@@ -414,28 +430,30 @@ fn a_voter_that_lost_its_disk_between_two_rounds_of_asking_counts() {
         ..Restored::default()
     };
     said(&mut consensus, In::Create { spec, restored });
-    let vote = |from: u64, forgot: u64| {
+    let vote = |from: u64, recovery_id: u64| {
         let mut m = Message::default();
         m.set_msg_type(MessageType::MsgRequestPreVoteResponse);
-        (m.from, m.to, m.term) = (from, 11, 2);
-        In::Peer(PeerMessage::new(GROUP, m).with_words([0, forgot, 0]))
+        m.from = from;
+        m.to = 11;
+        m.term = 2;
+        In::Peer(PeerMessage::new(GROUP, m).with_words([0, recovery_id, 0]))
     };
-    let ask = In::Campaign { group: GROUP };
+    let campaign = In::Campaign { group: GROUP };
     assert_eq!(
-        said(&mut consensus, ask),
+        said(&mut consensus, campaign),
         ["Candidate 1 end 3", "send", "send"]
     );
     let none: [&str; 0] = [];
     assert_eq!(said(&mut consensus, vote(12, 0)), none);
-    // Replica 13 can't be reached, so all are asked again.
-    let ask = In::Campaign { group: GROUP };
-    assert_eq!(said(&mut consensus, ask), ["send", "send"]);
+    // Replica 13 is unreachable, so the requests are sent to all voters again.
+    let campaign = In::Campaign { group: GROUP };
+    assert_eq!(said(&mut consensus, campaign), ["send", "send"]);
     assert_eq!(said(&mut consensus, vote(12, 7)), none);
-    let stands = said(&mut consensus, vote(13, 0));
-    assert_eq!(stands[0], "Candidate 2 end 3", "{stands:?}");
+    let outputs = said(&mut consensus, vote(13, 0));
+    assert_eq!(outputs[0], "Candidate 2 end 3", "{outputs:?}");
 }
 
-/// What lies before its new log may take hours to get here.
+/// Fetching the data that a snapshot covers may take hours.
 #[test]
 fn a_member_votes_until_its_new_log_is_there() {
     let mut consensus = one_of_three();
@@ -443,19 +461,21 @@ fn a_member_votes_until_its_new_log_is_there() {
         &mut consensus,
         from_peer(MessageType::MsgHeartbeat, 1, |_| {}),
     );
-    let begins = |index: u64| {
+    let snapshot_at = |index: u64| {
         from_peer(MessageType::MsgSnapshot, 1, |m| {
-            (m.index, m.log_term) = (index, 1);
+            m.index = index;
+            m.log_term = 1;
             m.context = vec![0; 16].into();
         })
     };
-    assert_eq!(said(&mut consensus, begins(8)), ["begins anew at 9"]);
+    assert_eq!(said(&mut consensus, snapshot_at(8)), ["installs a snapshot at 9"]);
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, begins(9)), none, "once at a time");
+    assert_eq!(said(&mut consensus, snapshot_at(9)), none, "one install at a time");
 
     let vote = from_peer(MessageType::MsgRequestVote, 2, |m| {
-        (m.index, m.log_term) = (9, 1);
-        // Its leader has asked it to stand.
+        m.index = 9;
+        m.log_term = 1;
+        // The candidate campaigns because of a leader transfer.
         m.context = b"CampaignTransfer".to_vec().into();
     });
     let voted = said(&mut consensus, vote);
@@ -463,30 +483,31 @@ fn a_member_votes_until_its_new_log_is_there() {
         voted.iter().any(|out| out.starts_with("append state 2 12")),
         "{voted:?}"
     );
-    // The old leader's node doesn't answer.
-    let number = consensus.begins(GROUP).expect("it is awaited");
+    // The old leader's node doesn't respond.
+    let install_id = consensus.begins(GROUP).expect("an install is pending");
     assert_eq!(
-        consensus.end(GROUP, (Term(0), LogIndex(8)), Term(0)),
+        consensus.end(GROUP, Term(0), LogIndex(8), Term(0)),
         None,
         "a later leader has written"
     );
-    consensus.retry_snapshot(GROUP, number);
+    consensus.retry_snapshot(GROUP, install_id);
     assert_eq!(consensus.begins(GROUP), None);
     said(
         &mut consensus,
         from_peer(MessageType::MsgHeartbeat, 2, |_| {}),
     );
     let again = from_peer(MessageType::MsgSnapshot, 2, |m| {
-        (m.index, m.log_term) = (8, 1);
+        m.index = 8;
+        m.log_term = 1;
         m.context = vec![0; 16].into();
     });
-    assert_eq!(said(&mut consensus, again), ["begins anew at 9"]);
-    // Whoever was late with the first one has no say.
-    consensus.retry_snapshot(GROUP, number);
-    assert!(consensus.begins(GROUP).is_some_and(|next| next != number));
-    let ended = consensus.end(GROUP, (Term(2), LogIndex(8)), Term(1));
-    let (hard_state, forgot) = ended.expect("its leader is the same");
+    assert_eq!(said(&mut consensus, again), ["installs a snapshot at 9"]);
+    // A late failure of the first install must not cancel the second.
+    consensus.retry_snapshot(GROUP, install_id);
+    assert!(consensus.begins(GROUP).is_some_and(|next| next != install_id));
+    let stopped = consensus.end(GROUP, Term(2), LogIndex(8), Term(1));
+    let (hard_state, state_loss) = stopped.expect("its leader is the same");
     assert_eq!((hard_state.term, hard_state.vote), (Term(2), 12));
-    assert_eq!(forgot, StateLoss::Nothing);
+    assert_eq!(state_loss, StateLoss::Nothing);
     assert_eq!(consensus.configuration(GROUP), None);
 }

@@ -1,129 +1,144 @@
-//! What a message says beside Raft, and how that is packed into three words of its header.
+//! The fields that we add to Raft messages, packed into three words of the header.
 //!
 //! | word | from a leader | from any other member |
 //! |---|---|---|
-//! | *held* | [`FromLeader::held`] | the bits of [`Status`] |
-//! | *forgot* | [`FromLeader::known_life`] | 0, the sender's life, or [`STATE_LOST`] |
-//! | *recall* | [`FromLeader::recover_upto`] | with [`STATE_LOST`] the sender's life, else 0 |
+//! | 1 | [`FromLeader::held`] | the bits of [`Status`] |
+//! | 2 | [`FromLeader::known_life`] | 0, its recovery id, or [`STATE_LOST`] |
+//! | 3 | [`FromLeader::recover_upto`] | its recovery id after [`STATE_LOST`], else 0 |
 //!
-//! A heartbeat asks to quiesce by the *reject hint* 1, for which it has no other use. Lives are explained in
-//! `lost_state.rs`.
+//! A heartbeat requests quiescence by the value 1 in its otherwise unused *reject hint*.
+//! `lost_state.rs` explains recovery ids.
 
 use corelog_base::LogIndex;
 use raft::prelude::{Message, MessageType};
 
-/// In the place of a life: the member may have lost votes too.
+/// The marker that replaces a recovery id on the wire if the member may also have lost votes.
 pub(crate) const STATE_LOST: u64 = u64::MAX;
-const ASKS_TO_QUIESCE: u64 = 1;
+/// The reject hint by which a heartbeat requests the follower to quiesce.
+const ASKS_TO_QUIESCE/*>QUIESCE_REQUEST*/: u64 = 1;
 
+/// The bits of the status word that this version does not define: bit 9 and above.
+const UNDEFINED_STATUS_BITS: u64 = u64::MAX << 9;
+
+/// The fields that we add to a Raft message. They depend on the role of the sender.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Piggyback {
-    /// With appends, heartbeats, snapshots and transfers of the leadership.
+    /// The fields of appends, heartbeats, snapshots and leader transfers.
     Leader(FromLeader),
-    /// With all answers, and with requests for votes.
+    /// The fields of all responses and of vote requests.
     Member(FromMember),
 }
 
+/// The fields that a leader adds to its Raft messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct FromLeader {
-    /// All members that the leader still waits for hold the log up to here.
-    pub(crate) held: LogIndex,
-    /// Only in a heartbeat: see `quiesce.rs`.
-    pub(crate) asks_to_quiesce: bool,
-    /// The receiver's life, if the leader knows that it has lost something, else 0. [`STATE_LOST`] while the leader
-    /// doesn't trust it yet.
-    pub(crate) known_life: u64,
-    /// Such a receiver has recovered once it holds the log up to here.
+pub(crate) struct FromLeader/*>LeaderPiggyback*/ {
+    /// The last entry held by all members for which the leader still retains its log.
+    pub(crate) held/*>replicated_to_all*/: LogIndex,
+    /// Whether the leader requests the follower to quiesce. Set only in heartbeats: see
+    /// `quiesce.rs`.
+    pub(crate) asks_to_quiesce/*>requests_quiesce*/: bool,
+    /// The receiver's recovery id, echoed to confirm its loss. 0 if the leader has no report of a
+    /// loss, and [`STATE_LOST`] while it distrusts the receiver.
+    pub(crate) known_life/*>confirmed_recovery_id*/: u64,
+    /// The last entry that a receiver with a loss must hold to have recovered.
     ///
     /// For a corrupt receiver that has lost nothing, see [`FromLeader::held_without_receiver`].
-    pub(crate) recover_upto: LogIndex,
+    pub(crate) recover_upto/*>recover_through*/: LogIndex,
 }
 
 impl FromLeader {
-    /// In a heartbeat for a corrupt member: a quorum of sound voters holds the log up to here. Older leaders say 0.
-    pub(crate) fn held_without_receiver(&self) -> Option<LogIndex> {
+    /// Returns the last entry that a quorum of intact voters holds, from a heartbeat to a corrupt
+    /// member. Older leaders send 0. Returns `None` if the receiver is recovering from a loss.
+    pub(crate) fn held_without_receiver/*>replicated_without_receiver*/(&self) -> Option<LogIndex> {
         (self.known_life == 0).then_some(self.recover_upto)
     }
 }
 
+/// The fields that a member adds to its responses and vote requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct FromMember {
+pub(crate) struct FromMember/*>MemberPiggyback*/ {
     pub(crate) status: Status,
     pub(crate) loss: Loss,
 }
 
-/// What the sender may have lost of what it told others.
+/// The loss of acknowledged entries or granted votes that a member reports in its messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Loss {
+pub(crate) enum Loss/*>ReportedLoss*/ {
+    /// The sender is intact.
     #[default]
     Nothing,
-    /// Entries at the end of its log.
-    Records { life: u64 },
-    /// Votes too. The life is 0 if the sender's version is too old to name it.
-    State { life: u64 },
+    /// The sender may have lost entries at the end of its log.
+    Records { life/*>recovery_id*/: u64 },
+    /// The sender may also have lost votes. The id is 0 if its version is too old to send one.
+    State { life/*>recovery_id*/: u64 },
 }
 
-/// What a member says of itself.
+/// The status flags that a member reports to its leader, packed into one word on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Status {
-    /// Bit 0: its disk has little room.
-    pub(crate) is_short: bool,
-    /// Bit 1: it can install a snapshot.
+pub(crate) struct Status/*>MemberFlags*/ {
+    /// Whether the member's disk has little free space (bit 0).
+    pub(crate) is_short/*>is_low_on_space*/: bool,
+    /// Whether the member can install a snapshot now (bit 1).
     pub(crate) accepts_snapshot: bool,
-    /// Bit 2: it has no log that could go on.
+    /// Whether the member has no usable log to append to (bit 2).
     pub(crate) needs_snapshot: bool,
-    /// Bit 3: some of its records are corrupt.
+    /// Whether some of the member's records are corrupt (bit 3).
     pub(crate) is_corrupt: bool,
-    /// Bit 4: it waits for no heartbeat.
+    /// Whether the member has quiesced, and expects no frequent heartbeats (bit 4).
     pub(crate) is_quiesced: bool,
-    /// Bit 5: its disk takes nothing at present.
-    pub(crate) is_stuck: bool,
-    /// Bit 6: producers wait for its node. Bit 7: they feel a repair.
-    pub(crate) strain: Strain,
-    /// Bit 8: its disk is full up to its reserve. See `full_disk.rs`.
-    pub(crate) is_full: bool,
-    /// The higher bits, in their places. They mean nothing to this version.
-    pub(crate) unknown: u64,
+    /// Whether the member's disk currently accepts no writes, or the member has resigned (bit 5).
+    pub(crate) is_stuck/*>is_disk_stuck*/: bool,
+    /// Whether producers wait for the member's node (bit 6), and whether a repair slows them (bit
+    /// 7).
+    pub(crate) strain/*>load*/: Strain,
+    /// Whether the member's disk is full up to its reserve (bit 8). See `full_disk.rs`.
+    pub(crate) is_full/*>is_disk_full*/: bool,
+    /// The bits that this version does not interpret, in their original positions.
+    pub(crate) unknown/*>unknown_bits*/: u64,
 }
 
-/// How a node's producers fare beside a repair. Consensus only carries it from members to their leaders.
+/// Whether a node serves producers, and whether its flushes have slowed down. The broker paces
+/// repairs by it. Consensus only carries it from members to their leaders.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Strain {
+pub enum Strain/*>ProducerLoad*/ {
     /// No producer waits for the node.
     #[default]
     Idle,
-    Calm,
-    /// Its flushes take much longer than usual.
-    Strained,
+    /// Producers wait for the node, and its flushes take their usual time.
+    Calm/*>Normal*/,
+    /// Producers wait for the node, and its flushes take much longer than usual.
+    Strained/*>Overloaded*/,
 }
 
 impl Status {
+    /// Unpacks the flags from their word on the wire.
     fn decode(bits: u64) -> Self {
-        let has = |bit: u32| bits >> bit & 1 == 1;
+        let is_set = |bit: u32| bits >> bit & 1 == 1;
         Self {
-            is_short: has(0),
-            accepts_snapshot: has(1),
-            needs_snapshot: has(2),
-            is_corrupt: has(3),
-            is_quiesced: has(4),
-            is_stuck: has(5),
-            is_full: has(8),
-            strain: match (has(6), has(7)) {
+            is_short: is_set(0),
+            accepts_snapshot: is_set(1),
+            needs_snapshot: is_set(2),
+            is_corrupt: is_set(3),
+            is_quiesced: is_set(4),
+            is_stuck: is_set(5),
+            is_full: is_set(8),
+            strain: match (is_set(6), is_set(7)) {
                 (false, _) => Strain::Idle,
                 (true, false) => Strain::Calm,
                 (true, true) => Strain::Strained,
             },
             // Bit 7 means nothing without bit 6.
-            unknown: if has(6) {
-                bits >> 9 << 9
+            unknown: if is_set(6) {
+                bits & UNDEFINED_STATUS_BITS
             } else {
-                (bits >> 9 << 9) | (bits & (1 << 7))
+                (bits & UNDEFINED_STATUS_BITS) | (bits & (1 << 7))
             },
         }
     }
 
+    /// Packs the flags into their word on the wire.
     fn encode(self) -> u64 {
-        let all = [
+        let flags = [
             self.is_short,
             self.accepts_snapshot,
             self.needs_snapshot,
@@ -135,14 +150,14 @@ impl Status {
             self.is_full,
         ];
         let bits = (0..)
-            .zip(all)
-            .map(|(bit, is): (u32, bool)| u64::from(is) << bit);
+            .zip(flags)
+            .map(|(bit, is_set): (u32, bool)| u64::from(is_set) << bit);
         bits.sum::<u64>() | self.unknown
     }
 }
 
 impl Piggyback {
-    /// Nothing to say, as the sender of this kind of message.
+    /// Returns default fields for the role that sends this type of message.
     pub(crate) fn empty(kind: MessageType) -> Self {
         use MessageType::{MsgAppend, MsgHeartbeat, MsgSnapshot, MsgTimeoutNow};
         match kind {
@@ -153,33 +168,36 @@ impl Piggyback {
         }
     }
 
-    /// From *held*, *forgot* and *recall*. Takes the request to quiesce out of the message's reject hint.
-    pub(crate) fn decode([held, forgot, recall]: [u64; 3], message: &mut Message) -> Self {
+    /// Decodes the three piggyback words of `message`. Also moves a request to quiesce out of the
+    /// message's reject hint.
+    pub(crate) fn decode(words: [u64; 3], message: &mut Message) -> Self {
+        let [word_1, word_2, word_3] = words;
         let kind = message.get_msg_type();
-        let loss = match (Self::empty(kind), forgot, recall) {
+        let loss = match (Self::empty(kind), word_2, word_3) {
             (Self::Member(_), 0, 0) => Loss::Nothing,
-            (Self::Member(_), STATE_LOST, life) => Loss::State { life },
-            (Self::Member(_), life, 0) => Loss::Records { life },
-            // Leaders before 0.2.0 also put their words into their answers to candidates.
+            (Self::Member(_), STATE_LOST, recovery_id) => Loss::State { life: recovery_id },
+            (Self::Member(_), recovery_id, 0) => Loss::Records { life: recovery_id },
+            // Leaders older than 0.2.0 also put a leader's words into their responses to
+            // candidates.
             _ => {
-                let asks_to_quiesce =
+                let requests_quiesce =
                     kind == MessageType::MsgHeartbeat && message.reject_hint == ASKS_TO_QUIESCE;
-                if asks_to_quiesce {
+                if requests_quiesce {
                     message.reject_hint = 0;
                 }
                 return Self::Leader(FromLeader {
-                    held: LogIndex(held),
-                    asks_to_quiesce,
-                    known_life: forgot,
-                    recover_upto: LogIndex(recall),
+                    held: LogIndex(word_1),
+                    asks_to_quiesce: requests_quiesce,
+                    known_life: word_2,
+                    recover_upto: LogIndex(word_3),
                 });
             }
         };
-        let status = Status::decode(held);
+        let status = Status::decode(word_1);
         Self::Member(FromMember { status, loss })
     }
 
-    /// The words *reject hint*, *held*, *forgot* and *recall*.
+    /// Returns the reject hint of `message` and the three piggyback words, as they go on the wire.
     pub(crate) fn encode(self, message: &Message) -> [u64; 4] {
         let hint = message.reject_hint;
         match self {
@@ -198,8 +216,8 @@ impl Piggyback {
             }
             Self::Member(FromMember { status, loss }) => match loss {
                 Loss::Nothing => [hint, status.encode(), 0, 0],
-                Loss::Records { life } => [hint, status.encode(), life, 0],
-                Loss::State { life } => [hint, status.encode(), STATE_LOST, life],
+                Loss::Records { life: recovery_id } => [hint, status.encode(), recovery_id, 0],
+                Loss::State { life: recovery_id } => [hint, status.encode(), STATE_LOST, recovery_id],
             },
         }
     }
@@ -209,22 +227,22 @@ impl Piggyback {
 mod tests {
     use super::*;
 
-    /// The words are those of released versions.
+    /// Checks both directions of the codec against `words`, which are those of released versions.
     fn check(kind: MessageType, words: [u64; 4], expected: Piggyback) {
         let mut message = Message::default();
         message.set_msg_type(kind);
-        let [hint, ours @ ..] = words;
+        let [hint, piggyback_words @ ..] = words;
         message.reject_hint = hint;
-        assert_eq!(Piggyback::decode(ours, &mut message), expected);
+        assert_eq!(Piggyback::decode(piggyback_words, &mut message), expected);
         assert_eq!(expected.encode(&message), words);
     }
 
     #[test]
     fn a_leaders_words_are_frozen() {
-        let leader = |asks_to_quiesce| {
+        let leader = |requests_quiesce| {
             Piggyback::Leader(FromLeader {
                 held: LogIndex(7),
-                asks_to_quiesce,
+                asks_to_quiesce: requests_quiesce,
                 known_life: 8,
                 recover_upto: LogIndex(9),
             })
@@ -266,8 +284,8 @@ mod tests {
             set(&mut status);
             check(kind, [0, 1 << bit, 0, 0], member(status, Loss::Nothing));
         }
-        let strain = Strain::Strained;
-        let strained = member(Status { strain, ..none }, Loss::Nothing);
-        check(kind, [0, 192, 0, 0], strained);
+        let load = Strain::Strained;
+        let overloaded = member(Status { strain: load, ..none }, Loss::Nothing);
+        check(kind, [0, 192, 0, 0], overloaded);
     }
 }

@@ -1,6 +1,7 @@
-//! A bug on purpose, so that a test of the simulator can show that its checkers see it.
+//! A deliberate bug, with which a test shows that the simulator's checkers detect it.
 //!
-//! It exists only in builds with debug assertions, so never in a release. It sleeps until a thread wakes it.
+//! It exists only in builds with debug assertions, so never in a release. It is off until a thread
+//! enables it.
 
 use std::cell::Cell;
 
@@ -8,11 +9,13 @@ thread_local! {
     static KEEPS_CONFLICTS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// On this thread, followers keep entries that the leader's cut off, and say that they took them.
+/// Enables or disables the planted bug on this thread: followers keep conflicting entries instead
+/// of truncating them, and still acknowledge the leader's.
 pub fn keep_conflicts(keep: bool) {
     KEEPS_CONFLICTS.set(keep);
 }
 
+/// Returns whether the planted bug is enabled on this thread.
 pub(crate) fn keeps_conflicts() -> bool {
     KEEPS_CONFLICTS.get()
 }

@@ -1,7 +1,9 @@
-//! Proposals that follow each other are given to the engine together.
+//! Buffers consecutive proposals, and passes them to raft-rs together.
 //!
-//! The engine sends an append to each follower for each of its steps, and each is acknowledged. So a step for each
-//! proposal would cost four messages per batch. *Invariant:* nothing else reaches the engine while proposals wait here.
+//! For each step, raft-rs sends one append to each follower, and each append is acknowledged. So
+//! one step per proposal would cost four messages per batch with three replicas.
+//!
+//! *Invariant:* no other input reaches raft-rs while proposals are buffered.
 
 use bytes::Bytes;
 use corelog_base::{EntryKind, Offset};
@@ -10,14 +12,17 @@ use raft::prelude::{Entry as RaftEntry, Message, MessageType};
 use crate::engine::Engine;
 use crate::store::context;
 
-/// Of one step. It must fit into one message, or the rest would wait for the follower's answer.
+/// The size limit for the proposals of one raft-rs step. They must fit into one message, or the
+/// rest would wait for the follower's response.
 const STEP_BYTES_MAX: usize = 256 << 10;
-/// The engine counts no more than this for an entry, beside its data.
-const ENTRY_BYTES_MAX: usize = 64;
+/// An upper bound on the bytes that raft-rs counts for an entry in addition to its data.
+const ENTRY_BYTES_MAX/*>ENTRY_OVERHEAD_BYTES_MAX*/: usize = 64;
 
+/// The accepted proposals that have not been passed to raft-rs yet.
 #[derive(Default)]
-pub(crate) struct Proposals {
+pub(crate) struct Proposals/*>ProposalBuffer*/ {
     entries: Vec<RaftEntry>,
+    /// The size of `entries`, including the overhead per entry.
     bytes: usize,
 }
 
@@ -28,23 +33,27 @@ impl Proposals {
 }
 
 impl Engine {
-    /// False if this replica does not lead, or is handing over: nothing was taken. A follower's
-    /// engine would forward it, and nobody could say what became of it. Once one was refused, so
-    /// are those that were made before whoever proposes hears of it: their offsets follow on it.
+    /// Accepts an entry for appending. Returns false if it is refused, because this replica does
+    /// not lead or is transferring its leadership.
+    ///
+    /// On a follower, raft-rs would forward the proposal, and its outcome would be unknown. After
+    /// one refusal, all proposals are refused until the leadership is reported again, because their
+    /// offsets follow those of the refused entry.
     ///
     /// # Errors
-    /// It is no entry that could follow the last.
+    /// If the entry is malformed, or does not follow the last one.
     pub(crate) fn propose(
         &mut self,
         kind: EntryKind,
-        base: Offset,
+        base_offset: Offset,
         data: Bytes,
     ) -> Result<bool, String> {
         if self.is_alone() && !self.wants_change {
-            self.propose_alone(kind, base, data)?;
+            self.propose_alone(kind, base_offset, data)?;
             return Ok(true);
         }
         if self.alone.is_some() {
+            // The fast path is draining, so that a new engine can change the members.
             self.refused = true;
             return Ok(false);
         }
@@ -58,21 +67,23 @@ impl Engine {
         }
         self.proposals.bytes += bytes;
         self.proposals.entries.push(RaftEntry {
-            context: context(kind, base),
+            context: context(kind, base_offset),
             data,
             ..RaftEntry::default()
         });
         Ok(true)
     }
 
-    /// The engine's own conditions.
-    fn takes_proposals(&self) -> bool {
+    /// Returns whether raft-rs would accept a proposal now.
+    fn takes_proposals/*>raft_accepts_proposals*/(&self) -> bool {
         let raft = &self.node.raft;
         self.leads() && raft.lead_transferee.is_none() && raft.prs().get(raft.id).is_some()
     }
 
+    /// Passes all buffered proposals to raft-rs in one step.
+    ///
     /// # Errors
-    /// If the engine refuses what [`Engine::propose`] has taken.
+    /// If raft-rs refuses proposals that [`Engine::propose`] has accepted.
     pub(crate) fn step_proposals(&mut self) -> Result<(), String> {
         if self.proposals.is_empty() {
             return Ok(());
@@ -82,6 +93,6 @@ impl Engine {
         message.from = self.node.raft.id;
         message.entries = std::mem::take(&mut self.proposals).entries.into();
         let stepped = self.node.step(message);
-        stepped.map_err(|error| format!("proposals were taken, and then refused: {error}"))
+        stepped.map_err(|error| format!("Raft refused proposals that were already accepted: {error}"))
     }
 }

@@ -1,4 +1,4 @@
-//! How many messages the proposals of a turn cost.
+//! Tests of how many messages and appends the proposals of one turn cost.
 
 use bytes::Bytes;
 use corelog_base::{EntryKind, Offset};
@@ -8,8 +8,9 @@ use crate::machine_test::{GROUP, NOW, batch, propose};
 use crate::peers_test::{from_peer, leader_of_three};
 use crate::{Consensus, In, Out};
 
-/// Of one turn: the number of entries in each append for replica 12, and in those for the log.
-fn turn(consensus: &mut Consensus, inputs: impl IntoIterator<Item = In>) -> [Vec<usize>; 2] {
+/// Runs one turn, and returns the entry counts of the appends to replica 12 and of those to the
+/// local log.
+fn turn/*>append_sizes*/(consensus: &mut Consensus, inputs: impl IntoIterator<Item = In>) -> [Vec<usize>; 2] {
     let mut out = Vec::new();
     for input in inputs {
         consensus.step(NOW, input, &mut out);
@@ -17,13 +18,13 @@ fn turn(consensus: &mut Consensus, inputs: impl IntoIterator<Item = In>) -> [Vec
     consensus.flush(NOW, &mut out);
     let mut sent = Vec::new();
     let mut appended = Vec::new();
-    for out in out {
-        match out {
+    for output in out {
+        match output {
             Out::Send { message, .. } if message.to() == 12 && message.is_of_log() => {
                 sent.push(message.raft.entries.len());
             }
             Out::Append { entries, .. } => appended.push(entries.len()),
-            Out::Refused { .. } | Out::Quarantined { .. } => panic!("{out:?}"),
+            Out::Refused { .. } | Out::Quarantined { .. } => panic!("{output:?}"),
             _ => {}
         }
     }

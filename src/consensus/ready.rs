@@ -1,4 +1,4 @@
-//! What an engine has ready: entries to append, messages, what is committed, who leads.
+//! Produces a group's outputs: entries to append, messages, commits and leadership changes.
 
 use corelog_base::{Entry, EntryKind, GroupId, HardState, LogIndex, Monotonic, Term};
 use raft::prelude::{Entry as RaftEntry, HardState as RaftState};
@@ -7,13 +7,14 @@ use raft::{ProgressState, StateRole};
 use crate::api::{Out, Role};
 use crate::catch_up::READ_BYTES_MAX;
 use crate::durability::Unflushed;
-use crate::engine::Engine;
+use crate::engine::{Engine, LeadershipView};
 
-/// One of so many parts of the window is kept for followers that are away or catch up. They would get all of it at
-/// once, while what is read from the log for them is paced.
-const LATE_PART: u64 = 32;
+/// The divisor that shrinks the in-memory window for followers that are unreachable or catching up.
+/// They would get the entire window at once, whereas reads from the log are throttled.
+const LATE_PART/*>LAGGING_WINDOW_DIVISOR*/: u64 = 32;
 
 impl Engine {
+    /// Returns whether the group has outputs that can be collected now.
     pub(crate) fn has_ready(&self) -> bool {
         if let Some(proposed) = &self.alone {
             return !proposed.is_empty() || self.durable.index > self.applied;
@@ -28,23 +29,30 @@ impl Engine {
             || self.decided() > self.applied
     }
 
-    /// Entries are about to be cut off while some are not durable yet. The next append waits for
-    /// them: then `Persisted` has one meaning at any time, also where terms go back (an entry of
-    /// term 2 that nobody else has is replaced by one of term 1 from the leader of term 3), and
-    /// where an entry that was cut off comes back.
-    fn must_wait(&self) -> bool {
+    /// Returns whether the next append truncates the log, and must first wait for the writes in
+    /// flight.
+    ///
+    /// The wait keeps [`crate::In::Persisted`] unambiguous. A truncated entry may come back, and
+    /// terms may go backwards: the leader of term 3 may replace an entry of term 2 that no other
+    /// replica has with one of term 1.
+    fn must_wait/*>truncation_awaits_flush*/(&self) -> bool {
         let first = self.node.raft.raft_log.unstable_entries().first();
-        let cuts = first.is_some_and(|first| first.index <= self.node.store().last().0.0);
-        cuts && !self.durable.unflushed.is_empty()
+        let truncates = first.is_some_and(|first| first.index <= self.node.store().last().0.0);
+        truncates && !self.durable.unflushed.is_empty()
     }
 
-    fn may_lead_again(&self) -> bool {
+    /// Returns whether this leader has refused a proposal, and no leader transfer is in progress
+    /// any more.
+    fn may_lead_again/*>can_resume_proposals*/(&self) -> bool {
         self.refused && self.leads() && self.node.raft.lead_transferee.is_none()
     }
 
-    /// Takes what the engine has ready. `window_bytes_max` is what a leader may keep in memory for
-    /// followers that lag.
-    pub(crate) fn ready(
+    /// Processes one raft-rs `Ready`, and adds the resulting outputs to `out`. `window_bytes_max`
+    /// limits the entries that a leader keeps in memory for lagging followers.
+    ///
+    /// # Errors
+    /// If an entry is malformed, or does not fit the local log.
+    pub(crate) fn ready/*>collect_outputs*/(
         &mut self,
         now: Monotonic,
         window_bytes_max: u64,
@@ -62,14 +70,15 @@ impl Engine {
         let committed = ready.take_committed_entries();
         let entries = self.append(ready.take_entries())?;
         self.say_leadership(now, out);
-        let before = out.len();
+        let first_send = out.len();
+        // A leader's messages need not wait for its own flush.
         self.send(ready.take_messages(), out);
         if let Some(first) = entries
             .first()
             .filter(|first| first.term.0 == self.node.raft.term)
         {
-            for sent in out.iter_mut().skip(before) {
-                if let Out::Send { message, .. } = sent {
+            for output in out.iter_mut().skip(first_send) {
+                if let Out::Send { message, .. } = output {
                     message.note_proposed(first.index);
                 }
             }
@@ -92,35 +101,41 @@ impl Engine {
         self.node.advance_append_async(ready);
         self.apply(now, &committed, out)?;
         self.apply_decided(now, out)?;
+        // A `Ready` that writes nothing gets no event from the log, so release it here.
         self.release(out);
         self.shrink_window(window_bytes_max);
         Ok(())
     }
 
-    fn append(&mut self, entries: Vec<RaftEntry>) -> Result<Vec<Entry>, String> {
+    /// Appends raft-rs entries to the in-memory store, and returns them as entries for the log.
+    fn append/*>append_to_store*/(&mut self, entries: Vec<RaftEntry>) -> Result<Vec<Entry>, String> {
         if let Some(first) = entries.first() {
-            let before = LogIndex(first.index.saturating_sub(1));
-            self.durable.index = self.durable.index.min(before);
+            // If the append truncates the log, the replaced indexes are no longer durable.
+            let last_kept = LogIndex(first.index.saturating_sub(1));
+            self.durable.index = self.durable.index.min(last_kept);
         }
         self.node.mut_store().append(entries)
     }
 
-    /// What must be flushed: a new term or vote. The commit index goes along.
-    fn new_state(&mut self, state: &RaftState) -> Option<HardState> {
-        let given = self.durable.given;
+    /// Returns the hard state to flush if the term or the vote has changed, and records it as
+    /// submitted. A new commit index alone needs no flush.
+    fn new_state/*>hard_state_to_persist*/(&mut self, state: &RaftState) -> Option<HardState> {
+        let submitted = self.durable.given;
         let state = HardState {
             term: Term(state.term),
             vote: state.vote,
             commit: LogIndex(state.commit),
         };
-        if (given.term, given.vote) == (state.term, state.vote) {
+        if (submitted.term, submitted.vote) == (state.term, state.vote) {
             return None;
         }
         self.durable.given = state;
         Some(state)
     }
 
-    fn apply(
+    /// Delivers entries that are committed and locally durable, and applies any configurations
+    /// among them.
+    fn apply/*>apply_committed*/(
         &mut self,
         now: Monotonic,
         committed: &[RaftEntry],
@@ -129,11 +144,12 @@ impl Engine {
         let Some(last) = committed.last().map(|entry| LogIndex(entry.index)) else {
             return Ok(());
         };
-        let before = self.applied;
-        if last > before {
+        let previously_applied = self.applied;
+        if last > previously_applied {
             self.apply_to(last, true, out)?;
-            self.take_members(now, before, out)?;
+            self.take_members(now, previously_applied, out)?;
         } else {
+            // These entries were already delivered, ahead of the local flush.
             let group = self.group;
             out.push(Out::Durable { group, upto: last });
         }
@@ -143,12 +159,16 @@ impl Engine {
         Ok(())
     }
 
-    /// Up to here the other members have decided without this leader's disk, which is late. The engine gives
-    /// committed entries once they are durable here, but nobody has to wait for that. Only members change with
-    /// the engine.
-    fn decided(&self) -> LogIndex {
+    /// Returns the last committed entry that this leader may deliver without waiting for its own
+    /// disk.
+    ///
+    /// raft-rs delivers committed entries only once they are durable locally, but a quorum of other
+    /// disks is enough. The range ends before any configuration entry, which must be applied in
+    /// step with raft-rs.
+    fn decided/*>early_apply_index*/(&self) -> LogIndex {
         let committed = LogIndex(self.node.raft.raft_log.committed);
-        // Metadata are never known here before they are safe here: a start goes by them.
+        // Metadata are never applied before they are durable locally, because a restart relies on
+        // the local log.
         if !self.leads() || committed <= self.applied || self.group == GroupId::METADATA {
             return self.applied;
         }
@@ -161,17 +181,18 @@ impl Engine {
         plain.last().map_or(self.applied, LogIndex)
     }
 
-    fn apply_decided(&mut self, now: Monotonic, out: &mut Vec<Out>) -> Result<(), String> {
-        let decided = self.decided();
-        if decided > self.applied {
-            self.apply_to(decided, false, out)?;
+    /// Delivers the entries that other members have committed ahead of this leader's disk.
+    fn apply_decided/*>apply_ahead_of_flush*/(&mut self, now: Monotonic, out: &mut Vec<Out>) -> Result<(), String> {
+        let last = self.decided();
+        if last > self.applied {
+            self.apply_to(last, false, out)?;
             self.open(now, out);
         }
         Ok(())
     }
 
-    /// Gives the committed entries that were not given yet, up to this one.
-    pub(crate) fn apply_to(
+    /// Outputs the committed entries through `last` that have not been delivered yet.
+    pub(crate) fn apply_to/*>deliver_committed*/(
         &mut self,
         last: LogIndex,
         is_durable: bool,
@@ -179,18 +200,18 @@ impl Engine {
     ) -> Result<(), String> {
         let store = self.node.store();
         let indexes = self.applied.0 + 1..=last.0;
-        let entries: Option<Vec<Entry>> = indexes.map(|i| store.get(i).cloned()).collect();
+        let entries: Option<Vec<Entry>> = indexes.map(|index| store.get(index).cloned()).collect();
         out.push(Out::Committed {
             group: self.group,
-            entries: entries.ok_or("a committed entry is not in the window")?,
+            entries: entries.ok_or("a committed entry is no longer in memory")?,
             is_durable,
         });
         self.applied = last;
         Ok(())
     }
 
-    /// Says that this leadership knows what is committed, once that is so.
-    fn open(&mut self, now: Monotonic, out: &mut Vec<Out>) {
+    /// Outputs [`Out::Ready`] once this leader's opening entry has been applied.
+    fn open/*>report_leader_ready*/(&mut self, now: Monotonic, out: &mut Vec<Out>) {
         if self.opening.is_some_and(|opening| opening <= self.applied) {
             self.opening = None;
             self.members.look(&self.node, now);
@@ -198,48 +219,50 @@ impl Engine {
         }
     }
 
-    /// Forgets entries that nobody needs: applied, durable, and held by every follower, or more
-    /// than the window holds. The data of the last entry goes too: a batch pins the buffer that it
-    /// came in.
+    /// Evicts applied and durable entries from memory if all followers hold them, or if the window
+    /// exceeds its limit. Even the last entry is evicted, because a batch pins the buffer that it
+    /// arrived in.
     fn shrink_window(&mut self, window_bytes_max: u64) {
-        // The engine gives again what was decided before it was durable here.
-        let given = LogIndex(self.node.raft.raft_log.applied);
-        let done = given.min(self.applied).min(self.durable.index);
-        let mut needless = done;
-        let mut passed = done;
+        // raft-rs still has to read the entries that were delivered ahead of the local flush.
+        let applied_by_raft = LogIndex(self.node.raft.raft_log.applied);
+        let evictable = applied_by_raft.min(self.applied).min(self.durable.index);
+        let mut unneeded = evictable;
+        let mut needed_only_by_lagging = evictable;
         for (_, progress) in self.followers() {
-            let held = LogIndex(progress.matched);
-            needless = needless.min(held);
+            let match_index = LogIndex(progress.matched);
+            unneeded = unneeded.min(match_index);
             let is_in_window = self.node.store().reaches_back_to(progress.next_idx);
             if progress.state == ProgressState::Replicate && is_in_window {
-                passed = passed.min(held);
+                needed_only_by_lagging = needed_only_by_lagging.min(match_index);
             }
         }
         let store = self.node.mut_store();
-        store.forget(needless);
-        store.forget_beyond(window_bytes_max / LATE_PART, passed);
-        store.forget_beyond(window_bytes_max, done);
+        store.forget(unneeded);
+        store.forget_beyond(window_bytes_max / LATE_PART, needed_only_by_lagging);
+        store.forget_beyond(window_bytes_max, evictable);
     }
 
-    fn say_leadership(&mut self, now: Monotonic, out: &mut Vec<Out>) {
-        let present = self.said_now();
-        let again = self.may_lead_again();
-        if self.said == Some(present) && !again {
+    /// Outputs [`Out::Leadership`] if the term, leader or role has changed, or if this leader
+    /// accepts proposals again after a refusal.
+    fn say_leadership/*>report_leadership*/(&mut self, now: Monotonic, out: &mut Vec<Out>) {
+        let current = self.said_now();
+        let is_resumed = self.may_lead_again();
+        if self.said == Some(current) && !is_resumed {
             return;
         }
-        let (term, leader, state) = present;
-        let role = match state {
+        let LeadershipView { term, leader_id, role } = current;
+        let role = match role {
             StateRole::Leader => Role::Leader,
             StateRole::Follower => Role::Follower,
             _ => Role::Candidate,
         };
         let last = self.node.store().last().0;
         let log_end = self.node.store().end();
-        let before = self.said.replace(present);
-        let new = before.is_none_or(|(said, _, role)| said != term || role != StateRole::Leader);
+        let previous = self.said.replace(current);
+        let is_new_leader = previous.is_none_or(|view| view.term != term || view.role != StateRole::Leader);
         if role != Role::Leader {
             self.opening = None;
-        } else if new || again {
+        } else if is_new_leader || is_resumed {
             // The last entry is the opening one, or a later one of the same term.
             self.opening = Some(last);
         }
@@ -247,17 +270,17 @@ impl Engine {
         out.push(Out::Leadership {
             group: self.group,
             term: Term(term),
-            leader: self.members.member(leader),
+            leader: self.members.member(leader_id),
             role,
             log_end,
         });
         self.open(now, out);
     }
 
-    /// Asks for entries that followers need and that are no longer in memory.
-    fn ask_for_reads(&mut self, out: &mut Vec<Out>) {
-        for (from, mark) in self.node.mut_store().take_wanted() {
-            if self.fetches.want(from, mark) {
+    /// Outputs reads for the entries that followers need and that are no longer in memory.
+    fn ask_for_reads/*>request_catch_up_reads*/(&mut self, out: &mut Vec<Out>) {
+        for (from, waiter) in self.node.mut_store().take_wanted() {
+            if self.fetches.want(from, waiter) {
                 out.push(Out::Read {
                     group: self.group,
                     from,
@@ -267,20 +290,22 @@ impl Engine {
         }
     }
 
-    /// Entries that a follower needs have been read from the log; none if that failed, and then
-    /// the follower is tried again by its next answer. A read may end after an election or two:
-    /// what was cut off meanwhile is not this leader's to send.
-    pub(crate) fn fetched(&mut self, from: LogIndex, mut entries: Vec<Entry>) {
-        let marks = self.fetches.take(from);
-        let is_present = |e: &Entry| self.node.store().term_at(e.index) == Some(e.term);
-        let present = entries.iter().take_while(|entry| is_present(entry));
-        entries.truncate(present.count());
+    /// Sends entries that were read from the log to the followers that wait for them. `entries` is
+    /// empty if the read failed, and each follower is then retried on its next response.
+    pub(crate) fn fetched/*>handle_entries_read*/(&mut self, from: LogIndex, mut entries: Vec<Entry>) {
+        let waiters = self.fetches.take(from);
+        // A read may finish after an election or two. Entries that were truncated meanwhile must
+        // not be sent.
+        let is_current = |entry: &Entry| self.node.store().term_at(entry.index) == Some(entry.term);
+        let current = entries.iter().take_while(|entry| is_current(entry));
+        entries.truncate(current.count());
         if entries.is_empty() {
             return;
         }
+        // raft-rs takes the entries from the store, so they stay there for just these calls.
         self.node.mut_store().set_fetched(entries);
-        for mark in marks {
-            self.node.on_entries_fetched(mark);
+        for waiter in waiters {
+            self.node.on_entries_fetched(waiter);
         }
         self.node.mut_store().set_fetched(Vec::new());
     }

@@ -1,17 +1,21 @@
 //! Reconfiguration by joint consensus. Each step is one entry of the log:
 //!
-//! 1. A future voter first gets the log as a learner.
-//! 2. Once all of them have caught up, they vote beside those before: a majority of each must agree. If nobody is to
-//!    go, those that have caught up wait only briefly for the others, which may never come. In the metadata's group they
-//!    go on waiting: one of two can't do without the other, and then nothing could be repaired.
-//! 3. Then those before have no vote any more.
-//! 4. The same members once more. Whoever has this entry knows that the one before it is committed. Only
-//!    then may others go: a replica that knows of step 2 only would need them to lead.
+//! 1. Each future voter joins as a learner, and receives the log.
+//! 2. Once all of them have caught up, the configuration becomes joint: a majority of the new
+//!    voters and a majority of the outgoing voters must agree. If no voter is removed, the leader
+//!    waits only briefly for stragglers, which may never arrive. The metadata group keeps waiting:
+//!    with two voters either failure stops it, and then nothing could be repaired.
+//! 3. The outgoing voters lose their votes.
+//! 4. The same configuration is appended again. On any replica with this entry, step 3 is known to
+//!    be committed. Only then may the removed members leave: a replica that is still at step 2
+//!    would need them to elect a leader.
 //!
-//! Each member is told the *target*, and the leader drives the group there, from wherever an earlier
-//! leader has left it. So a move is cancelled by another target. An entry counts once it is committed, and
-//! the next one is made only then. So a member that has an entry with members knows of the one before that
-//! it is committed: no two sets of members are in use that could decide without each other.
+//! Every member receives the *target*, and the leader drives the group there from wherever an
+//! earlier leader left it. So a move is cancelled by setting another target.
+//!
+//! A configuration takes effect when it is committed, and only then is the next one proposed. So
+//! each configuration entry proves that the previous one is committed, and no two configurations
+//! with disjoint quorums are ever in use.
 
 use std::time::Duration;
 
@@ -25,37 +29,42 @@ use crate::api::{Out, Restored, Spec};
 use crate::configuration::{Configuration, MEMBERS_MAX};
 use crate::engine::Engine;
 
-/// A member that was silent for longer is not counted on: a few heartbeats.
+/// The longest time since a member's last message for a reconfiguration to rely on it. This covers
+/// a few heartbeats.
 const SILENCE_MAX: Duration = Duration::from_millis(400);
 
-/// So long do new voters that have caught up wait for the others. Two voters stop if either fails, so a group that grows
-/// from one to three should not pass through two.
-const LATE_MAX: Duration = Duration::from_secs(5);
+/// How long the promotion of new voters that have caught up waits for the remaining ones. Two
+/// voters stop if either fails, so a group that grows from one to three should not pass through
+/// two.
+const LATE_MAX/*>STRAGGLER_WAIT_MAX*/: Duration = Duration::from_secs(5);
 
-/// What a group's members shall be.
+/// The voters and learners that a Raft group should have at the end of a reconfiguration.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TargetConfiguration {
-    /// The preferred leader first.
+    /// The desired voters, with the preferred leader first.
     pub voters: Vec<Member>,
+    /// The desired members that receive the log but don't vote.
     pub learners: Vec<Member>,
-    /// Greater than that of any earlier target. An older one is not followed.
+    /// The version of the target, which is higher than that of any earlier one. An outdated target
+    /// is ignored.
     pub epoch: u32,
 }
 
 impl TargetConfiguration {
-    /// What comes next, for a group that has these members. None if they are what is wished.
-    fn next(&self, now: &Configuration, is_ready: impl Fn(&Member) -> bool) -> Option<Next> {
-        if now.is_joint() {
+    /// Returns the next step from the `current` configuration towards this target, or `None` if the
+    /// target is reached. `is_ready` returns whether a learner may be promoted.
+    fn next/*>next_step*/(&self, current: &Configuration, is_ready: impl Fn(&Member) -> bool) -> Option<Next> {
+        if current.is_joint() {
             return Some(Next::Change(Configuration {
                 before: Vec::new(),
-                ..now.clone()
+                ..current.clone()
             }));
         }
         let is_same =
-            |a: &[Member], b: &[Member]| a.len() == b.len() && a.iter().all(|m| b.contains(m));
-        let have_votes = is_same(&now.voters, &self.voters);
-        let is_final = have_votes && is_same(&now.learners, &self.learners);
-        if is_final && now.is_final && now.epoch == self.epoch {
+            |a: &[Member], b: &[Member]| a.len() == b.len() && a.iter().all(|member| b.contains(member));
+        let has_target_voters = is_same(&current.voters, &self.voters);
+        let is_final = has_target_voters && is_same(&current.learners, &self.learners);
+        if is_final && current.is_final && current.epoch == self.epoch {
             return None;
         }
         let mut next = Configuration {
@@ -65,47 +74,52 @@ impl TargetConfiguration {
             epoch: self.epoch,
             is_final,
         };
-        if have_votes {
+        if has_target_voters {
             return Some(Next::Change(next));
         }
-        let new = self.voters.iter().filter(|m| !now.voters.contains(m));
-        let are_there = new.clone().all(|m| now.learners.contains(m));
-        if are_there && new.clone().all(is_ready) {
-            next.before = now.voters.clone();
+        let new_voters = self.voters.iter().filter(|member| !current.voters.contains(member));
+        let are_learners = new_voters.clone().all(|member| current.learners.contains(member));
+        if are_learners && new_voters.clone().all(is_ready) {
+            next.before = current.voters.clone();
             return Some(Next::Change(next));
         }
-        next.voters = now.voters.clone();
-        // Whoever loses the vote keeps it until then.
-        next.learners.retain(|m| !now.voters.contains(m));
-        next.learners.extend(new);
-        // Other learners come and go meanwhile: a new voter that is gone may never be ready.
-        Some(if is_same(&next.learners, &now.learners) {
+        next.voters = current.voters.clone();
+        // A voter that is to become a learner keeps its vote until joint consensus ends.
+        next.learners.retain(|member| !current.voters.contains(member));
+        next.learners.extend(new_voters);
+        // Other learners still join and leave meanwhile, because a failed new voter may never be
+        // ready.
+        Some(if is_same(&next.learners, &current.learners) {
             Next::Wait
         } else {
             Next::Change(next)
         })
     }
 
-    /// As much of it as can be had now, if nobody is to go and some new voters have caught up: the others learn.
-    fn without_late(
+    /// Returns an interim target in which the new voters that have not caught up stay learners.
+    /// Returns `None` if this target removes a voter, or no new voter has caught up.
+    fn without_late/*>without_stragglers*/(
         &self,
-        now: &Configuration,
+        current: &Configuration,
         is_ready: impl Fn(&Member) -> bool,
     ) -> Option<Self> {
-        let has_caught_up = |m: &Member| now.learners.contains(m) && is_ready(m);
-        let votes = |m: &&Member| now.voters.contains(m) || has_caught_up(m);
-        let (voters, late): (Vec<Member>, Vec<Member>) = self.voters.iter().partition(votes);
-        let only_adds = now.voters.iter().all(|m| voters.contains(m));
-        (only_adds && voters.len() > now.voters.len()).then(|| Self {
+        let has_caught_up = |member: &Member| current.learners.contains(member) && is_ready(member);
+        let can_vote = |member: &&Member| current.voters.contains(member) || has_caught_up(member);
+        let (voters, stragglers): (Vec<Member>, Vec<Member>) = self.voters.iter().partition(can_vote);
+        let only_adds = current.voters.iter().all(|member| voters.contains(member));
+        (only_adds && voters.len() > current.voters.len()).then(|| Self {
             voters,
-            learners: self.learners.iter().copied().chain(late).collect(),
+            learners: self.learners.iter().copied().chain(stragglers).collect(),
             epoch: self.epoch,
         })
     }
 
+    /// Checks that a Raft group can have these members.
+    ///
     /// # Errors
-    /// No group could have these members.
-    fn check(&self) -> Result<(), String> {
+    /// If there are too many members, or they don't form a valid configuration.
+    fn check/*>validate*/(&self) -> Result<(), String> {
+        // New voters join as learners, so both lists together must fit into one.
         if self.voters.len().max(self.learners.len()) >= MEMBERS_MAX / 2 {
             return Err("a group has at most 126 members".to_owned());
         }
@@ -118,47 +132,54 @@ impl TargetConfiguration {
     }
 }
 
+/// The leader's next action towards a target configuration.
 #[derive(PartialEq, Eq, Debug)]
-enum Next {
-    Change(Configuration),
-    /// Somebody has to catch up.
+enum Next/*>ReconfigurationStep*/ {
+    /// Append this configuration to the log.
+    Change/*>Propose*/(Configuration),
+    /// Wait for a new voter to catch up.
     Wait,
 }
 
 impl Engine {
+    /// Sets the members that the group should have. A leader takes the first step at once, if it
+    /// can.
+    ///
     /// # Errors
-    /// No group could have these members.
+    /// If the target is invalid.
     pub(crate) fn set_target(
         &mut self,
         now: Monotonic,
-        wish: TargetConfiguration,
+        target: TargetConfiguration,
     ) -> Result<(), String> {
-        wish.check()?;
-        self.members.prefer(&wish.voters);
-        self.wish = Some(wish);
+        target.check()?;
+        self.members.prefer(&target.voters);
+        self.wish = Some(target);
         self.compare();
         self.change(now);
         Ok(())
     }
 
-    /// Not alone, or not for long; or it has no leader yet, because those who had a vote have gone. And
-    /// something happens.
-    pub(crate) fn needs_clock(&self) -> bool {
+    /// Returns whether the group needs ticks: it is not quiesced, and it has other members, a
+    /// pending reconfiguration, or no leader yet.
+    pub(crate) fn needs_clock/*>needs_ticks*/(&self) -> bool {
         !self.is_quiesced() && (!self.members.is_lone() || self.wants_change || !self.leads())
     }
 
-    /// The members, or what they shall be, are others.
-    fn compare(&mut self) {
+    /// Recomputes whether a reconfiguration is needed, after the configuration or the target has
+    /// changed.
+    fn compare/*>compare_with_target*/(&mut self) {
         let configuration = self.members.configuration();
-        self.wants_change = self.wish.as_ref().is_some_and(|wish| {
-            let next = wish.next(configuration, |_| true);
-            wish.epoch >= configuration.epoch && next.is_some()
+        self.wants_change = self.wish.as_ref().is_some_and(|target| {
+            let next = target.next(configuration, |_| true);
+            target.epoch >= configuration.epoch && next.is_some()
         });
         self.turn.is_changed = true;
     }
 
-    /// Takes the next step, if this replica leads and the last step is done.
-    pub(crate) fn change(&mut self, now: Monotonic) {
+    /// Proposes the next configuration towards the target, if this replica leads and the previous
+    /// step is complete.
+    pub(crate) fn change/*>advance_reconfiguration*/(&mut self, now: Monotonic) {
         if self.alone.is_some() {
             return self.end_alone();
         }
@@ -171,42 +192,44 @@ impl Engine {
         {
             return;
         }
-        let Some(wish) = self.wish.as_ref().filter(|_| !self.is_leaving()) else {
+        let Some(target) = self.wish.as_ref().filter(|_| !self.is_leaving()) else {
             return;
         };
         let configuration = self.members.configuration();
-        if wish.epoch < configuration.epoch && !configuration.is_joint() {
+        // An outdated target is ignored, but joint consensus must be completed regardless.
+        if target.epoch < configuration.epoch && !configuration.is_joint() {
             return;
         }
-        let silence_max = (SILENCE_MAX, self.patience(now));
-        let is_heard = |id| self.members.is_heard(id, now, silence_max);
-        let is_ready = |m: &Member| is_heard(m.id) && self.members.is_close(&self.node, m.id);
-        let early = wish.without_late(configuration, is_ready);
-        self.late_since = early.as_ref().map(|_| self.late_since.unwrap_or(now));
-        let is_late = self
+        let silence_max = self.peer_timeout(SILENCE_MAX, now);
+        let is_responsive = |id| self.members.is_heard(id, now, silence_max);
+        let is_ready = |member: &Member| is_responsive(member.id) && self.members.is_close(&self.node, member.id);
+        let interim = target.without_late(configuration, is_ready);
+        self.late_since = interim.as_ref().map(|_| self.late_since.unwrap_or(now));
+        let is_overdue = self
             .late_since
             .is_some_and(|since| now.since(since) >= LATE_MAX);
-        let early = early.filter(|_| is_late && self.group != GroupId::METADATA);
+        let interim = interim.filter(|_| is_overdue && self.group != GroupId::METADATA);
 
-        let wish = early.as_ref().unwrap_or(wish);
-        let Some(Next::Change(next)) = wish.next(configuration, is_ready) else {
+        let target = interim.as_ref().unwrap_or(target);
+        let Some(Next::Change(next)) = target.next(configuration, is_ready) else {
             return;
         };
-        // What only those have who are to go would be lost.
-        let is_corrupt = |m: &Member| self.members.is_corrupt(m.id);
+        // If all new voters are corrupt, records that only the outgoing voters hold would be lost.
+        let is_corrupt = |member: &Member| self.members.is_corrupt(member.id);
         let loses_records =
             next.voters.iter().all(is_corrupt) && !next.before.iter().all(is_corrupt);
-        // Those that are left must be able to commit at once. A voter that is still catching up would hold producers up
-        // until it has, so the voters that are to go keep their votes for so long.
-        let ready = next.voters.iter().filter(|m| is_ready(m)).count();
-        if ready * 2 > next.voters.len() && !loses_records || !next.is_joint() {
+        // The new voters must be able to commit at once. One that is still catching up would hold
+        // up producers, so the outgoing voters keep their votes until then.
+        let ready_count = next.voters.iter().filter(|member| is_ready(member)).count();
+        if ready_count * 2 > next.voters.len() && !loses_records || !next.is_joint() {
             self.propose_members(&next);
         }
     }
 
-    pub(crate) fn propose_members(&mut self, next: &Configuration) {
+    /// Appends `configuration` to this leader's log, and sends it to the followers.
+    pub(crate) fn propose_members/*>propose_configuration*/(&mut self, configuration: &Configuration) {
         let mut entry = RaftEntry {
-            data: next.encode(),
+            data: configuration.encode(),
             ..RaftEntry::default()
         };
         entry.set_entry_type(EntryType::EntryConfChangeV2);
@@ -217,38 +240,39 @@ impl Engine {
         }
     }
 
-    /// Entries after `from` were committed and given: those with members count from now on.
+    /// Puts into effect the configurations among the delivered entries with an index above `after`.
     ///
     /// # Errors
-    /// One cannot be read.
-    pub(crate) fn take_members(
+    /// If a configuration is invalid, or raft-rs rejects the change.
+    pub(crate) fn take_members/*>apply_configurations*/(
         &mut self,
         now: Monotonic,
-        from: LogIndex,
+        after: LogIndex,
         out: &mut Vec<Out>,
     ) -> Result<(), String> {
         let entries =
-            (from.0 + 1..=self.applied.0).filter_map(|index| self.node.store().get(index));
-        let news = entries.filter(|entry| entry.kind == EntryKind::Members);
-        let news: Vec<Entry> = news.cloned().collect();
-        for entry in news {
+            (after.0 + 1..=self.applied.0).filter_map(|index| self.node.store().get(index));
+        let changes = entries.filter(|entry| entry.kind == EntryKind::Members);
+        let changes: Vec<Entry> = changes.cloned().collect();
+        for entry in changes {
+            // A restart or a snapshot may already have supplied this configuration, or a later one.
             if self
                 .members_at
                 .as_ref()
-                .is_some_and(|(at, _)| *at >= entry.index)
+                .is_some_and(|(current_index, _)| *current_index >= entry.index)
             {
                 continue;
             }
             let configuration = Configuration::decode(&entry.data)?;
             self.leave_if_out(now, &configuration);
             for step in steps(self.members.configuration(), &configuration) {
-                let done = self.node.apply_conf_change(&step);
-                done.map_err(|error| error.to_string())?;
+                let result = self.node.apply_conf_change(&step);
+                result.map_err(|error| error.to_string())?;
             }
             self.members.change(now, configuration.clone());
             self.contradiction.keep_only(&configuration.members());
-            if let Some(wish) = &self.wish {
-                self.members.prefer(&wish.voters);
+            if let Some(target) = &self.wish {
+                self.members.prefer(&target.voters);
             }
             self.members_at = Some((entry.index, entry.data));
             self.compare();
@@ -260,61 +284,64 @@ impl Engine {
         Ok(())
     }
 
-    /// This leader will have no vote once the members have changed: one that stays leads the group there. It must
-    /// have heard of the change by then.
-    pub(crate) fn is_leaving(&self) -> bool {
+    /// Returns whether this leader loses its vote in the applied joint configuration. It must then
+    /// transfer its leadership to a remaining voter, which completes the change.
+    pub(crate) fn is_leaving/*>is_outgoing_voter*/(&self) -> bool {
         let configuration = self.members.configuration();
-        let me = self.node.raft.id;
-        let stays = configuration.voters.iter().any(|member| member.id == me);
+        let local_id = self.node.raft.id;
+        let stays = configuration.voters.iter().any(|member| member.id == local_id);
         configuration.is_joint() && !stays && !self.node.raft.has_pending_conf()
     }
 
-    /// An earlier leader had proposed that this one goes: somebody who stays takes over now.
-    fn leave_if_out(&mut self, now: Monotonic, configuration: &Configuration) {
-        let me = self.node.raft.id;
-        let is_out = |m: &Member| m.id != me;
+    /// Steps down if this leader has no vote in `configuration`, and makes a remaining voter
+    /// campaign at once. This happens if an earlier leader proposed the removal.
+    fn leave_if_out/*>step_down_if_removed*/(&mut self, now: Monotonic, configuration: &Configuration) {
+        let local_id = self.node.raft.id;
+        let is_other = |member: &Member| member.id != local_id;
         if !self.leads()
             || !configuration
                 .voters
                 .iter()
                 .chain(&configuration.before)
-                .all(is_out)
+                .all(is_other)
         {
             return;
         }
-        let silence_max = (SILENCE_MAX, self.patience(now));
-        let next = self.members.furthest(&self.node, now, silence_max);
+        let silence_max = self.peer_timeout(SILENCE_MAX, now);
+        let successor = self.members.furthest(&self.node, now, silence_max);
         let raft = &mut self.node.raft;
-        if let Some(next) = next {
-            raft.send_timeout_now(next);
+        if let Some(successor) = successor {
+            raft.send_timeout_now(successor);
         }
         raft.become_follower(raft.term, raft::INVALID_ID);
     }
 
-    /// The members of a single voter are to change: the engine must know all that was appended
-    /// without it. Once that is durable, and nothing more comes, it is made anew.
-    pub(crate) fn end_alone(&mut self) {
-        let is_idle = self.alone.as_ref().is_some_and(Vec::is_empty)
+    /// Requests an engine restart if a single voter's members must change, and all its entries are
+    /// durable and applied. raft-rs has to load the entries that the fast path appended without it.
+    pub(crate) fn end_alone/*>leave_fast_path_if_drained*/(&mut self) {
+        let is_drained = self.alone.as_ref().is_some_and(Vec::is_empty)
             && self.durable.index == self.applied
             && self.applied == self.node.store().last().0;
-        self.turn.restarts = is_idle && self.wants_change;
+        self.turn.restarts = is_drained && self.wants_change;
     }
 
-    /// A new engine goes on with this log, and campaigns.
-    pub(crate) fn restart(&mut self, now: Monotonic, life: u64) -> Result<(), String> {
+    /// Replaces this engine with a new one on the same log, and campaigns. This applies a pending
+    /// forced reconfiguration, or ends the single-voter fast path.
+    pub(crate) fn restart(&mut self, now: Monotonic, recovery_id: u64) -> Result<(), String> {
         let (spec, restored) = match self.forced.take() {
-            Some((me, term)) => self.as_forced(me, term),
+            Some((survivor, term)) => self.as_forced(survivor, term),
             None => self.as_it_is(),
         };
-        let mut next = Self::new(&spec, restored, life)?;
-        next.wish = self.wish.take();
-        next.turn = std::mem::take(&mut self.turn);
-        next.compare();
-        *self = next;
+        let mut engine = Self::new(&spec, restored, recovery_id)?;
+        engine.wish = self.wish.take();
+        engine.turn = std::mem::take(&mut self.turn);
+        engine.compare();
+        *self = engine;
         self.campaign(now)
     }
 
-    fn as_it_is(&self) -> (Spec, Restored) {
+    /// Returns the state from which a new engine continues with the same identity, members and log.
+    fn as_it_is/*>restart_state*/(&self) -> (Spec, Restored) {
         let raft = &self.node.raft;
         let configuration = self.members.configuration();
         let spec = Spec {
@@ -336,11 +363,12 @@ impl Engine {
     }
 }
 
-/// The engine's own steps from some members to others.
-fn steps(old: &Configuration, new: &Configuration) -> Vec<ConfChangeV2> {
+/// Returns the raft-rs changes that lead from the `old` configuration to the `new` one.
+fn steps/*>raft_conf_changes*/(old: &Configuration, new: &Configuration) -> Vec<ConfChangeV2> {
     use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
     let mut steps = Vec::new();
     if old.is_joint() {
+        // An empty change leaves joint consensus.
         steps.push(ConfChangeV2::default());
     }
     let single = |id: u64, kind| {
@@ -356,33 +384,34 @@ fn steps(old: &Configuration, new: &Configuration) -> Vec<ConfChangeV2> {
         step.set_changes(changes.into());
         step
     };
-    // Who votes before the voters change, one by one. In the steps of one group there is nothing to do.
-    let first = if new.is_joint() {
+    // First adjust the voters one by one to those that `new` starts from. For consecutive
+    // configurations of one group, there is nothing to adjust.
+    let base_voters = if new.is_joint() {
         &new.before
     } else {
         &new.voters
     };
-    let missing = first.iter().filter(|m| !old.voters.contains(m));
-    steps.extend(missing.map(|m| step(vec![single(m.id, AddNode)])));
-    let gone = old.voters.iter().filter(|m| !first.contains(m));
-    steps.extend(gone.map(|m| step(vec![single(m.id, RemoveNode)])));
+    let missing = base_voters.iter().filter(|member| !old.voters.contains(member));
+    steps.extend(missing.map(|member| step(vec![single(member.id, AddNode)])));
+    let removed = old.voters.iter().filter(|member| !base_voters.contains(member));
+    steps.extend(removed.map(|member| step(vec![single(member.id, RemoveNode)])));
     if new.is_joint() {
         let mut changes = Vec::new();
-        let gone = new.before.iter().filter(|m| !new.voters.contains(m));
-        changes.extend(gone.map(|m| single(m.id, RemoveNode)));
-        changes.extend(new.voters.iter().map(|m| single(m.id, AddNode)));
-        changes.extend(new.learners.iter().map(|m| single(m.id, AddLearnerNode)));
-        let needless = old.learners.iter().filter(|m| !new.members().contains(m));
-        changes.extend(needless.map(|m| single(m.id, RemoveNode)));
-        let mut between = step(changes);
-        between.set_transition(ConfChangeTransition::Explicit);
-        steps.push(between);
+        let removed = new.before.iter().filter(|member| !new.voters.contains(member));
+        changes.extend(removed.map(|member| single(member.id, RemoveNode)));
+        changes.extend(new.voters.iter().map(|member| single(member.id, AddNode)));
+        changes.extend(new.learners.iter().map(|member| single(member.id, AddLearnerNode)));
+        let removed_learners = old.learners.iter().filter(|member| !new.members().contains(member));
+        changes.extend(removed_learners.map(|member| single(member.id, RemoveNode)));
+        let mut enter_joint = step(changes);
+        enter_joint.set_transition(ConfChangeTransition::Explicit);
+        steps.push(enter_joint);
         return steps;
     }
-    let needless = old.learners.iter().filter(|m| !new.members().contains(m));
-    steps.extend(needless.map(|m| step(vec![single(m.id, RemoveNode)])));
-    let learners = new.learners.iter().filter(|m| !old.learners.contains(m));
-    steps.extend(learners.map(|m| step(vec![single(m.id, AddLearnerNode)])));
+    let removed_learners = old.learners.iter().filter(|member| !new.members().contains(member));
+    steps.extend(removed_learners.map(|member| step(vec![single(member.id, RemoveNode)])));
+    let learners = new.learners.iter().filter(|member| !old.learners.contains(member));
+    steps.extend(learners.map(|member| step(vec![single(member.id, AddLearnerNode)])));
     steps
 }
 
@@ -410,49 +439,52 @@ mod tests {
         let from_13 = |kind, index| {
             let mut message = Message::default();
             message.set_msg_type(kind);
-            (message.from, message.to, message.term, message.index) = (13, 11, 2, index);
+            message.from = 13;
+            message.to = 11;
+            message.term = 2;
+            message.index = index;
             In::Peer(PeerMessage::new(GROUP, message))
         };
         let mut consensus = crate::peers_test::leader_of_three();
         let mut changes = |inputs: Vec<In>| {
-            let all = inputs
+            let outputs = inputs
                 .into_iter()
                 .flat_map(|input| said(&mut consensus, input));
-            all.filter(|said| said.contains("append Members")).count()
+            outputs.filter(|output| output.contains("append Members")).count()
         };
-        let wish = TargetConfiguration {
+        let target = TargetConfiguration {
             voters: members(&[11, 13]),
             learners: Vec::new(),
             epoch: 1,
         };
-        // Replica 13 answers, and holds nothing.
+        // Replica 13 responds, but holds no entries.
         let lags = from_13(MessageType::MsgHeartbeatResponse, 0);
-        let shrinks = In::TargetConfiguration { group: GROUP, wish };
+        let shrinks = In::TargetConfiguration { group: GROUP, wish: target };
         assert_eq!(changes(vec![In::Tick, lags, shrinks, In::Tick]), 0);
         let holds_all = from_13(MessageType::MsgAppendResponse, 4);
         assert_eq!(changes(vec![holds_all, In::Tick]), 1);
     }
 
-    /// It may have died before it had caught up, and somebody else has come in its place.
+    /// The new voter may have died before it caught up, and the learner may be its replacement.
     #[test]
     fn a_voter_that_never_gets_ready_keeps_no_learner_out() {
-        let mut now = Configuration {
+        let mut current = Configuration {
             voters: members(&[1]),
             learners: members(&[2, 3]),
             ..Configuration::default()
         };
-        let wish = TargetConfiguration {
+        let target = TargetConfiguration {
             voters: members(&[1, 2, 3]),
             learners: members(&[4]),
             epoch: 1,
         };
-        let is_ready = |m: &Member| m.id != 3;
-        let Some(Next::Change(next)) = wish.next(&now, is_ready) else {
+        let is_ready = |member: &Member| member.id != 3;
+        let Some(Next::Change(next)) = target.next(&current, is_ready) else {
             panic!("node 4 waits for the metadata");
         };
-        assert_eq!(next.voters, now.voters);
+        assert_eq!(next.voters, current.voters);
         assert_eq!(next.learners, members(&[4, 2, 3]));
-        now = next;
-        assert_eq!(wish.next(&now, is_ready), Some(Next::Wait));
+        current = next;
+        assert_eq!(target.next(&current, is_ready), Some(Next::Wait));
     }
 }

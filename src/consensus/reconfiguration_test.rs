@@ -1,6 +1,7 @@
-//! The metadata's part while the simulated members change: an operator wishes for others, now and then in the
-//! middle of a change, the nodes hear of it late and one by one, and a replica goes once the group has said
-//! that it is out.
+//! Simulates the metadata's part in a reconfiguration.
+//!
+//! An operator sets new targets, sometimes in the middle of a change. The nodes receive a target
+//! late, and one by one. A replica is deleted once the group has reported its removal.
 
 use corelog_base::Member;
 
@@ -8,17 +9,22 @@ use crate::simulated_node_test::{GROUP, Node, member};
 use crate::simulation_test::{Bug, Sim, run, seeds};
 use crate::{In, StateLoss, TargetConfiguration};
 
-pub(crate) struct Metadata {
-    pub(crate) changes: bool,
-    /// The members, as the group has last said.
+/// The replica assignment of the simulated group, as the controller would record it.
+pub(crate) struct Metadata/*>SimulatedMetadata*/ {
+    /// Whether the members change in this run.
+    pub(crate) changes/*>reconfigures*/: bool,
+    /// The voters as of the last completed move.
     pub(crate) replicas: Vec<Member>,
     learners: Vec<Member>,
-    /// What they shall be, and others that may be members until the group says otherwise.
-    moving: Option<(TargetConfiguration, Vec<Member>)>,
+    /// The target of the move in progress, and the replicas outside it that may be members until
+    /// the move ends.
+    moving/*>pending_move*/: Option<(TargetConfiguration, Vec<Member>)>,
+    /// The number of completed moves.
     pub(crate) moves: u32,
+    /// The epoch of the latest target.
     epoch: u32,
-    /// Replicas that there were, for ids that are fresh.
-    made: u64,
+    /// The number of replicas that moves have created, from which fresh ids are derived.
+    made/*>replicas_created*/: u64,
 }
 
 impl Metadata {
@@ -34,48 +40,53 @@ impl Metadata {
         }
     }
 
-    fn placed(&self) -> Vec<Member> {
-        let mut all = self.replicas.clone();
-        all.extend(&self.learners);
-        if let Some((wish, others)) = &self.moving {
-            all.extend(&wish.voters);
-            all.extend(&wish.learners);
-            all.extend(others);
+    /// Returns all replicas that should be running, possibly with duplicates.
+    fn placed/*>assigned_replicas*/(&self) -> Vec<Member> {
+        let mut replicas = self.replicas.clone();
+        replicas.extend(&self.learners);
+        if let Some((target, others)) = &self.moving {
+            replicas.extend(&target.voters);
+            replicas.extend(&target.learners);
+            replicas.extend(others);
         }
-        all
+        replicas
     }
 
-    pub(crate) fn hosts(&self, id: u64) -> bool {
+    /// Returns whether replica `id` should be running.
+    pub(crate) fn hosts/*>is_assigned*/(&self, id: u64) -> bool {
         self.placed().iter().any(|member| member.id == id)
     }
 
-    /// Nothing is changing, and there are others that have everything.
+    /// Returns whether the group can afford to lose a disk: no move is in progress, and enough
+    /// other replicas have all entries.
     pub(crate) fn may_lose_a_disk(&self) -> bool {
         !self.changes || self.moving.is_none() && self.replicas.len() > 2
     }
 
+    /// Returns whether no move is in progress.
     pub(crate) fn is_idle(&self) -> bool {
         self.moving.is_none()
     }
 }
 
 impl Sim {
-    /// A turn of the operator, the controller, and the way of the metadata to the nodes.
-    pub(crate) fn operate(&mut self, faults: bool) {
+    /// Simulates one turn of the operator, the controller, and the delivery of metadata to the
+    /// nodes.
+    pub(crate) fn operate/*>step_metadata*/(&mut self, faults: bool) {
         if !self.metadata.changes {
             return;
         }
-        let is_whole = self
+        let are_all_intact = self
             .nodes
             .iter()
             .all(|node| node.disk.forgot == StateLoss::Nothing);
-        // Now and then in the middle of a move.
-        let often = if self.metadata.moving.is_some() {
+        // A new target occasionally interrupts a move.
+        let per_mille = if self.metadata.moving.is_some() {
             2
         } else {
             40
         };
-        if faults && is_whole && self.random.chance(often) {
+        if faults && are_all_intact && self.random.chance(per_mille) {
             self.wish();
         }
         if self.random.chance(100) {
@@ -84,87 +95,89 @@ impl Sim {
         self.end_move();
     }
 
-    fn wish(&mut self) {
-        let placed = self.metadata.placed();
+    /// Sets a random target, and creates the replicas that it needs.
+    fn wish/*>start_random_move*/(&mut self) {
+        let assigned = self.metadata.placed();
         let mut nodes: Vec<u64> = (1..=self.nodes.len() as u64).collect();
         let count = 1 + self.random.below(nodes.len() as u64);
         let mut voters = Vec::new();
         for _ in 0..count {
             let node = nodes.swap_remove(self.random.below(nodes.len() as u64) as usize);
-            let known = placed.iter().find(|m| m.id % 100 == node);
-            voters.push(known.copied().unwrap_or_else(|| self.place(node)));
+            let existing = assigned.iter().find(|m| m.id % 100 == node);
+            voters.push(existing.copied().unwrap_or_else(|| self.place(node)));
         }
         let learners = match self.random.below(4) {
             0 if !nodes.is_empty() => {
-                let known = placed.iter().find(|m| m.id % 100 == nodes[0]);
-                vec![known.copied().unwrap_or_else(|| self.place(nodes[0]))]
+                let existing = assigned.iter().find(|m| m.id % 100 == nodes[0]);
+                vec![existing.copied().unwrap_or_else(|| self.place(nodes[0]))]
             }
             _ => Vec::new(),
         };
         self.metadata.epoch += 1;
-        let others = placed.into_iter();
+        let others = assigned.into_iter();
         let others = others.filter(|m| !voters.contains(m) && !learners.contains(m));
         let others = others.collect();
-        let wish = TargetConfiguration {
+        let target = TargetConfiguration {
             voters,
             learners,
             epoch: self.metadata.epoch,
         };
-        self.metadata.moving = Some((wish, others));
+        self.metadata.moving = Some((target, others));
     }
 
-    /// A fresh replica, with an empty disk.
-    fn place(&mut self, node: u64) -> Member {
+    /// Creates a replica with a fresh id and an empty disk on `node`.
+    fn place/*>create_replica*/(&mut self, node: u64) -> Member {
         self.metadata.made += 1;
         let id = self.metadata.made * 100 + node;
         self.nodes[node as usize - 1] = Node::new(id);
         member(id)
     }
 
-    /// A node hears what the metadata says.
-    fn hear(&mut self) {
-        let at = self.random.below(self.nodes.len() as u64) as usize;
-        let present = TargetConfiguration {
+    /// Delivers the current target to one random node.
+    fn hear/*>deliver_target*/(&mut self) {
+        let node_index = self.random.below(self.nodes.len() as u64) as usize;
+        let current = TargetConfiguration {
             voters: self.metadata.replicas.clone(),
             learners: self.metadata.learners.clone(),
             epoch: self.metadata.epoch,
         };
         let moving = self.metadata.moving.as_ref();
-        let wish = moving.map_or(present, |(wish, _)| wish.clone());
-        self.nodes[at].wish = Some(wish.clone());
-        if self.nodes[at].up {
-            self.step(at, vec![In::TargetConfiguration { group: GROUP, wish }]);
+        let target = moving.map_or(current, |(target, _)| target.clone());
+        self.nodes[node_index].wish = Some(target.clone());
+        if self.nodes[node_index].up {
+            self.step(node_index, vec![In::TargetConfiguration { group: GROUP, wish: target }]);
         }
     }
 
-    /// The leader says that its members are what was wished: the others go.
-    fn end_move(&mut self) {
-        let Some((wish, others)) = &self.metadata.moving else {
+    /// Completes the move and deletes the removed replicas, once a leader reports that the target
+    /// is reached.
+    fn end_move/*>complete_move_if_done*/(&mut self) {
+        let Some((target, others)) = &self.metadata.moving else {
             return;
         };
-        let is_hasty = self.bug == Bug::GoEarly;
+        let removes_early = self.bug == Bug::GoEarly;
         let is_done = |node: &Node| {
             let configuration = node.configuration.as_ref();
             node.up
                 && node.ready
                 && configuration.is_some_and(|configuration| {
-                    let has = |wished: &[Member], list: &[Member]| {
-                        wished.len() == list.len() && wished.iter().all(|m| list.contains(m))
+                    let is_same = |desired: &[Member], list: &[Member]| {
+                        desired.len() == list.len() && desired.iter().all(|m| list.contains(m))
                     };
-                    (configuration.is_final || is_hasty && !configuration.is_joint())
-                        && configuration.epoch == wish.epoch
-                        && has(&wish.voters, &configuration.voters)
-                        && has(&wish.learners, &configuration.learners)
+                    (configuration.is_final || removes_early && !configuration.is_joint())
+                        && configuration.epoch == target.epoch
+                        && is_same(&target.voters, &configuration.voters)
+                        && is_same(&target.learners, &configuration.learners)
                 })
         };
         if !self.nodes.iter().any(is_done) {
             return;
         }
-        let gone: Vec<u64> = others.iter().map(|member| member.id).collect();
-        let replicas = wish.voters.clone();
-        let learners = wish.learners.clone();
+        let removed: Vec<u64> = others.iter().map(|member| member.id).collect();
+        let replicas = target.voters.clone();
+        let learners = target.learners.clone();
         for node in &mut self.nodes {
-            if gone.contains(&node.id) {
+            if removed.contains(&node.id) {
                 *node = Node::new(node.id);
             }
         }
@@ -178,18 +191,18 @@ impl Sim {
 #[test]
 fn members_change_and_nothing_is_lost() {
     let seeds = seeds(200);
-    let ran = seeds.clone().count();
+    let seed_count = seeds.clone().count();
     let mut moves = 0;
     let mut replaced = 0;
     for seed in seeds {
         let count = [1, 3, 2, 4][seed as usize % 4];
         let outcome = run(seed, count, Bug::None, true);
-        let outcome = outcome.unwrap_or_else(|why| panic!("{count} replicas, seed {seed}: {why}"));
+        let outcome = outcome.unwrap_or_else(|reason| panic!("{count} replicas, seed {seed}: {reason}"));
         moves += outcome.moves as usize;
         replaced += outcome.replaced;
     }
-    println!("{ran} seeds: {moves} moves, {replaced} disks were lost");
-    assert!(moves > ran, "{moves} moves in {ran} seeds");
+    println!("{seed_count} seeds: {moves} moves, {replaced} disks were lost");
+    assert!(moves > seed_count, "{moves} moves in {seed_count} seeds");
     assert!(replaced > 0, "no disk was lost");
 }
 

@@ -16,13 +16,13 @@ use crate::piggyback::{FromLeader, FromMember, Loss, Piggyback, Status, Strain};
 use crate::store::{from_raft, to_raft};
 use crate::{Configuration, LogSnapshot, Out, PeerMessage, Restored, Spec, snapshot};
 
-/// Values with their names in the recorded file.
-type Named<T> = Vec<(&'static str, T)>;
+/// Sample values, each with its name in the recorded file.
+type Named/*>NamedSamples*/<T> = Vec<(&'static str, T)>;
 
 const GROUP: GroupId = GroupId(0x51);
 const TERM: u64 = 9;
-/// The offset before the first entry of an append.
-const BASE: Offset = Offset(0x70);
+/// The base offset of the first entry in each sample append.
+const BASE/*>BASE_OFFSET*/: Offset = Offset(0x70);
 
 #[test]
 fn messages_are_as_recorded() {
@@ -71,9 +71,9 @@ fn messages_are_as_recorded() {
 
 #[test]
 fn each_variant_has_a_sample() {
-    let found = kinds().into_iter();
-    let found: Vec<_> = found.map(|(_, sent)| sent.raft.get_msg_type()).collect();
-    assert_eq!(found, KINDS);
+    let sampled = kinds().into_iter();
+    let sampled: Vec<_> = sampled.map(|(_, sent)| sent.raft.get_msg_type()).collect();
+    assert_eq!(sampled, KINDS);
     let members = of_members().into_iter();
     let members: Vec<_> = members.filter_map(|(_, sent)| sent.of_member()).collect();
     let losses = members.iter().map(|member| member.loss);
@@ -81,8 +81,8 @@ fn each_variant_has_a_sample() {
         losses,
         [Loss::Nothing, Loss::Records { .. }, Loss::State { .. }]
     );
-    let strains = members.iter().map(|member| member.status.strain);
-    assert_each_variant!(strains, [Strain::Idle, Strain::Calm, Strain::Strained]);
+    let loads = members.iter().map(|member| member.status.strain);
+    assert_each_variant!(loads, [Strain::Idle, Strain::Calm, Strain::Strained]);
     let entries = appends().into_iter().flat_map(|(_, entries)| entries);
     assert_each_variant!(
         entries.map(|entry| entry.kind),
@@ -97,15 +97,15 @@ fn each_variant_has_a_sample() {
     );
 }
 
-/// A bit that the decoder knows isn't left in [`Status::unknown`].
+/// The samples must cover each bit that the decoder does not leave in [`Status::unknown`].
 #[test]
 fn each_bit_of_the_status_has_a_sample() {
     let bits_of = |sent: &PeerMessage| sent.piggyback.encode(&sent.raft)[1];
     let sampled = of_members()
         .iter()
         .fold(0, |bits, (_, sent)| bits | bits_of(sent));
-    let all = message(MessageType::MsgAppendResponse).with_words([u64::MAX, 0, 0]);
-    assert_eq!(sampled, !all.of_member().unwrap().status.unknown);
+    let all_bits_set = message(MessageType::MsgAppendResponse).with_words([u64::MAX, 0, 0]);
+    assert_eq!(sampled, !all_bits_set.of_member().unwrap().status.unknown);
 }
 
 fn encode(message: &PeerMessage) -> Vec<u8> {
@@ -116,7 +116,7 @@ fn decode(bytes: &[u8]) -> Option<PeerMessage> {
     PeerMessage::decode(Bytes::copy_from_slice(bytes)).ok()
 }
 
-/// A message with all fields of the header, whether its kind uses them or not.
+/// Returns a message with all header fields set, whether its type uses them or not.
 fn message(kind: MessageType) -> PeerMessage {
     let mut raft = Message::default();
     raft.set_msg_type(kind);
@@ -132,7 +132,8 @@ fn message(kind: MessageType) -> PeerMessage {
     PeerMessage::new(GROUP, raft)
 }
 
-fn kinds() -> Named<PeerMessage> {
+/// Returns one message of each type, in the order of their wire numbers.
+fn kinds/*>message_type_samples*/() -> Named<PeerMessage> {
     use MessageType::*;
     let kinds = [
         ("kind/append", MsgAppend),
@@ -149,13 +150,14 @@ fn kinds() -> Named<PeerMessage> {
     kinds.map(|(name, kind)| (name, message(kind))).to_vec()
 }
 
-fn of_leaders() -> Named<PeerMessage> {
-    let leader = |kind, asks_to_quiesce| {
+/// Returns messages with a leader's piggybacked fields.
+fn of_leaders/*>leader_samples*/() -> Named<PeerMessage> {
+    let leader = |kind, requests_quiesce| {
         let mut sent = message(kind);
         sent.raft.reject_hint = 0;
         sent.piggyback = Piggyback::Leader(FromLeader {
             held: LogIndex(0x41),
-            asks_to_quiesce,
+            asks_to_quiesce: requests_quiesce,
             known_life: 0x42,
             recover_upto: LogIndex(0x43),
         });
@@ -167,12 +169,13 @@ fn of_leaders() -> Named<PeerMessage> {
         ("leader/append", leader(MessageType::MsgAppend, false)),
         ("leader/heartbeat", leader(MessageType::MsgHeartbeat, false)),
         ("leader/quiesce", leader(MessageType::MsgHeartbeat, true)),
-        // Only leaders of 0e51eca answer a candidate in this way.
+        // Only leaders of 0e51eca respond to a candidate in this way.
         ("leader/to-candidate", to_candidate),
     ]
 }
 
-fn of_members() -> Named<PeerMessage> {
+/// Returns one response for each loss and each status flag.
+fn of_members/*>member_samples*/() -> Named<PeerMessage> {
     let member = |status, loss| {
         let mut sent = message(MessageType::MsgAppendResponse);
         sent.piggyback = Piggyback::Member(FromMember { status, loss });
@@ -222,7 +225,8 @@ fn configuration() -> Configuration {
     }
 }
 
-fn appends() -> Named<Vec<Entry>> {
+/// Returns lists of entries that together cover each kind of entry.
+fn appends/*>append_samples*/() -> Named<Vec<Entry>> {
     let entry = |kind, offsets, data: &[u8]| Entry {
         index: LogIndex(0x31),
         term: Term(6),
@@ -269,6 +273,7 @@ fn decode_append(bytes: &[u8]) -> Option<Vec<Entry>> {
     entries.map(|entry| from_raft(entry, BASE).ok()).collect()
 }
 
+/// Returns an engine that was made the leader without an election.
 fn leader() -> Engine {
     let spec = Spec {
         group: GROUP,

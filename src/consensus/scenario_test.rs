@@ -1,7 +1,9 @@
-//! Scenarios that a person can read: `scenarios/*.txt` have commands, and below each what follows
-//! from it, behind `>`. With `CORELOG_REWRITE=1` the files are written anew; read the difference.
+//! Plays the readable scenarios in `scenarios/*.txt`.
 //!
-//! Time stands still but for `run`. Messages and flushes wait for `settle` and `run`.
+//! A file has commands, each followed by its expected output on lines that start with `>`.
+//! `CORELOG_REWRITE=1` rewrites the output in the files. Review the diff afterwards.
+//!
+//! Time advances only in commands such as `run`. Messages and flushes wait for `settle` or `run`.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -18,25 +20,30 @@ use crate::{In, Limits, Out, PeerMessage, StateLoss, TargetConfiguration};
 const TICK: Duration = Duration::from_millis(50);
 const LAG_MAX: Duration = Duration::from_secs(1);
 
-struct World {
+/// The nodes, network and clock of one scenario, and the transcript that it produces.
+struct World/*>Scenario*/ {
+    /// The time that the transcript shows as 0.
     start: Monotonic,
     now: Monotonic,
     nodes: Vec<Node>,
-    /// So many of them are members from the start.
-    founders: u64,
-    wishes: u32,
+    /// The number of nodes that are voters from the start.
+    founders/*>initial_voters*/: u64,
+    /// The epoch of the latest target configuration.
+    wishes/*>target_epoch*/: u32,
+    /// The messages in flight, each with the index of its sender.
     network: VecDeque<(usize, PeerMessage)>,
-    /// Pairs of nodes that don't hear each other.
-    cut: Vec<[usize; 2]>,
-    /// Nodes whose disks do not flush.
+    /// The pairs of nodes between which all messages are lost.
+    cut/*>cut_links*/: Vec<[usize; 2]>,
+    /// The nodes whose disks do not flush.
     stuck: Vec<usize>,
-    /// Nodes whose disks are always one append behind.
+    /// The nodes whose disks are always one append behind.
     slow: Vec<usize>,
-    /// Messages are shown as they arrive.
+    /// Whether the transcript shows each message as it arrives.
     shows_messages: bool,
     /// How many were sent.
-    messages: usize,
-    said: String,
+    messages/*>messages_sent*/: usize,
+    /// The commands so far and their output, in the format of a scenario file.
+    said/*>transcript*/: String,
 }
 
 impl World {
@@ -58,61 +65,65 @@ impl World {
         }
     }
 
-    fn say(&mut self, line: &str) {
-        let at = self.now.since(self.start).as_millis();
-        match at {
+    /// Adds a line of output to the transcript.
+    fn say/*>print*/(&mut self, line: &str) {
+        let elapsed_ms = self.now.since(self.start).as_millis();
+        match elapsed_ms {
             0 => writeln!(self.said, "> {line}"),
-            _ => writeln!(self.said, "> {at:3} ms  {line}"),
+            _ => writeln!(self.said, "> {elapsed_ms:3} ms  {line}"),
         }
-        .expect("a String takes everything");
+        .expect("writing to a String cannot fail");
     }
 
-    fn step(&mut self, at: usize, inputs: Vec<In>) {
-        if !self.nodes[at].up {
+    /// Runs one turn of a node, unless it is down.
+    fn step(&mut self, node_index: usize, inputs: Vec<In>) {
+        if !self.nodes[node_index].up {
             return;
         }
-        let out = self.nodes[at].step(self.now, inputs);
-        self.take(at, out);
+        let out = self.nodes[node_index].step(self.now, inputs);
+        self.take(node_index, out);
     }
 
-    fn take(&mut self, at: usize, out: Vec<Out>) {
-        for out in out {
-            if let Out::Leadership { log_end, role, .. } = &out {
-                (self.nodes[at].next, self.nodes[at].role) = (*log_end, *role);
+    /// Queues a node's messages, and prints its other outputs.
+    fn take/*>handle_outputs*/(&mut self, node_index: usize, out: Vec<Out>) {
+        for output in out {
+            if let Out::Leadership { log_end, role, .. } = &output {
+                self.nodes[node_index].next = *log_end;
+                self.nodes[node_index].role = *role;
             }
-            if let Out::Committed { entries, .. } = &out
+            if let Out::Committed { entries, .. } = &output
                 && let Some(last) = entries.last()
             {
-                self.nodes[at].applied = last.index;
+                self.nodes[node_index].applied = last.index;
             }
-            match out {
+            match output {
                 Out::Send { message, .. } => {
                     self.messages += 1;
-                    self.network.push_back((at, message));
+                    self.network.push_back((node_index, message));
                 }
-                other => self.say(&format!("{}: {}", at + 1, words(&other))),
+                other => self.say(&format!("{}: {}", node_index + 1, words(&other))),
             }
         }
     }
 
-    /// Everything arrives and is flushed, until nothing is left.
-    fn settle(&mut self) {
+    /// Completes all messages, reads and flushes, without advancing the time.
+    fn settle/*>run_until_idle*/(&mut self) {
         for _ in 0..10_000 {
             let Some((from, message)) = self.network.pop_front() else {
-                if (0..self.nodes.len()).any(|at| self.read(at)) {
+                if (0..self.nodes.len()).any(|node_index| self.read(node_index)) {
                     continue;
                 }
-                let ready = |at: usize| {
-                    let node = &self.nodes[at];
-                    let slow = self.slow.contains(&at);
+                let ready = |node_index: usize| {
+                    let node = &self.nodes[node_index];
+                    let slow = self.slow.contains(&node_index);
                     let flushed = node.pending().saturating_sub(usize::from(slow));
-                    (node.up && !self.stuck.contains(&at) && flushed > 0).then_some((at, flushed))
+                    (node.up && !self.stuck.contains(&node_index) && flushed > 0).then_some((node_index, flushed))
                 };
-                let Some((at, flushed)) = (0..self.nodes.len()).find_map(ready) else {
+                let Some((node_index, flushed)) = (0..self.nodes.len()).find_map(ready) else {
                     return;
                 };
-                let told = self.nodes[at].flush(flushed);
-                self.step(at, told);
+                let events = self.nodes[node_index].flush(flushed);
+                self.step(node_index, events);
                 continue;
             };
             let to = place_of(message.to());
@@ -126,28 +137,28 @@ impl World {
             let message = message.from_node(NodeId(from as i32 + 1));
             self.step(to, vec![In::Peer(message)]);
         }
-        panic!("the members never fall silent");
+        panic!("the members never stop sending messages");
     }
 
-    /// A read for a follower ends. False if there is none.
-    fn read(&mut self, at: usize) -> bool {
-        let Some(from) = self.nodes[at].reads.pop() else {
+    /// Completes one of a node's catch-up reads. Returns false if there is none.
+    fn read/*>complete_read*/(&mut self, node_index: usize) -> bool {
+        let Some(from) = self.nodes[node_index].reads.pop() else {
             return false;
         };
-        let entries = self.nodes[at].disk.entries.iter();
+        let entries = self.nodes[node_index].disk.entries.iter();
         let entries = entries.filter(|entry| entry.index >= from);
         let fetched = In::Fetched {
             group: GROUP,
             from,
             entries: entries.cloned().collect(),
         };
-        self.step(at, vec![fetched]);
+        self.step(node_index, vec![fetched]);
         true
     }
 
-    /// Time passes; every millisecond, all that is on its way arrives. Some node may propose a record
-    /// in each.
-    fn run(&mut self, time: Duration, proposes: Option<usize>) {
+    /// Advances the clock by `time`, and completes all pending work every millisecond. The node
+    /// `proposer`, if any, proposes one record per millisecond.
+    fn run(&mut self, time: Duration, proposer: Option<usize>) {
         let shown = std::mem::replace(&mut self.shows_messages, false);
         let end = self.now + time;
         while self.now < end {
@@ -157,29 +168,29 @@ impl World {
                 .since(self.start)
                 .as_millis()
                 .is_multiple_of(TICK.as_millis());
-            for at in 0..self.nodes.len() {
-                self.step(at, if is_tick { vec![In::Tick] } else { Vec::new() });
+            for node_index in 0..self.nodes.len() {
+                self.step(node_index, if is_tick { vec![In::Tick] } else { Vec::new() });
             }
-            if let Some(at) = proposes {
-                self.propose(at, 1);
+            if let Some(node_index) = proposer {
+                self.propose(node_index, 1);
             }
             self.settle();
         }
         self.shows_messages = shown;
     }
 
-    fn start(&mut self, at: usize) {
-        let founders: Vec<Member> = (1..=self.founders).map(member).collect();
-        let out = self.nodes[at].start(&founders, &mut Random::new(at as u64));
-        self.nodes[at].consensus.set_limits(Limits::default());
-        self.take(at, out);
+    fn start(&mut self, node_index: usize) {
+        let voters: Vec<Member> = (1..=self.founders).map(member).collect();
+        let out = self.nodes[node_index].start(&voters, &mut Random::new(node_index as u64));
+        self.nodes[node_index].consensus.set_limits(Limits::default());
+        self.take(node_index, out);
     }
 
-    fn propose(&mut self, at: usize, count: usize) {
+    fn propose(&mut self, node_index: usize, count: usize) {
         let mut inputs = Vec::new();
         for _ in 0..count {
-            let base_offset = self.nodes[at].next;
-            self.nodes[at].next = base_offset.plus(1);
+            let base_offset = self.nodes[node_index].next;
+            self.nodes[node_index].next = base_offset.plus(1);
             inputs.push(In::Propose {
                 group: GROUP,
                 kind: corelog_base::EntryKind::Batch,
@@ -187,275 +198,283 @@ impl World {
                 data: batch(base_offset.0, 1),
             });
         }
-        self.step(at, inputs);
+        self.step(node_index, inputs);
     }
 
-    /// A command names a node first, but for those of all.
-    fn command(&mut self, line: &str) {
+    /// Runs one line of a scenario. The first argument is a node number, unless the command
+    /// concerns all nodes.
+    fn command/*>run_command*/(&mut self, line: &str) {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let number = |at: usize| {
+        let number = |position: usize| {
             words
-                .get(at)
+                .get(position)
                 .map_or(1, |word| word.parse().expect("a number"))
         };
-        let node = |at: usize| NodeId(number(at) as i32);
-        let at = number(1) as usize - 1;
+        let node = |position: usize| NodeId(number(position) as i32);
+        let node_index = number(1) as usize - 1;
         let group = GROUP;
-        let before = self.said.len();
+        let transcript_len = self.said.len();
+        let mut step = |input| self.step(node_index, vec![input]);
         match words[0] {
             "members" => {
                 self.founders = number(1);
                 self.nodes = (1..=number(1)).map(Node::new).collect();
             }
-            // So many members, of which the first leads.
-            "found" => self.found(number(1)),
-            "start" => self.start(at),
-            // One more node, which is no member yet.
-            "another" => self.add(),
-            // These are to be the voters.
-            "wish" => self.wish(&words[1..]),
+            // Forms a group of this many voters, with the first as leader.
+            "bootstrap" => self.found(number(1)),
+            "start" => self.start(node_index),
+            // Starts one more node, which is not a member yet.
+            "add-node" => self.add(),
+            // Sets the voters that the group should have.
+            "target" => self.wish(&words[1..]),
             "settle" => self.settle(),
             "run" => self.run(Duration::from_millis(number(1)), None),
-            // How many messages there are in so many milliseconds.
+            // Runs for this many milliseconds, and prints the number of messages.
             "count" => self.count(Duration::from_millis(number(1))),
             "load" => {
-                // What is committed is not worth a line each time.
-                self.run(Duration::from_millis(number(2)), Some(at));
-                self.said.truncate(before);
+                // Omit the output, which would have one line per commit.
+                self.run(Duration::from_millis(number(2)), Some(node_index));
+                self.said.truncate(transcript_len);
             }
-            "cut" => self.cut.push([at, number(2) as usize - 1]),
-            "heal" => self.cut.retain(|cut| *cut != [at, number(2) as usize - 1]),
-            "slow" => self.slow.push(at),
+            "cut" => self.cut.push([node_index, number(2) as usize - 1]),
+            "heal" => self.cut.retain(|cut| *cut != [node_index, number(2) as usize - 1]),
+            "slow" => self.slow.push(node_index),
             "lose-messages" => self.network.clear(),
-            "stuck" => self.stuck.push(at),
-            "unstuck" => self.stuck.retain(|stuck| *stuck != at),
-            "kill" => self.nodes[at].up = false,
-            "survive" => self.survive(at, number(2)),
-            // The log of this member begins at its last entry.
-            "shorten" => self.shorten(at),
-            "replace" | "lost" | "wipe" | "forgets" | "loses" => self.harm(words[0], at, number(2)),
-            // Nothing can make the log of this member whole.
-            "damaged" => self.forget(at),
-            "corrupt" => self.corrupt(at),
-            "campaign" => self.step(at, vec![In::Campaign { group }]),
-            "propose" => self.propose(at, number(2) as usize),
-            "transfer" => self.step(
-                at,
-                vec![In::Transfer {
+            "stuck" => self.stuck.push(node_index),
+            "unstuck" => self.stuck.retain(|stuck| *stuck != node_index),
+            "kill" => self.nodes[node_index].up = false,
+            "force" => self.survive(node_index, number(2)),
+            // Advances the member's log start to its last settled entry.
+            "compact" => self.shorten(node_index),
+            "replace" | "lost" | "wipe" | "power-loss" | "loses" => self.harm(words[0], node_index, number(2)),
+            // The member's log cannot be repaired.
+            "discard-log" => self.forget(node_index),
+            "corrupt" => self.corrupt(node_index),
+            "campaign" => step(In::Campaign { group }),
+            "propose" => self.propose(node_index, number(2) as usize),
+            "transfer" => step(In::Transfer {
                     group,
                     to: number(2),
-                }],
-            ),
-            "give-up" => self.step(at, vec![In::GiveUpAll]),
-            "unreachable" => self.step(at, vec![In::Unreachable { node: node(2) }]),
-            "reachable" => self.step(at, vec![In::Reachable { node: node(2) }]),
-            "log" => self.log(at),
-            "standings" => self.standings(at),
-            // Who follows this leader for sure.
-            "followed" => self.followed(at),
-            other => panic!("no command: {other}"),
+                }),
+            "resign" => step(In::GiveUpAll),
+            "unreachable" => step(In::Unreachable { node: node(2) }),
+            "reachable" => step(In::Reachable { node: node(2) }),
+            "log" => self.log(node_index),
+            "status" => self.standings(node_index),
+            // Prints whether a quorum has recently confirmed this leader.
+            "followed" => self.followed(node_index),
+            other => panic!("unknown command: {other}"),
         }
     }
 
-    /// Something happens to the disk of a node that doesn't run.
-    fn harm(&mut self, what: &str, at: usize, count: u64) {
-        match what {
-            // Its disk is another one.
-            "replace" => self.replace(at),
-            // Its next start finds a sound log, and knows that its state is lost.
-            "lost" => self.nodes[at].disk.forgot = StateLoss::Votes,
-            // It has lost its disk, and nobody knows.
-            "wipe" => self.nodes[at].disk = Default::default(),
-            "forgets" => {
-                self.nodes[at].disk.lose(count);
-                self.nodes[at].disk.forgot = StateLoss::Records;
+    /// Applies the named fault to the disk of a stopped node.
+    fn harm/*>inject_disk_fault*/(&mut self, fault: &str, node_index: usize, count: u64) {
+        match fault {
+            // The node gets an empty disk, and detects that.
+            "replace" => self.replace(node_index),
+            // The next start finds a valid log that is marked as having lost its state.
+            "lost" => self.nodes[node_index].disk.forgot = StateLoss::Votes,
+            // The node gets an empty disk, and does not detect that.
+            "wipe" => self.nodes[node_index].disk = Default::default(),
+            // The last entries are lost, and the next start detects that.
+            "power-loss" => {
+                self.nodes[node_index].disk.lose(count);
+                self.nodes[node_index].disk.forgot = StateLoss::Records;
             }
-            "loses" => self.nodes[at].disk.lose(count),
-            other => panic!("no harm: {other}"),
+            // The last entries are lost undetected.
+            "loses" => self.nodes[node_index].disk.lose(count),
+            other => panic!("unknown disk fault: {other}"),
         }
     }
 
-    fn count(&mut self, time: Duration) {
+    fn count/*>count_messages*/(&mut self, time: Duration) {
         self.messages = 0;
         self.run(time, None);
         self.say(&format!("{} messages", self.messages));
     }
 
-    fn add(&mut self) {
+    fn add/*>add_node*/(&mut self) {
         self.nodes.push(Node::new(self.nodes.len() as u64 + 1));
         self.start(self.nodes.len() - 1);
     }
 
-    fn survive(&mut self, at: usize, id: u64) {
-        let node = &mut self.nodes[at];
-        (node.id, node.forced) = (id, Some((member(id), Term(1_000))));
+    /// Makes a node the group's only member, under the new replica `id`.
+    fn survive/*>force_configuration*/(&mut self, node_index: usize, id: u64) {
+        let node = &mut self.nodes[node_index];
+        node.id = id;
+        node.forced = Some((member(id), Term(1_000)));
         let input = node.survive().into_iter().collect();
-        self.step(at, input);
+        self.step(node_index, input);
     }
 
-    fn replace(&mut self, at: usize) {
-        self.nodes[at].up = false;
-        self.nodes[at].disk.replace();
+    fn replace/*>replace_disk*/(&mut self, node_index: usize) {
+        self.nodes[node_index].up = false;
+        self.nodes[node_index].disk.replace();
     }
 
-    fn corrupt(&mut self, at: usize) {
+    fn corrupt/*>mark_corrupt*/(&mut self, node_index: usize) {
         let group = GROUP;
         let is_corrupt = true;
-        self.step(at, vec![In::Corrupt { group, is_corrupt }]);
+        self.step(node_index, vec![In::Corrupt { group, is_corrupt }]);
     }
 
-    fn forget(&mut self, at: usize) {
+    fn forget/*>discard_log*/(&mut self, node_index: usize) {
         let group = GROUP;
-        let why = "its log is damaged".to_owned();
-        self.step(at, vec![In::DiscardLog { group, why }]);
+        let reason = "its log is corrupt".to_owned();
+        self.step(node_index, vec![In::DiscardLog { group, why: reason }]);
     }
 
-    fn found(&mut self, count: u64) {
-        let before = self.said.len();
+    /// Forms a new group of `count` voters and elects the first, without any output.
+    fn found/*>bootstrap*/(&mut self, count: u64) {
+        let transcript_len = self.said.len();
         self.cut.clear();
         self.founders = count;
         self.nodes = (1..=count).map(Node::new).collect();
-        (0..self.nodes.len()).for_each(|at| self.start(at));
+        (0..self.nodes.len()).for_each(|node_index| self.start(node_index));
         self.step(0, vec![In::Campaign { group: GROUP }]);
         self.run(Duration::from_millis(100), None);
         self.start = self.now;
-        self.said.truncate(before);
+        self.said.truncate(transcript_len);
     }
 
-    fn wish(&mut self, ids: &[&str]) {
+    /// Gives all nodes a new target with these voters.
+    fn wish/*>set_target*/(&mut self, ids: &[&str]) {
         let ids = ids.iter().map(|id| id.parse().expect("a number"));
         self.wishes += 1;
-        let wish = TargetConfiguration {
+        let target = TargetConfiguration {
             voters: ids.map(member).collect(),
             learners: Vec::new(),
             epoch: self.wishes,
         };
-        for at in 0..self.nodes.len() {
-            self.nodes[at].wish = Some(wish.clone());
+        for node_index in 0..self.nodes.len() {
+            self.nodes[node_index].wish = Some(target.clone());
             let group = GROUP;
-            let wish = wish.clone();
-            self.step(at, vec![In::TargetConfiguration { group, wish }]);
+            let target = target.clone();
+            self.step(node_index, vec![In::TargetConfiguration { group, wish: target }]);
         }
     }
 
-    fn shorten(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
+    /// Advances a node's log start to its last settled entry.
+    fn shorten/*>compact_log*/(&mut self, node_index: usize) {
+        let node = &mut self.nodes[node_index];
         node.settle();
         let index = node.disk.settled;
         let start = node.disk.compact(index).expect("the log has it");
         let group = GROUP;
-        self.step(at, vec![In::Compact { group, start }]);
+        self.step(node_index, vec![In::Compact { group, start }]);
     }
 
-    fn followed(&mut self, at: usize) {
-        let sure = Duration::from_millis(400);
-        let followed = self.nodes[at].consensus.followed_at(GROUP, self.now);
-        if followed.is_some_and(|at| self.now.since(at) <= sure) {
+    /// Prints whether a quorum has recently confirmed the node as leader.
+    fn followed/*>print_lease*/(&mut self, node_index: usize) {
+        let lease = Duration::from_millis(400);
+        let lease_start = self.nodes[node_index].consensus.followed_at(GROUP, self.now);
+        if lease_start.is_some_and(|start| self.now.since(start) <= lease) {
             self.say("followed by a quorum")
         } else {
             self.say("not followed")
         }
     }
 
-    /// What a node's disk has.
-    fn log(&mut self, at: usize) {
-        let entries = self.nodes[at].disk.entries.iter();
+    /// Prints the index and term of each entry on a node's disk.
+    fn log/*>print_log*/(&mut self, node_index: usize) {
+        let entries = self.nodes[node_index].disk.entries.iter();
         let entries: Vec<String> = entries.map(|e| format!("{}@{}", e.index, e.term)).collect();
         self.say(&entries.join(" "));
     }
 
-    fn standings(&mut self, at: usize) {
-        let consensus = &self.nodes[at].consensus;
-        let begins = consensus.compactable(GROUP);
-        let all = consensus.standings(GROUP, self.now, LAG_MAX);
-        for standing in all {
-            let state = match standing.behind_since {
+    fn standings/*>print_voter_statuses*/(&mut self, node_index: usize) {
+        let consensus = &self.nodes[node_index].consensus;
+        let log_start_max = consensus.compactable(GROUP);
+        let statuses = consensus.standings(GROUP, self.now, LAG_MAX);
+        for status in statuses {
+            let state = match status.behind_since {
                 None => "in sync".to_owned(),
                 Some(since) => format!("behind since {} ms", since.since(self.start).as_millis()),
             };
-            let forgot = if standing.has_forgotten {
-                ", has forgotten"
+            let loss = if status.has_forgotten {
+                ", has lost entries"
             } else {
                 ""
             };
-            self.say(&format!("{}: {state}{forgot}", standing.member.id));
+            self.say(&format!("{}: {state}{loss}", status.member.id));
         }
-        self.say(&format!("the log may begin at {begins}"));
+        self.say(&format!("the log may begin at {log_start_max}"));
     }
 }
 
-fn tell(message: &PeerMessage) -> String {
-    let m = &message.raft;
-    let log = format!("{}@{}", m.index, m.log_term);
-    let mut said = match m.get_msg_type() {
+/// Returns the description of a message for the transcript.
+fn tell/*>describe_message*/(message: &PeerMessage) -> String {
+    let raft = &message.raft;
+    let log = format!("{}@{}", raft.index, raft.log_term);
+    let mut text = match raft.get_msg_type() {
         MessageType::MsgAppend => {
-            let entries = m.entries.iter().map(|e| format!(" {}@{}", e.index, e.term));
+            let entries = raft.entries.iter().map(|e| format!(" {}@{}", e.index, e.term));
             let entries: String = entries.collect();
-            format!("append after {log}:{entries}, commit {}", m.commit)
+            format!("append after {log}:{entries}, commit {}", raft.commit)
         }
-        MessageType::MsgAppendResponse if m.reject => {
+        MessageType::MsgAppendResponse if raft.reject => {
             format!(
                 "no: {} is not there, but {}@{}",
-                m.index, m.reject_hint, m.log_term
+                raft.index, raft.reject_hint, raft.log_term
             )
         }
         MessageType::MsgAppendResponse => format!("holds {log}"),
-        MessageType::MsgRequestVote => format!("vote for term {}? has {log}", m.term),
-        MessageType::MsgRequestPreVote => format!("would you vote for term {}? has {log}", m.term),
-        MessageType::MsgHeartbeat => format!("heartbeat, commit {}", m.commit),
+        MessageType::MsgRequestVote => format!("vote for term {}? has {log}", raft.term),
+        MessageType::MsgRequestPreVote => format!("would you vote for term {}? has {log}", raft.term),
+        MessageType::MsgHeartbeat => format!("heartbeat, commit {}", raft.commit),
         MessageType::MsgHeartbeatResponse => "alive".to_owned(),
         MessageType::MsgTimeoutNow => "take over".to_owned(),
-        MessageType::MsgSnapshot => format!("begin after {log}"),
+        MessageType::MsgSnapshot => format!("snapshot through {log}"),
         MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {
-            if m.reject { "no" } else { "yes" }.to_owned()
+            if raft.reject { "no" } else { "yes" }.to_owned()
         }
         other => format!("{other:?}"),
     };
-    let is_leaders = matches!(
-        m.get_msg_type(),
+    let is_from_leader = matches!(
+        raft.get_msg_type(),
         MessageType::MsgAppend | MessageType::MsgHeartbeat
     );
-    let [_, _, forgot, at] = message.piggyback.encode(m);
-    match (forgot, is_leaders) {
+    let [_, _, recovery_id, index] = message.piggyback.encode(raft);
+    match (recovery_id, is_from_leader) {
         (0, _) => {}
-        (u64::MAX, true) => said += ", who is not trusted yet",
+        (u64::MAX, true) => text += ", who is not trusted yet",
         (_, true) => {
-            write!(said, ", who has forgotten, remembers at {at}").expect("a String takes all");
+            write!(text, ", recovers at {index}").expect("writing to a String cannot fail");
         }
-        (u64::MAX, false) => said += ", has forgotten votes too",
-        (_, false) => said += ", has forgotten",
+        (u64::MAX, false) => text += ", has lost votes too",
+        (_, false) => text += ", has lost entries",
     }
-    said
+    text
 }
 
-/// What it says now, if that is not what the file says.
+/// Plays a scenario file, and returns its transcript if that differs from the file.
 fn play(file: &Path) -> Option<String> {
     let text = std::fs::read_to_string(file).expect("the scenario is read");
-    let mut world = World::new();
+    let mut scenario = World::new();
     for line in text.lines().filter(|line| !line.starts_with('>')) {
-        writeln!(world.said, "{line}").expect("a String takes everything");
+        writeln!(scenario.said, "{line}").expect("writing to a String cannot fail");
         if !line.is_empty() && !line.starts_with('#') {
-            world.command(line);
+            scenario.command(line);
         }
     }
     if std::env::var_os("CORELOG_REWRITE").is_some() {
-        std::fs::write(file, &world.said).expect("the scenario is written");
+        std::fs::write(file, &scenario.said).expect("the scenario is written");
     }
-    (text != world.said).then_some(world.said)
+    (text != scenario.said).then_some(scenario.said)
 }
 
 #[test]
 fn scenarios() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
-    let files = std::fs::read_dir(folder).expect("the folder is there");
-    let mut files: Vec<_> = files.map(|file| file.expect("it is read").path()).collect();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    let files = std::fs::read_dir(dir).expect("the directory exists");
+    let mut files: Vec<_> = files.map(|file| file.expect("the directory is readable").path()).collect();
     files.sort();
     assert!(files.len() > 5, "{files:?}");
-    let others = files.iter().filter_map(|file| play(file));
-    let others: Vec<String> = others.collect();
+    let mismatches = files.iter().filter_map(|file| play(file));
+    let mismatches: Vec<String> = mismatches.collect();
     assert!(
-        others.is_empty(),
-        "these go otherwise:\n{}",
-        others.join("\n")
+        mismatches.is_empty(),
+        "these transcripts differ from their files:\n{}",
+        mismatches.join("\n")
     );
 }

@@ -1,4 +1,4 @@
-//! One simulated broker: its consensus, and a disk that forgets in a crash what was not flushed.
+//! One simulated broker: its consensus, and a disk that loses unflushed writes in a crash.
 
 use std::collections::VecDeque;
 
@@ -15,47 +15,51 @@ use crate::{
 
 pub(crate) const GROUP: GroupId = GroupId(1);
 
-/// What is durable. `entries` begin at `start`.
+/// The durable state of a simulated replica.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Disk {
+pub(crate) struct Disk/*>SimulatedDisk*/ {
+    /// The entries from `start` on.
     pub(crate) entries: Vec<Entry>,
     pub(crate) hard_state: HardState,
     pub(crate) start: LogStart,
-    /// Committed, durable, and known to be both.
+    /// The last entry that is known to be both committed and durable.
     pub(crate) settled: LogIndex,
-    /// The last settled entry with members.
-    pub(crate) members: Option<(LogIndex, Bytes)>,
-    /// What a start may not know any more, as the log notes it.
-    pub(crate) forgot: StateLoss,
+    /// The index and data of the last settled configuration entry.
+    pub(crate) members/*>configuration_entry*/: Option<(LogIndex, Bytes)>,
+    /// The loss that the log reports at the next start.
+    pub(crate) forgot/*>state_loss*/: StateLoss,
 }
 
 impl Disk {
     pub(crate) fn entry(&self, index: LogIndex) -> Option<&Entry> {
-        let at = index.0.checked_sub(self.start.index.0)?;
-        self.entries.get(at as usize)
+        let position = index.0.checked_sub(self.start.index.0)?;
+        self.entries.get(position as usize)
     }
 
+    /// Appends `entries`, after truncating any overlap.
     fn write(&mut self, entries: &[Entry]) {
         if let Some(first) = entries.first() {
-            assert!(first.index > self.settled, "what is committed is cut off");
+            assert!(first.index > self.settled, "a committed entry is truncated");
             self.entries.retain(|entry| entry.index < first.index);
             self.entries.extend_from_slice(entries);
         }
     }
 
+    /// Deletes the entries before `index`, and returns the new log start. Returns `None` if the log
+    /// lacks the previous entry.
     pub(crate) fn compact(&mut self, index: LogIndex) -> Option<LogStart> {
-        let before = self.entry(LogIndex(index.0.checked_sub(1)?))?;
+        let previous = self.entry(LogIndex(index.0.checked_sub(1)?))?;
         let start = LogStart {
             index,
-            term_before: before.term,
-            offset: before.next_offset,
+            term_before: previous.term,
+            offset: previous.next_offset,
         };
         self.entries.retain(|entry| entry.index >= index);
         self.start = start;
         Some(start)
     }
 
-    /// Another disk is in its place.
+    /// Replaces the disk with an empty one.
     pub(crate) fn replace(&mut self) {
         *self = Self {
             forgot: StateLoss::Everything,
@@ -63,34 +67,34 @@ impl Disk {
         };
     }
 
-    /// The last `count` entries were not flushed after all. What is settled was, with any durability,
-    /// and so were terms and votes.
-    pub(crate) fn lose(&mut self, count: u64) {
+    /// Drops the last `count` entries, as if they had never been flushed. Settled entries, terms
+    /// and votes survive with any durability.
+    pub(crate) fn lose/*>lose_last_entries*/(&mut self, count: u64) {
         let last = self.entries.last().map_or(0, |entry| entry.index.0);
         let kept = last.saturating_sub(count).max(self.settled.0);
         self.entries.retain(|entry| entry.index.0 <= kept);
     }
 
-    /// As the log tells it at boot: settled, and the entries after that.
+    /// Returns the state that the log would recover from this disk at a start.
     fn restored(&self) -> Restored {
         let settled = self.entry(self.settled);
-        let before = (self.start.term_before, self.start.offset);
+        let before_start = (self.start.term_before, self.start.offset);
         let (settled_term, settled_offset) =
-            settled.map_or(before, |entry| (entry.term, entry.next_offset));
+            settled.map_or(before_start, |entry| (entry.term, entry.next_offset));
         let mut terms: Vec<(LogIndex, Term)> = Vec::new();
         for entry in &self.entries {
             if terms.last().is_none_or(|(_, term)| *term < entry.term) {
                 terms.push((entry.index, entry.term));
             }
         }
-        let live = self.entries.iter().filter(|e| e.index > self.settled);
+        let unsettled = self.entries.iter().filter(|e| e.index > self.settled);
         Restored {
             hard_state: self.hard_state,
             start: self.start,
             settled_index: self.settled,
             settled_term,
             settled_offset,
-            entries: live.cloned().collect(),
+            entries: unsettled.cloned().collect(),
             terms,
             members: self.members.clone(),
             forgot: self.forgot,
@@ -100,21 +104,25 @@ impl Disk {
     }
 }
 
-struct Append {
+/// A write that the simulated disk has not flushed yet.
+struct Append/*>PendingAppend*/ {
     entries: Vec<Entry>,
     hard_state: Option<HardState>,
 }
 
-/// What a leader gives besides the start: here it says which start that is.
-fn state_at(start: LogStart) -> Bytes {
+/// Returns the application state of a snapshot. It encodes `start`, so that the receiver can check
+/// it.
+fn state_at/*>snapshot_state_at*/(start: LogStart) -> Bytes {
     Bytes::copy_from_slice(&start.index.0.to_le_bytes())
 }
 
-/// The replicas of a node have its number in the last two digits.
-pub(crate) fn place_of(id: u64) -> usize {
+/// Returns the zero-based index of the node that hosts replica `id`. The last two digits of an id
+/// are the node's number.
+pub(crate) fn place_of/*>node_index_of*/(id: u64) -> usize {
     (id % 100) as usize - 1
 }
 
+/// Returns the node that hosts replica `id`.
 pub(crate) fn node_of(id: u64) -> NodeId {
     NodeId((id % 100) as i32)
 }
@@ -124,28 +132,31 @@ pub(crate) fn member(id: u64) -> Member {
     Member { node, id }
 }
 
-pub(crate) struct Node {
+/// A simulated broker with one replica.
+pub(crate) struct Node/*>SimulatedNode*/ {
+    /// The id of the node's replica.
     pub(crate) id: u64,
-    pub(crate) up: bool,
+    pub(crate) up/*>is_up*/: bool,
     pub(crate) disk: Disk,
     pub(crate) consensus: Consensus,
-    /// Appended, not yet durable: lost in a crash.
+    /// The appends that are not durable yet, and that a crash loses.
     pending: VecDeque<Append>,
-    /// A log that takes the place of this one once it is durable.
+    /// The log from a snapshot, which replaces the current one once it is durable.
     new_disk: Option<Disk>,
-    /// Who agrees, as far as the metadata says.
+    /// The voters according to the metadata.
     pub(crate) voters: Vec<Member>,
-    pub(crate) wish: Option<TargetConfiguration>,
-    /// It is to go on alone: said at each start until the metadata know that this has happened.
+    pub(crate) wish/*>target*/: Option<TargetConfiguration>,
+    /// The identity and term of a forced reconfiguration. Each start repeats it until the metadata
+    /// record its completion.
     pub(crate) forced: Option<(Member, Term)>,
-    /// The members, as consensus has said them last.
+    /// The configuration that consensus last reported.
     pub(crate) configuration: Option<Configuration>,
-    /// Reads for followers, under way.
+    /// The first index of each catch-up read in flight.
     pub(crate) reads: Vec<LogIndex>,
     pub(crate) role: Role,
-    pub(crate) ready: bool,
+    pub(crate) ready/*>is_leader_ready*/: bool,
     /// The offset of the next proposal.
-    pub(crate) next: Offset,
+    pub(crate) next/*>next_offset*/: Offset,
     pub(crate) applied: LogIndex,
 }
 
@@ -170,33 +181,36 @@ impl Node {
         }
     }
 
-    /// Starts from the disk. What was in memory, and what was not flushed, is gone.
+    /// Starts the node from its disk. All state in memory and all unflushed writes are lost.
     pub(crate) fn start(&mut self, voters: &[Member], random: &mut Random) -> Vec<Out> {
         self.consensus = Consensus::new(random.next_u64(), node_of(self.id));
-        // Often so small that followers are read for from the log.
+        // The window is often so small that entries for followers must be read from the log.
         self.consensus.set_limits(Limits {
             window_bytes_max: random.below(3) * 200,
             ..Limits::default()
         });
-        (self.up, self.voters) = (true, voters.to_vec());
+        self.up = true;
+        self.voters = voters.to_vec();
         self.pending.clear();
         self.new_disk = None;
         self.reads.clear();
         let mut inputs = vec![self.create()];
-        let wish = self.wish.clone();
-        inputs.extend(wish.map(|wish| In::TargetConfiguration { group: GROUP, wish }));
+        let target = self.wish.clone();
+        inputs.extend(target.map(|target| In::TargetConfiguration { group: GROUP, wish: target }));
         inputs.extend(self.survive());
         self.step(Monotonic(0), inputs)
     }
 
-    pub(crate) fn survive(&self) -> Option<In> {
+    /// Returns the input for the node's forced reconfiguration, if it has one.
+    pub(crate) fn survive/*>force_input*/(&self) -> Option<In> {
         let group = GROUP;
-        self.forced.map(|(me, term)| In::Force { group, me, term })
+        self.forced.map(|(survivor, term)| In::Force { group, me: survivor, term })
     }
 
-    /// The group, as the disk has it.
+    /// Resets the node's role, and returns the input that creates the group from its disk.
     fn create(&mut self) -> In {
-        (self.role, self.ready) = (Role::Follower, false);
+        self.role = Role::Follower;
+        self.ready = false;
         self.applied = self.disk.settled;
         let spec = Spec {
             group: GROUP,
@@ -208,16 +222,17 @@ impl Node {
         In::Create { spec, restored }
     }
 
-    /// A turn of the broker: inputs, then one flush. Appends stay here; the rest is given back.
+    /// Runs one turn: steps `inputs`, then flushes consensus. Handles appends, reads and snapshots,
+    /// and returns the other outputs.
     pub(crate) fn step(&mut self, now: Monotonic, inputs: Vec<In>) -> Vec<Out> {
         let mut out = Vec::new();
         for input in inputs {
             self.consensus.step(now, input, &mut out);
         }
         self.consensus.flush(now, &mut out);
-        let mut left = Vec::new();
-        for out in out {
-            match out {
+        let mut unhandled = Vec::new();
+        for output in out {
+            match output {
                 Out::Append {
                     entries,
                     hard_state,
@@ -229,52 +244,52 @@ impl Node {
                 Out::Read { from, .. } => self.reads.push(from),
                 Out::SnapshotNeeded { group, member } => {
                     let start = self.disk.start;
-                    let beginning = LogSnapshot {
+                    let snapshot = LogSnapshot {
                         start,
                         next_offset: start.offset,
                         state: state_at(start),
                         members: None,
                     };
                     let to = member.id;
-                    let offer = In::SendSnapshot {
+                    let send_snapshot = In::SendSnapshot {
                         group,
                         to,
-                        beginning,
+                        beginning: snapshot,
                     };
-                    left.extend(self.step(now, vec![offer]));
+                    unhandled.extend(self.step(now, vec![send_snapshot]));
                 }
                 Out::InstallSnapshot {
                     hard_state,
-                    forgot,
-                    beginning,
+                    forgot: state_loss,
+                    beginning: snapshot,
                     ..
                 } => {
-                    let start = beginning.start;
-                    assert_eq!(beginning.state, state_at(start));
+                    let start = snapshot.start;
+                    assert_eq!(snapshot.state, state_at(start));
                     self.new_disk = Some(Disk {
                         hard_state,
                         start,
                         settled: LogIndex(start.index.0 - 1),
-                        members: beginning.members,
-                        forgot,
+                        members: snapshot.members,
+                        forgot: state_loss,
                         ..Disk::default()
                     });
                 }
-                other => left.push(other),
+                other => unhandled.push(other),
             }
         }
-        left
+        unhandled
     }
 
-    /// Appends that are not flushed.
-    pub(crate) fn pending(&self) -> usize {
+    /// Returns the number of unflushed appends and snapshots.
+    pub(crate) fn pending/*>pending_writes*/(&self) -> usize {
         self.pending.len() + usize::from(self.new_disk.is_some())
     }
 
-    /// A frame of the journal is flushed: the oldest `count` appends, told as the log does it, by
-    /// the last entry and the last hard state.
+    /// Flushes the oldest `count` appends as one journal frame, and returns the resulting inputs
+    /// for consensus.
     pub(crate) fn flush(&mut self, count: usize) -> Vec<In> {
-        // The new log takes longer than what the old one has to write.
+        // A snapshot install finishes only after the pending writes of the old log.
         if self.pending.is_empty()
             && let Some(disk) = self.new_disk.take()
         {
@@ -286,24 +301,25 @@ impl Node {
         told(&frame)
     }
 
-    /// The new log is there.
-    fn begin(&mut self, disk: Disk) -> Vec<In> {
-        let offered = (disk.hard_state.term, disk.settled);
-        let ended = self.consensus.end(GROUP, offered, disk.start.term_before);
-        let Some((hard_state, forgot)) = ended else {
-            if let Some(number) = self.consensus.begins(GROUP) {
-                self.consensus.retry_snapshot(GROUP, number);
+    /// Switches to the log of a snapshot, unless it is obsolete. Returns the inputs that restart
+    /// the group.
+    fn begin/*>install_snapshot*/(&mut self, disk: Disk) -> Vec<In> {
+        let leader_term = disk.hard_state.term;
+        let stopped = self.consensus.end(GROUP, leader_term, disk.settled, disk.start.term_before);
+        let Some((hard_state, state_loss)) = stopped else {
+            if let Some(install_id) = self.consensus.begins(GROUP) {
+                self.consensus.retry_snapshot(GROUP, install_id);
             }
             return Vec::new();
         };
         self.disk = Disk {
             hard_state,
-            forgot,
+            forgot: state_loss,
             ..disk
         };
-        let wish = self.wish.clone();
-        let wish = wish.map(|wish| In::TargetConfiguration { group: GROUP, wish });
-        std::iter::once(self.create()).chain(wish).collect()
+        let target = self.wish.clone();
+        let target = target.map(|target| In::TargetConfiguration { group: GROUP, wish: target });
+        std::iter::once(self.create()).chain(target).collect()
     }
 
     fn write(&mut self, append: &Append) {
@@ -313,22 +329,23 @@ impl Node {
         }
     }
 
-    /// The planted bug: everything is called durable, and nothing is flushed.
+    /// Reports all pending appends as durable without flushing them. This is a planted bug.
     pub(crate) fn claim_flushed(&mut self) -> Vec<In> {
         told(self.pending.make_contiguous())
     }
 
-    /// Notes that what is committed and durable here is settled.
+    /// Marks the entries that are committed and durable as settled.
     pub(crate) fn settle(&mut self) {
         let durable = self.disk.entries.last().map_or(LogIndex(0), |e| e.index);
-        let cut = self
+        // Entries that a pending append will replace must not be settled.
+        let truncation = self
             .pending
             .iter()
             .filter_map(|append| append.entries.first());
-        let cut = cut.map(|e| LogIndex(e.index.0 - 1)).min();
-        let sound = durable.min(cut.unwrap_or(durable));
+        let truncation = truncation.map(|e| LogIndex(e.index.0 - 1)).min();
+        let stable = durable.min(truncation.unwrap_or(durable));
         if self.new_disk.is_none() {
-            self.disk.settled = self.disk.settled.max(sound.min(self.applied));
+            self.disk.settled = self.disk.settled.max(stable.min(self.applied));
             let mut settled = self
                 .disk
                 .entries
@@ -341,7 +358,9 @@ impl Node {
     }
 }
 
-fn told(frame: &[Append]) -> Vec<In> {
+/// Returns the inputs by which the log reports a flushed frame: its last entry and its last hard
+/// state.
+fn told/*>persisted_inputs*/(frame: &[Append]) -> Vec<In> {
     let mut events = Vec::new();
     if let Some(last) = frame.iter().rev().find_map(|append| append.entries.last()) {
         events.push(In::Persisted {

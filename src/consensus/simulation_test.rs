@@ -1,15 +1,22 @@
-//! Three and five replicas of one group, as the broker drives them.
+//! Randomized simulation of three and five replicas of one group, driven as the broker drives them.
 //!
-//! Faults: the network drops, duplicates, delays, reorders and partitions; nodes crash and forget
-//! what was not flushed, also in the middle of an election; one at a time also forgets entries that it
-//! has acknowledged, or loses its disk, and is whole again before the next does; frames of several appends are flushed
-//! together; reads for followers fail; leaderships are handed over, and given up; nodes are said to be
-//! unreachable, or reachable again, whether they are or not; the log is compacted. In some runs the members
-//! change meanwhile: see `reconfiguration_test.rs`.
+//! Faults:
 //!
-//! Properties: one leader a term (election safety); one entry an index, and each node applies the
-//! indexes one after the other (state machine safety); what was committed is on every node's disk
-//! in the end (no loss); entries commit again once all is healed.
+//! - The network drops, duplicates, delays and reorders messages, and partitions the nodes.
+//! - Nodes crash and lose unflushed writes, also during an election.
+//! - One node at a time also loses acknowledged entries or its disk. It recovers before the next
+//!   one does.
+//! - Several appends are flushed as one frame, catch-up reads fail, and the log is compacted.
+//! - Leaders transfer their leadership, or resign.
+//! - Nodes are reported as unreachable or reachable, whether they are or not.
+//! - In some runs the members change meanwhile: see `reconfiguration_test.rs`.
+//!
+//! Properties:
+//!
+//! - Election safety: there is one leader per term.
+//! - State machine safety: there is one entry per index, and each node applies them in order.
+//! - No loss: in the end, every node's disk has all committed entries.
+//! - Liveness: entries commit again once all faults are healed.
 
 use std::collections::BTreeMap;
 
@@ -20,47 +27,58 @@ use crate::reconfiguration_test::Metadata;
 use crate::simulated_node_test::{Disk, GROUP, Node, member, node_of, place_of};
 use crate::{In, Out, PeerMessage, Role, StateLoss};
 
-const TURNS: u64 = 3_000;
-/// Turns within which everything agrees after healing.
-const HEALING_TURNS: u64 = 120_000;
+/// The number of turns with faults in each run.
+const TURNS/*>FAULT_TURNS*/: u64 = 3_000;
+/// The number of turns within which all replicas must converge after the faults end.
+const HEALING_TURNS/*>HEALING_TURNS_MAX*/: u64 = 120_000;
 
+/// A deliberate bug in the simulated broker, which the checks must detect.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Bug {
+pub(crate) enum Bug/*>PlantedBug*/ {
     None,
+    /// Appends are reported as durable before they are flushed.
     AcknowledgeBeforeFlush,
-    /// What was lost is not noted.
-    ForgetSilently,
-    /// Replicas go as soon as somebody knows that they have no vote any more.
-    GoEarly,
+    /// A replica loses entries without recording the loss.
+    ForgetSilently/*>LoseEntriesSilently*/,
+    /// Removed replicas are deleted as soon as joint consensus ends, before the final configuration
+    /// commits.
+    GoEarly/*>RemoveReplicasEarly*/,
 }
 
-pub(crate) struct Sim {
+/// One seeded run of a group: its nodes, its network, and the history that is checked.
+pub(crate) struct Sim/*>Simulation*/ {
     pub(crate) random: Random,
     pub(crate) bug: Bug,
-    /// By their numbers. Some may have no replica.
+    /// The nodes in the order of their numbers. Some may have no replica.
     pub(crate) nodes: Vec<Node>,
     pub(crate) metadata: Metadata,
+    /// The encoded messages in flight, each with the index of its receiver.
     network: Vec<(usize, Bytes)>,
-    cut: u64,
+    /// One bit per node, which selects its side of the network partition.
+    cut/*>partition_mask*/: u64,
     drop_per_mille: u64,
+    /// The first entry that any node committed at each index.
     committed: BTreeMap<LogIndex, Entry>,
+    /// The replica id of each term's leader.
     leaders: BTreeMap<Term, u64>,
-    now: u64,
-    /// Of everything that happened, in its order: a seed replays identically.
+    now/*>now_ns*/: u64,
+    /// A running checksum of all messages and commits, which shows that a seed replays identically.
     trace: u32,
+    /// The number of catch-up reads.
     reads: u64,
-    recalled: u64,
-    replaced: u64,
-    broken: Option<String>,
+    recalled/*>recoveries*/: u64,
+    replaced/*>disks_replaced*/: u64,
+    /// The first violation of a property, if any.
+    broken/*>violation*/: Option<String>,
 }
 
 impl Sim {
-    fn new(seed: u64, count: u64, bug: Bug, changes: bool) -> Self {
+    fn new(seed: u64, count: u64, bug: Bug, reconfigures: bool) -> Self {
         let mut random = Random::new(seed);
         let drop_per_mille = [0, 10, 100][random.below(3) as usize];
         let mut metadata = Metadata::new((1..=count).map(member).collect());
-        let spare = if changes { 2 } else { 0 };
-        metadata.changes = changes;
+        let spare = if reconfigures { 2 } else { 0 };
+        metadata.changes = reconfigures;
         let mut sim = Self {
             random,
             bug,
@@ -78,51 +96,55 @@ impl Sim {
             replaced: 0,
             broken: None,
         };
-        (0..count as usize).for_each(|at| sim.start(at));
+        (0..count as usize).for_each(|node_index| sim.start(node_index));
         sim
     }
 
-    pub(crate) fn expect(&mut self, property: bool, what: impl FnOnce() -> String) {
-        if !property && self.broken.is_none() {
-            self.broken = Some(what());
+    /// Records a violation unless the property `holds`. Only the first violation is kept.
+    pub(crate) fn expect/*>check_property*/(&mut self, holds: bool, describe: impl FnOnce() -> String) {
+        if !holds && self.broken.is_none() {
+            self.broken = Some(describe());
         }
     }
 
-    pub(crate) fn start(&mut self, at: usize) {
+    pub(crate) fn start(&mut self, node_index: usize) {
         let voters = self.metadata.replicas.clone();
-        let out = self.nodes[at].start(&voters, &mut self.random);
-        self.take(at, out);
+        let out = self.nodes[node_index].start(&voters, &mut self.random);
+        self.take(node_index, out);
     }
 
-    pub(crate) fn step(&mut self, at: usize, inputs: Vec<In>) {
-        let out = self.nodes[at].step(Monotonic(self.now), inputs);
-        self.take(at, out);
+    pub(crate) fn step(&mut self, node_index: usize, inputs: Vec<In>) {
+        let out = self.nodes[node_index].step(Monotonic(self.now), inputs);
+        self.take(node_index, out);
         if self.bug == Bug::AcknowledgeBeforeFlush {
-            let claims = self.nodes[at].claim_flushed();
-            let out = self.nodes[at].step(Monotonic(self.now), claims);
-            self.take(at, out);
+            let claims = self.nodes[node_index].claim_flushed();
+            let out = self.nodes[node_index].step(Monotonic(self.now), claims);
+            self.take(node_index, out);
         }
     }
 
-    fn take(&mut self, at: usize, out: Vec<Out>) {
-        for out in out {
-            match out {
+    /// Carries out a node's outputs, and checks them against the properties.
+    fn take/*>handle_outputs*/(&mut self, node_index: usize, out: Vec<Out>) {
+        for output in out {
+            match output {
                 Out::Append { .. }
                 | Out::Read { .. }
                 | Out::SnapshotNeeded { .. }
                 | Out::InstallSnapshot { .. } => {
-                    unreachable!("kept by the node")
+                    unreachable!("the node handles these itself")
                 }
                 Out::Send { message, .. } => self.send(&message),
-                Out::Committed { entries, .. } => self.commit(at, entries),
+                Out::Committed { entries, .. } => self.commit(node_index, entries),
                 Out::Leadership {
                     term,
                     role,
                     log_end,
                     ..
                 } => {
-                    let node = &mut self.nodes[at];
-                    (node.role, node.ready, node.next) = (role, false, log_end);
+                    let node = &mut self.nodes[node_index];
+                    node.role = role;
+                    node.ready = false;
+                    node.next = log_end;
                     if role == Role::Leader {
                         let id = node.id;
                         let leader = *self.leaders.entry(term).or_insert(id);
@@ -130,41 +152,43 @@ impl Sim {
                     }
                 }
                 Out::Members { configuration, .. } => {
-                    self.nodes[at].configuration = Some(configuration)
+                    self.nodes[node_index].configuration = Some(configuration)
                 }
-                Out::Ready { .. } => self.nodes[at].ready = true,
-                Out::Refused { .. } => self.nodes[at].ready = false,
+                Out::Ready { .. } => self.nodes[node_index].ready = true,
+                Out::Refused { .. } => self.nodes[node_index].ready = false,
                 Out::Quarantined { reason, .. } => {
                     self.expect(false, || format!("quarantined: {reason}"));
                 }
-                Out::Contradicted { why, .. } => self.expect(false, || why),
-                Out::StateLost { why, .. } => {
-                    let is_known = self.nodes[at].disk.forgot != StateLoss::Nothing;
-                    self.expect(is_known, || format!("forgotten: {why}"));
+                Out::Contradicted { why: reason, .. } => self.expect(false, || reason),
+                Out::StateLost { why: reason, .. } => {
+                    let is_known = self.nodes[node_index].disk.forgot != StateLoss::Nothing;
+                    self.expect(is_known, || format!("state lost: {reason}"));
                 }
                 Out::Durable { .. } | Out::Shortened { .. } => {}
                 Out::Recovered { .. } => {
-                    self.nodes[at].disk.forgot = StateLoss::Nothing;
+                    self.nodes[node_index].disk.forgot = StateLoss::Nothing;
                     self.recalled += 1;
                 }
             }
         }
     }
 
-    fn commit(&mut self, at: usize, entries: Vec<Entry>) {
+    /// Checks that a node commits `entries` in order, and that they equal those of the other nodes.
+    fn commit/*>check_committed*/(&mut self, node_index: usize, entries: Vec<Entry>) {
         for entry in entries {
             let index = entry.index;
             self.trace = crc32c_append(self.trace, &index.0.to_le_bytes());
             self.trace = crc32c_append(self.trace, &entry.data);
-            let follows = index == self.nodes[at].applied.next();
+            let follows = index == self.nodes[node_index].applied.next();
             self.expect(follows, || format!("index {index} is applied out of order"));
-            self.nodes[at].applied = index;
-            let known = self.committed.entry(index).or_insert(entry.clone());
-            let same = *known == entry;
+            self.nodes[node_index].applied = index;
+            let first_committed = self.committed.entry(index).or_insert(entry.clone());
+            let same = *first_committed == entry;
             self.expect(same, || format!("two entries at index {index}"));
         }
     }
 
+    /// Puts a message on the network, which may drop or duplicate it.
     fn send(&mut self, message: &PeerMessage) {
         if self.random.chance(self.drop_per_mille) {
             return;
@@ -178,26 +202,30 @@ impl Sim {
         self.network.push((to, bytes));
     }
 
-    fn flush(&mut self, at: usize) {
+    /// Flushes up to three of a node's pending appends as one frame.
+    fn flush(&mut self, node_index: usize) {
         let count = 1 + self.random.below(3) as usize;
-        let told = self.nodes[at].flush(count);
+        let events = self.nodes[node_index].flush(count);
         if self.bug != Bug::AcknowledgeBeforeFlush {
-            self.step(at, told);
+            self.step(node_index, events);
         }
     }
 
-    fn propose(&mut self, at: usize) {
-        if self.nodes[at].role != Role::Leader || !self.nodes[at].ready {
+    /// Proposes up to three random entries, if the node is a ready leader.
+    fn propose(&mut self, node_index: usize) {
+        if self.nodes[node_index].role != Role::Leader || !self.nodes[node_index].ready {
             return;
         }
         let mut inputs = Vec::new();
         for _ in 0..=self.random.below(3) {
-            let node = &mut self.nodes[at];
+            let node = &mut self.nodes[node_index];
             let base_offset = node.next;
             let (kind, data) = match self.random.below(10) {
                 0 => (EntryKind::LogStart, base_offset.0.to_le_bytes().to_vec()),
                 _ => {
                     let records = 1 + self.random.below(3) as i32;
+                    // A batch header with its base offset and last offset delta, then a random
+                    // payload.
                     let mut data = vec![0u8; 69];
                     data[..8].copy_from_slice(&base_offset.0.to_be_bytes());
                     data[23..27].copy_from_slice(&(records - 1).to_be_bytes());
@@ -213,22 +241,22 @@ impl Sim {
                 data: Bytes::from(data),
             });
         }
-        self.step(at, inputs);
+        self.step(node_index, inputs);
     }
 
-    /// A read for a follower ends, one time in five without a result.
-    fn read(&mut self, at: usize) {
-        let Some(from) = self.nodes[at].reads.pop() else {
+    /// Completes one of a node's catch-up reads. One in five fails.
+    fn read/*>complete_read*/(&mut self, node_index: usize) {
+        let Some(from) = self.nodes[node_index].reads.pop() else {
             return;
         };
         self.reads += 1;
         let failed = self.random.below(5) == 0;
-        let entries = self.nodes[at].disk.entries.iter();
+        let entries = self.nodes[node_index].disk.entries.iter();
         let entries = entries.filter(|entry| !failed && entry.index >= from);
         let entries = entries.take(4).cloned().collect();
         let group = GROUP;
         self.step(
-            at,
+            node_index,
             vec![In::Fetched {
                 group,
                 from,
@@ -237,120 +265,128 @@ impl Sim {
         );
     }
 
-    fn transfer(&mut self, at: usize) {
+    fn transfer(&mut self, node_index: usize) {
         let to = self.nodes[self.random.below(self.nodes.len() as u64) as usize].id;
-        self.step(at, vec![In::Transfer { group: GROUP, to }]);
+        self.step(node_index, vec![In::Transfer { group: GROUP, to }]);
     }
 
-    /// A node dies. What it forgets of what it has acknowledged, the others still hold: they are whole.
-    fn crash(&mut self, at: usize) {
-        self.nodes[at].up = false;
-        let mut others = (0..self.nodes.len()).filter(|other| *other != at);
-        let are_whole = others.all(|other| self.nodes[other].disk.forgot == StateLoss::Nothing)
+    /// Crashes a node. It may also lose acknowledged entries or its disk, but only while all others
+    /// are intact.
+    fn crash(&mut self, node_index: usize) {
+        self.nodes[node_index].up = false;
+        let mut others = (0..self.nodes.len()).filter(|other| *other != node_index);
+        let may_lose_data = others.all(|other| self.nodes[other].disk.forgot == StateLoss::Nothing)
             && self.metadata.may_lose_a_disk();
-        if are_whole && self.bug == Bug::None && self.random.chance(200) {
-            self.nodes[at].disk.replace();
+        if may_lose_data && self.bug == Bug::None && self.random.chance(200) {
+            self.nodes[node_index].disk.replace();
             self.replaced += 1;
-        } else if are_whole && self.random.chance(500) {
+        } else if may_lose_data && self.random.chance(500) {
             let count = self.random.below(6);
-            self.nodes[at].disk.lose(count);
+            self.nodes[node_index].disk.lose(count);
             if self.bug != Bug::ForgetSilently {
-                self.nodes[at].disk.forgot = StateLoss::Records;
+                self.nodes[node_index].disk.forgot = StateLoss::Records;
             }
         }
     }
 
-    /// What the transport and the process say, true or not.
-    fn news(&mut self, at: usize) {
+    /// Gives a node a random event of the transport or the process, which need not be true.
+    fn news/*>inject_random_event*/(&mut self, node_index: usize) {
         let node = NodeId(1 + self.random.below(self.nodes.len() as u64) as i32);
-        let news = match self.random.below(8) {
+        let event = match self.random.below(8) {
             0 => In::GiveUpAll,
             1..4 => In::Campaign { group: GROUP },
             4..6 => In::Reachable { node },
             _ => In::Unreachable { node },
         };
-        self.step(at, vec![news]);
+        self.step(node_index, vec![event]);
     }
 
-    /// Settles what is committed, and compacts to what every disk has; sometimes further, and then others
-    /// may have to begin anew.
-    fn settle(&mut self, at: usize) {
-        self.nodes[at].settle();
+    /// Settles a node's committed entries, and compacts its log to what every disk has. Sometimes
+    /// it compacts further, so that others need a snapshot.
+    fn settle/*>settle_and_compact*/(&mut self, node_index: usize) {
+        self.nodes[node_index].settle();
         let hosts = self
             .nodes
             .iter()
             .filter(|node| self.metadata.hosts(node.id));
-        let everywhere = hosts.map(|node| node.disk.settled).min();
-        let is_hasty = self.random.chance(50);
-        let node = &mut self.nodes[at];
-        let upto = if is_hasty {
+        let settled_everywhere = hosts.map(|node| node.disk.settled).min();
+        let ignores_others = self.random.chance(50);
+        let node = &mut self.nodes[node_index];
+        let new_start = if ignores_others {
             Some(node.disk.settled)
         } else {
-            everywhere
+            settled_everywhere
         };
-        if let Some(index) = upto
+        if let Some(index) = new_start
             && index > node.disk.start.index
             && node.up
             && let Some(start) = node.disk.compact(index)
         {
             let group = GROUP;
-            self.step(at, vec![In::Compact { group, start }]);
+            self.step(node_index, vec![In::Compact { group, start }]);
         }
     }
 
+    /// Advances the clock by a millisecond, and runs one random action on a random node.
     fn turn(&mut self, faults: bool) {
         self.now += 1_000_000;
         self.operate(faults);
-        let at = self.random.below(self.nodes.len() as u64) as usize;
-        let up = self.nodes[at].up;
+        let node_index = self.random.below(self.nodes.len() as u64) as usize;
+        let up = self.nodes[node_index].up;
         match self.random.below(200) {
-            0 if faults => self.crash(at),
+            0 if faults => self.crash(node_index),
             1 if faults => self.cut = self.random.below(1 << self.nodes.len()),
-            2 if faults && up => self.transfer(at),
+            2 if faults && up => self.transfer(node_index),
             3..8 => self.cut = 0,
-            8..12 if !up && self.metadata.hosts(self.nodes[at].id) => self.start(at),
-            _ if !up && !self.metadata.hosts(self.nodes[at].id) => self.deliver(),
-            12 if up => self.news(at),
-            13..15 if up => self.settle(at),
-            15..25 if up => self.read(at),
-            25..60 if up => self.step(at, vec![In::Tick]),
-            // A leader that waits for nobody would always be ahead of those who learn.
+            8..12 if !up && self.metadata.hosts(self.nodes[node_index].id) => self.start(node_index),
+            _ if !up && !self.metadata.hosts(self.nodes[node_index].id) => self.deliver(),
+            12 if up => self.news(node_index),
+            13..15 if up => self.settle(node_index),
+            15..25 if up => self.read(node_index),
+            25..60 if up => self.step(node_index, vec![In::Tick]),
+            // Propose less often. A leader that waits for no other voter would otherwise always
+            // stay ahead of its learners.
             60..90 if up && !faults && self.metadata.changes && self.random.chance(900) => {}
-            60..90 if up => self.propose(at),
-            90..140 if up => self.flush(at),
+            60..90 if up => self.propose(node_index),
+            90..140 if up => self.flush(node_index),
             _ => self.deliver(),
         }
     }
 
+    /// Takes one message off the network, and delivers it unless the receiver is down or
+    /// partitioned.
     fn deliver(&mut self) {
         if self.network.is_empty() {
             return;
         }
-        // Mostly the oldest, sometimes any: delay and reorder.
+        // Usually take the oldest message. Taking a random one delays and reorders.
         let any = self.random.below(self.network.len() as u64) as usize;
-        let at = if self.random.chance(900) { 0 } else { any };
-        let (to, bytes) = self.network.remove(at);
+        let position = if self.random.chance(900) { 0 } else { any };
+        let (to, bytes) = self.network.remove(position);
         let message = PeerMessage::decode(bytes).expect("we encoded it");
         let from = place_of(message.raft.from);
         let sender = node_of(message.raft.from);
         let message = message.from_node(sender);
-        let cut = (self.cut >> to & 1) != (self.cut >> from & 1);
-        if self.nodes[to].up && !cut {
+        let is_partitioned = (self.cut >> to & 1) != (self.cut >> from & 1);
+        if self.nodes[to].up && !is_partitioned {
             self.step(to, vec![In::Peer(message)]);
         }
     }
 
+    /// Ends all network faults, and starts each assigned node that is down.
     fn heal(&mut self) {
-        (self.cut, self.drop_per_mille) = (0, 0);
-        for at in 0..self.nodes.len() {
-            if !self.nodes[at].up && self.metadata.hosts(self.nodes[at].id) {
-                self.start(at);
+        self.cut = 0;
+        self.drop_per_mille = 0;
+        for node_index in 0..self.nodes.len() {
+            if !self.nodes[node_index].up && self.metadata.hosts(self.nodes[node_index].id) {
+                self.start(node_index);
             }
         }
     }
 
-    /// Every node has applied more than was committed when all was healed, and its disk has it.
-    fn agreed(&self, goal: LogIndex) -> bool {
+    /// Returns whether every replica has applied and stored the entry at `goal`, and no move is in
+    /// progress.
+    fn agreed/*>has_converged*/(&self, goal: LogIndex) -> bool {
         let has = |disk: &Disk| disk.start.index > goal || disk.entry(goal).is_some();
         let reached = |node: &Node| node.applied >= goal && has(&node.disk);
         let mut hosts = self
@@ -360,37 +396,41 @@ impl Sim {
         hosts.all(reached) && self.metadata.is_idle()
     }
 
+    /// Checks that each replica's disk has all committed entries from its log start through `goal`.
     fn check_disks(&mut self, goal: LogIndex) {
-        for at in 0..self.nodes.len() {
-            if !self.metadata.hosts(self.nodes[at].id) {
+        for node_index in 0..self.nodes.len() {
+            if !self.metadata.hosts(self.nodes[node_index].id) {
                 continue;
             }
             for (index, entry) in self.committed.clone().range(..=goal) {
-                let disk = &self.nodes[at].disk;
+                let disk = &self.nodes[node_index].disk;
                 let kept = *index < disk.start.index || disk.entry(*index) == Some(entry);
-                let id = self.nodes[at].id;
+                let id = self.nodes[node_index].id;
                 self.expect(kept, || format!("node {id} has lost index {index}"));
             }
         }
     }
 }
 
-pub(crate) struct Outcome {
+/// The trace checksum and the event counts of a successful run.
+pub(crate) struct Outcome/*>RunStats*/ {
     trace: u32,
     committed: usize,
     elections: usize,
     reads: u64,
-    recalled: u64,
-    pub(crate) replaced: u64,
+    recalled/*>recoveries*/: u64,
+    pub(crate) replaced/*>disks_replaced*/: u64,
     pub(crate) moves: u32,
 }
 
-pub(crate) fn run(seed: u64, count: u64, bug: Bug, changes: bool) -> Result<Outcome, String> {
-    let mut sim = Sim::new(seed, count, bug, changes);
+/// Runs one seed with `count` replicas, first with faults and then until they converge. Fails with
+/// the first violated property.
+pub(crate) fn run(seed: u64, count: u64, bug: Bug, reconfigures: bool) -> Result<Outcome, String> {
+    let mut sim = Sim::new(seed, count, bug, reconfigures);
     for _ in 0..TURNS {
         sim.turn(true);
-        if let Some(broken) = sim.broken {
-            return Err(broken);
+        if let Some(violation) = sim.broken {
+            return Err(violation);
         }
     }
     sim.heal();
@@ -401,12 +441,12 @@ pub(crate) fn run(seed: u64, count: u64, bug: Bug, changes: bool) -> Result<Outc
         sim.turn(false);
         turns += 1;
         if turns == HEALING_TURNS {
-            return Err("not everything agrees after healing".into());
+            return Err("the replicas do not converge after healing".into());
         }
     }
     sim.check_disks(goal);
-    if let Some(broken) = sim.broken {
-        return Err(broken);
+    if let Some(violation) = sim.broken {
+        return Err(violation);
     }
     Ok(Outcome {
         trace: sim.trace,
@@ -419,12 +459,12 @@ pub(crate) fn run(seed: u64, count: u64, bug: Bug, changes: bool) -> Result<Outc
     })
 }
 
-/// How many seeds, from which on: `CORELOG_SEEDS=first..end` runs others.
+/// Returns the seeds to run: `0..default`, or the range in `CORELOG_SEEDS=first..end`.
 pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
-    let Ok(asked) = std::env::var("CORELOG_SEEDS") else {
+    let Ok(requested) = std::env::var("CORELOG_SEEDS") else {
         return 0..default;
     };
-    let range = asked.split_once("..").and_then(|(first, end)| {
+    let range = requested.split_once("..").and_then(|(first, end)| {
         let first = first.parse().ok()?;
         let end = end.parse().ok()?;
         Some(first..end)
@@ -432,35 +472,36 @@ pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
     range.expect("CORELOG_SEEDS is first..end")
 }
 
+/// Runs all seeds with `count` replicas, and checks that the faults occurred often enough.
 fn check(count: u64, default_seeds: u64) {
     let mut committed = 0;
     let mut elections = 0;
     let mut reads = 0;
-    let mut recalled = 0;
+    let mut recoveries = 0;
     let mut replaced = 0;
     let seeds = seeds(default_seeds);
-    let ran = seeds.clone().count();
+    let seed_count = seeds.clone().count();
     for seed in seeds {
         let outcome = run(seed, count, Bug::None, false);
-        let outcome = outcome.unwrap_or_else(|why| panic!("{count} replicas, seed {seed}: {why}"));
+        let outcome = outcome.unwrap_or_else(|reason| panic!("{count} replicas, seed {seed}: {reason}"));
         committed += outcome.committed;
         elections += outcome.elections;
         reads += outcome.reads;
-        recalled += outcome.recalled;
+        recoveries += outcome.recalled;
         replaced += outcome.replaced;
     }
-    println!("{ran} seeds: {committed} entries, {elections} terms with a leader, {reads} reads");
+    println!("{seed_count} seeds: {committed} entries, {elections} terms with a leader, {reads} reads");
     println!(
-        "{recalled} replicas had forgotten records, and hold them again; {replaced} disks were lost"
+        "{recoveries} replicas recovered lost records; {replaced} disks were lost"
     );
     assert!(
-        replaced > ran as u64 / 2,
-        "{replaced} lost disks in {ran} seeds"
+        replaced > seed_count as u64 / 2,
+        "{replaced} lost disks in {seed_count} seeds"
     );
-    assert!(recalled > ran as u64 / 2, "{recalled} in {ran} seeds");
-    assert!(committed > 20 * ran, "{committed} entries in {ran} seeds");
-    assert!(elections > 2 * ran, "{elections} elections in {ran} seeds");
-    assert!(reads > ran as u64 / 4, "{reads} reads in {ran} seeds");
+    assert!(recoveries > seed_count as u64 / 2, "{recoveries} in {seed_count} seeds");
+    assert!(committed > 20 * seed_count, "{committed} entries in {seed_count} seeds");
+    assert!(elections > 2 * seed_count, "{elections} elections in {seed_count} seeds");
+    assert!(reads > seed_count as u64 / 4, "{reads} reads in {seed_count} seeds");
 }
 
 #[test]
@@ -481,6 +522,7 @@ fn a_seed_replays_identically() {
     }
 }
 
+/// Checks that at least a quarter of the seeds detect `bug`.
 fn check_caught(bug: Bug) {
     let caught = (0..40)
         .filter(|seed| run(*seed, 3, bug, false).is_err())
@@ -494,6 +536,6 @@ fn acknowledging_before_the_flush_is_caught() {
 }
 
 #[test]
-fn forgetting_silently_is_caught() {
+fn forgetting_silently_is_caught/*>losing_entries_silently_is_caught*/() {
     check_caught(Bug::ForgetSilently);
 }

@@ -1,9 +1,11 @@
-//! The fast path of a group with a single voter: what is durable is committed.
+//! The fast path for a group with a single voter: an entry is committed as soon as it is durable.
 //!
-//! It has been elected, and has opened its term, like any other. From then on the engine would only
-//! count one vote, its own, for each entry: a batch costs two of its steps, and with a thousand
-//! groups on a core most of that is memory that no cache holds any more. When its members are to change, it
-//! takes no more proposals, and once all is durable a new engine goes on from there (`reconfiguration.rs`).
+//! The voter is elected and opens its term like any other leader. From then on, raft-rs would only
+//! count the leader's own acknowledgement of each entry. That costs two steps per batch, and with a
+//! thousand groups per core most of the cost is cache misses. So the fast path bypasses raft-rs.
+//!
+//! When the members must change, the voter stops accepting proposals. Once all entries are durable,
+//! a new engine continues from there (`reconfiguration.rs`).
 
 use bytes::Bytes;
 use corelog_base::{EntryKind, Offset};
@@ -12,8 +14,9 @@ use crate::api::Out;
 use crate::engine::Engine;
 
 impl Engine {
-    /// Whether it is alone, and the engine knows all that there is: nothing of it will come again.
-    pub(crate) fn is_alone(&mut self) -> bool {
+    /// Enters the single-voter fast path if this leader is the only member and raft-rs has no work
+    /// left. Returns whether the fast path is active.
+    pub(crate) fn is_alone/*>try_enter_fast_path*/(&mut self) -> bool {
         if self.alone.is_none()
             && self.members.is_lone()
             && !self.wants_change
@@ -28,19 +31,23 @@ impl Engine {
         self.alone.is_some()
     }
 
-    pub(crate) fn propose_alone(
+    /// Appends a single voter's entry directly to the store, bypassing raft-rs.
+    ///
+    /// # Errors
+    /// If the entry is malformed, or does not follow the last one.
+    pub(crate) fn propose_alone/*>propose_on_fast_path*/(
         &mut self,
         kind: EntryKind,
-        base: Offset,
+        base_offset: Offset,
         data: Bytes,
     ) -> Result<(), String> {
-        let entry = self.node.mut_store().extend(kind, base, data)?;
+        let entry = self.node.mut_store().extend(kind, base_offset, data)?;
         self.alone.get_or_insert_default().push(entry);
         Ok(())
     }
 
-    /// Takes what was proposed, and what has become durable.
-    pub(crate) fn ready_alone(&mut self, out: &mut Vec<Out>) -> Result<(), String> {
+    /// Outputs a single voter's new entries for appending, and its durable entries as committed.
+    pub(crate) fn ready_alone/*>collect_fast_path_outputs*/(&mut self, out: &mut Vec<Out>) -> Result<(), String> {
         let group = self.group;
         let entries = self.alone.as_mut().map(std::mem::take).unwrap_or_default();
         if !entries.is_empty() {

@@ -1,12 +1,13 @@
-//! Snapshots: a member is rebuilt from the leader if its log is gone, is corrupt, or ends before the leader's starts.
+//! Snapshots: a member is rebuilt from the leader if its log is missing, is corrupt, or ends before
+//! the leader's starts.
 //!
-//! A snapshot holds the leader's log start and the state as of there. The engine does not look into that state. It
-//! says [`Out::InstallSnapshot`], and goes on. The new log may take hours to get there, and meanwhile this
-//! member votes and answers as before. Then [`Consensus::end`] ends the engine, and the member keeps its term
-//! and its vote, and nothing else. It is created again once the new log is durable, and is sent all entries
-//! from there on, like any other member that is behind. Its leader keeps them until then.
+//! A snapshot holds the leader's log start and the application's state at that point. The receiving
+//! engine does not interpret that state. It outputs [`Out::InstallSnapshot`] and keeps running.
+//! Fetching the new log may take hours, and meanwhile the member votes and responds as before.
 //!
-//! [`Consensus::end`]: crate::Consensus::end
+//! Then [`Consensus::end`](crate::Consensus::end) stops the engine, and the member keeps only its
+//! term and its vote. It is created again once the new log is durable, and catches up like any
+//! other lagging member. The leader retains the entries after the snapshot until then.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{HardState, LogIndex, LogStart, Monotonic, Offset, Term};
@@ -17,31 +18,42 @@ use crate::configuration::Configuration;
 use crate::engine::Engine;
 use crate::message::PeerMessage;
 
-/// How long until a member is sent another snapshot.
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(2);
+/// The minimum time between two snapshots for the same member.
+const PATIENCE/*>SNAPSHOT_RETRY_INTERVAL*/: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// How long a member waits for the others to hold what it gives up: three heartbeats.
+/// The size of the two offsets at the start of a snapshot message's context.
+const OFFSETS_BYTES: usize = 16;
+/// The size of the index and the length that precede the configuration in a snapshot message.
+const CONFIGURATION_PREFIX_BYTES: usize = 12;
+
+/// How long a request to discard the log waits for other members to hold its entries: three
+/// heartbeats.
 const DISCARD_TICKS: u32 = 6;
 
-/// A member is about to give up its log, which a majority may still need. Until then it acknowledges nothing
-/// behind `last`: a commit could rest on it, and on nobody else but the leader.
-pub(crate) struct Discard {
-    pub(crate) last: u64,
-    ticks: u32,
-    why: String,
+/// A request to discard the local log, which waits because a majority may still need that log.
+pub(crate) struct Discard/*>PendingDiscard*/ {
+    /// The end of the log at the time of the request. No later entry is acknowledged meanwhile,
+    /// because its commit could rest on only this replica and the leader.
+    pub(crate) last/*>last_index*/: u64,
+    /// The number of ticks until the request expires.
+    ticks/*>ticks_left*/: u32,
+    /// The reason why the log cannot be repaired, in words for an operator.
+    why/*>reason*/: String,
 }
 
 impl Discard {
-    /// Called at each tick. The others lack something: this log stays, and goes on.
-    pub(crate) fn is_over(&mut self) -> bool {
+    /// Counts one tick, and returns whether the request has expired. The log then stays in use,
+    /// because other members still lack entries.
+    pub(crate) fn is_over/*>count_down*/(&mut self) -> bool {
         self.ticks -= 1;
         self.ticks == 0
     }
 }
 
 impl Engine {
-    /// This log cannot be repaired. It is discarded once all other members, or a quorum of sound ones, hold what it has acknowledged.
-    pub(crate) fn discard_log(&mut self, now: Monotonic, why: String, out: &mut Vec<Out>) {
+    /// Requests that the unrepairable local log be discarded. That happens once all other members,
+    /// or a quorum of intact ones, hold all that this replica has acknowledged.
+    pub(crate) fn discard_log(&mut self, now: Monotonic, reason: String, out: &mut Vec<Out>) {
         if self.leads() || self.lost_state.forgot != StateLoss::Nothing {
             return;
         }
@@ -49,41 +61,45 @@ impl Engine {
         self.lost_state.discard = Some(Discard {
             last: self.node.raft.raft_log.last_index(),
             ticks: DISCARD_TICKS,
-            why,
+            why: reason,
         });
         self.discard_if_held(None, out);
     }
 
-    /// Gives this log up if its leader has said that enough members hold what is in it.
-    pub(crate) fn discard_if_held(&mut self, by_quorum: Option<LogIndex>, out: &mut Vec<Out>) {
-        let held = self
+    /// Carries out a pending discard if the leader reports that enough members hold all local
+    /// entries. `quorum_index` is the last entry on a quorum of intact voters, if reported.
+    pub(crate) fn discard_if_held/*>discard_if_replicated*/(&mut self, quorum_index: Option<LogIndex>, out: &mut Vec<Out>) {
+        let replicated = self
             .members
             .held
             .0
-            .max(by_quorum.map_or(0, |index| index.0));
+            .max(quorum_index.map_or(0, |index| index.0));
         let discard = &mut self.lost_state.discard;
-        if let Some(discard) = discard.take_if(|discard| discard.last <= held) {
+        if let Some(discard) = discard.take_if(|discard| discard.last <= replicated) {
             self.note_lost_state(StateLoss::Everything, discard.why, out);
         }
     }
 
-    /// After an answer of a follower, which said that its log ends at `last`, or refused an entry. If this log
-    /// begins after what is known of it, the engine would wait for a snapshot for ever. It may hold more than
-    /// is known, because its answer was lost: then it is asked whether it has its last entry.
+    /// Outputs [`Out::SnapshotNeeded`] if follower `from` cannot catch up from this leader's log.
+    /// raft-rs alone would wait for a snapshot forever.
+    ///
+    /// Called after a rejected append, and after a heartbeat response, which reports the follower's
+    /// last index as `follower_last`.
     pub(crate) fn check_snapshot_needed(
         &mut self,
         now: Monotonic,
-        answer: (u64, Option<u64>),
+        from: u64,
+        follower_last: Option<u64>,
         out: &mut Vec<Out>,
     ) {
-        let (from, last) = answer;
+        // If snapshots are preferred, treat entry 1 as deleted: an empty follower then needs one.
         let start = self
             .node
             .store()
             .start()
             .0
             .max(1 + u64::from(self.prefers_snapshot));
-        let end = self.node.raft.raft_log.last_index();
+        let last_index = self.node.raft.raft_log.last_index();
         let Some(peer) = self.members.get_mut(from) else {
             return;
         };
@@ -93,15 +109,17 @@ impl Engine {
         if progress.next_idx >= start && !peer.status.needs_snapshot {
             return;
         }
-        if let Some(last) = last
-            && last + 1 >= start
+        if let Some(follower_last) = follower_last
+            && follower_last + 1 >= start
             && !peer.status.needs_snapshot
         {
-            progress.next_idx = last.min(end) + 1;
+            // The follower holds more than was known, because a response was lost. Probe at its
+            // last entry.
+            progress.next_idx = follower_last.min(last_index) + 1;
             return;
         }
-        let may_offer = peer.offered.is_none_or(|at| now.since(at) >= PATIENCE);
-        if peer.status.accepts_snapshot && may_offer {
+        let may_send = peer.offered.is_none_or(|sent_at| now.since(sent_at) >= PATIENCE);
+        if peer.status.accepts_snapshot && may_send {
             peer.offered = Some(now);
             out.push(Out::SnapshotNeeded {
                 group: self.group,
@@ -110,30 +128,34 @@ impl Engine {
         }
     }
 
-    /// Sends a member the snapshot at which its new log starts.
-    pub(crate) fn send_snapshot(&mut self, to: u64, beginning: &LogSnapshot, out: &mut Vec<Out>) {
-        let (Some(member), true) = (self.members.member(to), self.leads()) else {
+    /// Sends member `to` the snapshot at which its new log starts. Does nothing unless this replica
+    /// leads.
+    pub(crate) fn send_snapshot(&mut self, to: u64, snapshot: &LogSnapshot, out: &mut Vec<Out>) {
+        let Some(member) = self.members.member(to).filter(|_| self.leads()) else {
             return;
         };
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgSnapshot);
-        (message.from, message.to) = (self.node.raft.id, to);
+        message.from = self.node.raft.id;
+        message.to = to;
         message.term = self.node.raft.term;
-        message.index = beginning.start.index.0.saturating_sub(1);
-        message.log_term = beginning.start.term_before.0;
-        let mut context = BytesMut::with_capacity(16 + beginning.state.len());
-        context.put_i64_le(beginning.start.offset.0);
-        context.put_i64_le(beginning.next_offset.0);
-        if let Some((index, members)) = &self.members_at {
+        message.index = snapshot.start.index.0.saturating_sub(1);
+        message.log_term = snapshot.start.term_before.0;
+        let mut context = BytesMut::with_capacity(OFFSETS_BYTES + snapshot.state.len());
+        context.put_i64_le(snapshot.start.offset.0);
+        context.put_i64_le(snapshot.next_offset.0);
+        if let Some((index, configuration)) = &self.members_at {
+            // In a snapshot, the reject flag indicates that a configuration follows.
             message.reject = true;
             context.put_u64_le(index.0);
-            context.put_u32_le(u32::try_from(members.len()).expect("members are few"));
-            context.put_slice(members);
+            context.put_u32_le(u32::try_from(configuration.len()).expect("a configuration is small"));
+            context.put_slice(configuration);
         }
-        context.put_slice(&beginning.state);
+        context.put_slice(&snapshot.state);
         message.context = context.freeze();
         if let Some(peer) = self.members.get_mut(to) {
-            // It holds none of the sealed segments yet.
+            // The member has yet to fetch the sealed segments, so retain the log from its current
+            // start.
             peer.begins = Some(message.index.min(self.node.store().start().0 - 1));
         }
         out.push(Out::Send {
@@ -142,78 +164,88 @@ impl Engine {
         });
     }
 
-    /// The leader has sent a snapshot.
+    /// Outputs [`Out::InstallSnapshot`] for a snapshot from the current leader, unless it is
+    /// obsolete or malformed, or another install is in progress.
     pub(crate) fn receive_snapshot(&mut self, message: &Message, out: &mut Vec<Out>) {
         let raft = &self.node.raft;
-        let is_leaders = message.term == raft.term && message.from == raft.leader_id;
-        if !is_leaders
+        let is_from_leader = message.term == raft.term && message.from == raft.leader_id;
+        if !is_from_leader
             || self.lost_state.begins.is_some()
             || !self.needs_snapshot(message.index, message.log_term)
         {
             return;
         }
         let leader = self.members.member(message.from);
-        let (Some(leader), Some(beginning)) = (leader, read(message)) else {
+        let (Some(leader), Some(snapshot)) = (leader, read(message)) else {
             return;
         };
-        let (hard_state, forgot) = self.keeps(message.index);
+        let (hard_state, state_loss) = self.keeps(message.index);
         self.begun += 1;
-        // Neither of the two ever falls, and no other engine had this life.
-        let number = self.life.wrapping_add(self.begun);
-        self.lost_state.begins = Some(number);
+        // The sum is unique: neither number ever decreases, and no other engine had this recovery
+        // id.
+        let install_id = self.life.wrapping_add(self.begun);
+        self.lost_state.begins = Some(install_id);
         out.push(Out::InstallSnapshot {
             group: self.group,
-            number,
+            number: install_id,
             leader: leader.node,
             hard_state,
-            forgot,
-            beginning,
+            forgot: state_loss,
+            beginning: snapshot,
         });
     }
 
-    /// Whether this log is still to begin behind this entry, as a leader of this term has said. A snapshot is of committed
-    /// entries, so it outlasts its leader, unless a later one has written here.
+    /// Returns whether the snapshot that ends at `last_index` and `last_term` should still replace
+    /// the local log.
+    ///
+    /// A snapshot covers committed entries, so it stays valid after `leader_term`, unless a later
+    /// leader has appended to this log.
     pub(crate) fn still_needs_snapshot(
         &self,
-        (term, index): (Term, LogIndex),
-        term_before: Term,
+        leader_term: Term,
+        last_index: LogIndex,
+        last_term: Term,
     ) -> bool {
-        let is_of_now = self.node.raft.raft_log.last_term() <= term.0 && !self.leads();
-        is_of_now && self.needs_snapshot(index.0, term_before.0)
+        let is_current = self.node.raft.raft_log.last_term() <= leader_term.0 && !self.leads();
+        is_current && self.needs_snapshot(last_index.0, last_term.0)
     }
 
-    /// False for a snapshot that comes late or twice: this log has gone on since.
+    /// Returns whether the local log is unusable, or lacks the entry at which a snapshot ends.
+    /// False for a late or duplicate snapshot.
     fn needs_snapshot(&self, index: u64, term: u64) -> bool {
         let log = &self.node.raft.raft_log;
-        let is_known = index <= log.committed || log.term(index) == Ok(term);
-        self.lost_state.forgot == StateLoss::Everything || !is_known
+        let has_entry = index <= log.committed || log.term(index) == Ok(term);
+        self.lost_state.forgot == StateLoss::Everything || !has_entry
     }
 
-    /// What a log that begins behind this entry has of this one, and what its replica may have lost.
-    pub(crate) fn keeps(&self, index: u64) -> (HardState, StateLoss) {
+    /// Returns the hard state and the remaining loss of this replica after it installs a snapshot
+    /// that ends at `index`.
+    pub(crate) fn keeps/*>state_after_snapshot*/(&self, index: u64) -> (HardState, StateLoss) {
         let raft = &self.node.raft;
         let hard_state = HardState {
             term: Term(raft.term),
             vote: raft.vote,
             commit: LogIndex(index),
         };
-        let forgot = match self.lost_state.forgot {
+        let state_loss = match self.lost_state.forgot {
+            // The snapshot provides a valid log, but cannot bring back lost votes.
             StateLoss::Everything => StateLoss::Votes,
-            less => less,
+            other => other,
         };
-        (hard_state, forgot)
+        (hard_state, state_loss)
     }
 }
 
-/// The snapshot in a message of [`Engine::send_snapshot`]. None if it is malformed.
-pub(crate) fn read(message: &Message) -> Option<LogSnapshot> {
+/// Decodes the snapshot in a message from [`Engine::send_snapshot`]. Returns `None` if it is
+/// malformed.
+pub(crate) fn read/*>decode_snapshot*/(message: &Message) -> Option<LogSnapshot> {
     let mut state: Bytes = message.context.clone();
-    if state.len() < 16 {
+    if state.len() < OFFSETS_BYTES {
         return None;
     }
     let offset = Offset(state.get_i64_le());
     let next_offset = Offset(state.get_i64_le());
-    let members = if message.reject {
+    let configuration_entry = if message.reject {
         Some(members(&mut state)?)
     } else {
         None
@@ -223,26 +255,28 @@ pub(crate) fn read(message: &Message) -> Option<LogSnapshot> {
         term_before: Term(message.log_term),
         offset,
     };
-    let is_sound = offset.min(next_offset) >= Offset(0) && message.log_term <= message.term;
-    is_sound.then_some(LogSnapshot {
+    let is_valid = offset.min(next_offset) >= Offset(0) && message.log_term <= message.term;
+    is_valid.then_some(LogSnapshot {
         start,
         next_offset,
         state,
-        members,
+        members: configuration_entry,
     })
 }
 
-fn members(state: &mut Bytes) -> Option<(LogIndex, Bytes)> {
-    if state.len() < 12 {
+/// Splits the index and data of a configuration entry off the front of `context`. Returns `None` if
+/// they are malformed.
+fn members/*>take_configuration_entry*/(context: &mut Bytes) -> Option<(LogIndex, Bytes)> {
+    if context.len() < CONFIGURATION_PREFIX_BYTES {
         return None;
     }
-    let index = LogIndex(state.get_u64_le());
-    let bytes = state.get_u32_le();
-    let bytes = usize::try_from(bytes)
+    let index = LogIndex(context.get_u64_le());
+    let length = context.get_u32_le();
+    let length = usize::try_from(length)
         .ok()
-        .filter(|bytes| *bytes <= state.len())?;
-    let members = state.split_to(bytes);
-    Configuration::decode(&members)
+        .filter(|length| *length <= context.len())?;
+    let data = context.split_to(length);
+    Configuration::decode(&data)
         .is_ok()
-        .then_some((index, members))
+        .then_some((index, data))
 }

@@ -1,4 +1,4 @@
-//! The entries that a group's engine may ask for, in memory.
+//! The storage behind raft-rs: a window of a group's latest entries, in memory.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -10,51 +10,69 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::api::Restored;
 
-/// The kind byte and the base offset, for entries that are not batches.
+/// The size of a non-empty entry context: one byte for the kind, and eight for the base offset.
 const CONTEXT_BYTES: usize = 9;
-/// Where a record batch v2 has its base offset and its last offset delta.
-const BATCH_DELTA_AT: usize = 23;
+/// The position of the last offset delta in a record batch v2.
+const BATCH_DELTA_AT/*>LAST_OFFSET_DELTA_POSITION*/: usize = 23;
 
-/// A window of the log's end. Entries before it are in the log's segments.
-pub(crate) struct Store {
+/// The entry just before the in-memory window, without its data.
+#[derive(Clone, Copy)]
+struct WindowBase {
+    index: LogIndex,
+    term: Term,
+    /// The offset at which the window starts.
+    next_offset: Offset,
+}
+
+/// The raft-rs storage of one group. It keeps a window at the end of the log in memory. Earlier
+/// entries are in the log's segments.
+pub(crate) struct Store/*>RaftStore*/ {
+    /// The hard state at the start of the engine. It is not updated.
     hard_state: HardState,
+    /// The configuration at the start of the engine. It is not updated.
     conf_state: ConfState,
+    /// The start of the entire log, which may lie before the window.
     start: LogStart,
-    /// The entry before the window: its index, term and next offset.
-    before: (LogIndex, Term, Offset),
+    /// The entry just before the window.
+    before/*>base*/: WindowBase,
+    /// The window: the latest entries of the log, without gaps.
     entries: VecDeque<Entry>,
-    /// The data of `entries`.
-    bytes: u64,
-    /// Where terms begin, ascending, from the log's start on: the terms of what is before the
-    /// window too.
-    terms: Vec<(LogIndex, Term)>,
-    /// Entries before the window that a follower needs: from which index, and the engine's mark.
-    wanted: RefCell<Vec<(LogIndex, GetEntriesContext)>>,
-    /// Entries before the window that were read for a follower, contiguous.
-    fetched: Vec<Entry>,
+    /// The total size of the data in `entries`.
+    bytes/*>window_bytes*/: u64,
+    /// The first index of each term, in ascending order. This covers the entire log, including
+    /// entries before the window.
+    terms/*>term_starts*/: Vec<(LogIndex, Term)>,
+    /// The requests of raft-rs for entries before the window: the first index, and the context that
+    /// identifies the follower.
+    wanted/*>read_requests*/: RefCell<Vec<(LogIndex, GetEntriesContext)>>,
+    /// Consecutive entries before the window that were just read from the log for a follower.
+    fetched/*>catch_up_entries*/: Vec<Entry>,
 }
 
 impl Store {
+    /// Creates a store whose window holds the recovered entries.
+    ///
     /// # Errors
-    /// If what was restored is no log: entries that do not follow each other.
+    /// If the entries are not consecutive, or the log start lies outside the log.
     pub(crate) fn new(conf_state: ConfState, restored: Restored) -> Result<Self, String> {
-        let before = (
-            restored.settled_index,
-            restored.settled_term,
-            restored.settled_offset,
-        );
+        let base = WindowBase {
+            index: restored.settled_index,
+            term: restored.settled_term,
+            next_offset: restored.settled_offset,
+        };
         let mut store = Self {
             hard_state: restored.hard_state,
             conf_state,
             start: restored.start,
-            before,
+            before: base,
             entries: VecDeque::with_capacity(restored.entries.len()),
             bytes: 0,
             terms: restored.terms,
             wanted: RefCell::default(),
             fetched: Vec::new(),
         };
-        store.terms.retain(|(index, _)| *index <= before.0);
+        // `push` adds the terms that start inside the window again.
+        store.terms.retain(|(index, _)| *index <= base.index);
         for entry in restored.entries {
             let follows = entry.index == store.last().0.next() && entry.term >= store.last().1;
             if !follows || entry.base_offset != store.end() {
@@ -69,7 +87,7 @@ impl Store {
             let start = store.start.index;
             return Err(format!("the log starts at {start}, but ends at {last}"));
         }
-        // No entry is from the future.
+        // The current term is never below the term of an entry.
         if store.hard_state.term < term {
             store.hard_state = HardState {
                 term,
@@ -80,26 +98,26 @@ impl Store {
         Ok(store)
     }
 
-    /// As it was restored.
-    pub(crate) fn hard_state(&self) -> HardState {
+    /// Returns the hard state as it was recovered at the start.
+    pub(crate) fn hard_state/*>initial_hard_state*/(&self) -> HardState {
         self.hard_state
     }
 
-    /// What a new one is made of.
+    /// Returns the store's contents as the state from which a new engine can start.
     pub(crate) fn to_restored(&self) -> Restored {
-        let (settled_index, settled_term, settled_offset) = self.before;
         Restored {
             hard_state: self.hard_state,
             start: self.start,
-            settled_index,
-            settled_term,
-            settled_offset,
+            settled_index: self.before.index,
+            settled_term: self.before.term,
+            settled_offset: self.before.next_offset,
             entries: self.entries.iter().cloned().collect(),
             terms: self.terms.clone(),
             ..Restored::default()
         }
     }
 
+    /// Adds an entry to the end of the window, and records the start of a new term.
     fn push(&mut self, entry: Entry) {
         if self.terms.last().is_none_or(|(_, term)| *term < entry.term) {
             self.terms.push((entry.index, entry.term));
@@ -108,27 +126,29 @@ impl Store {
         self.entries.push_back(entry);
     }
 
-    pub(crate) fn last(&self) -> (LogIndex, Term) {
+    /// Returns the index and term of the log's last entry.
+    pub(crate) fn last/*>last_entry*/(&self) -> (LogIndex, Term) {
         match self.entries.back() {
             Some(entry) => (entry.index, entry.term),
-            None => (self.before.0, self.before.1),
+            None => (self.before.index, self.before.term),
         }
     }
 
-    /// The first index that the log has.
-    pub(crate) fn start(&self) -> LogIndex {
+    /// Returns the index of the log's first entry.
+    pub(crate) fn start/*>start_index*/(&self) -> LogIndex {
         self.start.index
     }
 
-    /// The offset after the last entry.
-    pub(crate) fn end(&self) -> Offset {
-        self.entries.back().map_or(self.before.2, |e| e.next_offset)
+    /// Returns the offset after the last entry.
+    pub(crate) fn end/*>end_offset*/(&self) -> Offset {
+        self.entries.back().map_or(self.before.next_offset, |entry| entry.next_offset)
     }
 
-    /// The log begins here now. The term before it and the terms after it are kept.
+    /// Advances the log start, and drops the terms that end before it. The start never moves
+    /// backwards.
     ///
     /// # Errors
-    /// If the log does not reach to the new start.
+    /// If the log ends before the new start.
     pub(crate) fn set_start(&mut self, start: LogStart) -> Result<(), String> {
         if start.index <= self.start.index {
             self.start.offset = self.start.offset.max(start.offset);
@@ -136,104 +156,117 @@ impl Store {
         }
         if start.index > self.last().0.next() {
             let last = self.last().0;
-            return Err(format!("a log start at {}, after {last}", start.index));
+            return Err(format!("log start {} is beyond the last index {last}", start.index));
         }
         self.start = start;
-        let after = self.terms.partition_point(|(i, _)| *i <= start.index);
+        let after = self.terms.partition_point(|(first, _)| *first <= start.index);
         self.terms.drain(..after.saturating_sub(1));
         Ok(())
     }
 
-    /// Whether the window has all entries from this one on.
+    /// Returns whether the window has all entries from `index` on.
     pub(crate) fn reaches_back_to(&self, index: u64) -> bool {
         self.place(index).is_some()
     }
 
-    fn place(&self, index: u64) -> Option<usize> {
-        usize::try_from(index.checked_sub(self.before.0.0 + 1)?).ok()
+    /// Returns the position of `index` in the window, or `None` if it lies before the window. The
+    /// position may be beyond the end.
+    fn place/*>window_position*/(&self, index: u64) -> Option<usize> {
+        usize::try_from(index.checked_sub(self.before.index.0 + 1)?).ok()
     }
 
-    /// Takes what the engine wants appended; an overlap is cut off first.
-    pub(crate) fn append(&mut self, raft: Vec<RaftEntry>) -> Result<Vec<Entry>, String> {
+    /// Appends raft-rs entries after truncating any overlap, and returns them as entries for the
+    /// log.
+    ///
+    /// # Errors
+    /// If the entries start before the window, leave a gap, or are malformed.
+    pub(crate) fn append(&mut self, entries: Vec<RaftEntry>) -> Result<Vec<Entry>, String> {
         #[cfg(debug_assertions)]
-        let raft = self.without_conflicts(raft);
-        let Some(first) = raft.first() else {
+        let entries = self.without_conflicts(entries);
+        let Some(first) = entries.first() else {
             return Ok(Vec::new());
         };
-        let keep = self
+        let kept_count = self
             .place(first.index)
-            .ok_or("an entry before the window")?;
-        if keep > self.entries.len() {
-            return Err(format!("a gap before index {}", first.index));
+            .ok_or("an append starts before the entries in memory")?;
+        if kept_count > self.entries.len() {
+            return Err(format!("an append leaves a gap before index {}", first.index));
         }
-        let cut = self.entries.drain(keep..);
-        self.bytes -= cut.map(|e| e.data.len() as u64).sum::<u64>();
+        let truncated = self.entries.drain(kept_count..);
+        self.bytes -= truncated.map(|removed| removed.data.len() as u64).sum::<u64>();
         let first = first.index;
         self.terms.retain(|(index, _)| index.0 < first);
-        raft.into_iter().map(|entry| self.add(entry)).collect()
+        entries.into_iter().map(|entry| self.add(entry)).collect()
     }
 
-    fn add(&mut self, raft: RaftEntry) -> Result<Entry, String> {
+    /// Converts a raft-rs entry, adds it to the end of the window, and returns it.
+    fn add/*>push_raft_entry*/(&mut self, raft: RaftEntry) -> Result<Entry, String> {
         let entry = from_raft(raft, self.end())?;
         self.push(entry.clone());
         Ok(entry)
     }
 
-    /// One more entry, of the term of the last.
+    /// Appends one new entry with the term of the last entry, and returns it.
     ///
     /// # Errors
-    /// Its data are no entry's that could follow.
-    pub(crate) fn extend(
+    /// If the data are malformed, or their offsets don't follow the last entry.
+    pub(crate) fn extend/*>append_in_last_term*/(
         &mut self,
         kind: EntryKind,
-        base: Offset,
+        base_offset: Offset,
         data: Bytes,
     ) -> Result<Entry, String> {
         let (last, term) = self.last();
         self.add(RaftEntry {
             index: last.next().0,
             term: term.0,
-            context: context(kind, base),
+            context: context(kind, base_offset),
             data,
             ..RaftEntry::default()
         })
     }
 
-    /// The planted bug: what would cut off an entry is left out.
+    /// Drops the entries that would replace existing ones, if the planted bug is enabled.
     #[cfg(debug_assertions)]
-    fn without_conflicts(&self, mut raft: Vec<RaftEntry>) -> Vec<RaftEntry> {
+    fn without_conflicts(&self, mut entries: Vec<RaftEntry>) -> Vec<RaftEntry> {
         let last = self.last().0;
-        raft.retain(|entry| !crate::planted::keeps_conflicts() || entry.index > last.0);
-        raft
+        entries.retain(|entry| !crate::planted::keeps_conflicts() || entry.index > last.0);
+        entries
     }
 
-    /// Forgets entries up to `index`, which nobody needs any more.
-    pub(crate) fn forget(&mut self, index: LogIndex) {
-        while self.entries.front().is_some_and(|e| e.index <= index) {
+    /// Evicts all entries through `index` from memory.
+    pub(crate) fn forget/*>evict_through*/(&mut self, index: LogIndex) {
+        while self.entries.front().is_some_and(|entry| entry.index <= index) {
             self.forget_first();
         }
     }
 
-    /// Forgets entries up to `index` while the window has more than `bytes_max`: whoever needs
-    /// them reads them from the log.
-    pub(crate) fn forget_beyond(&mut self, bytes_max: u64, index: LogIndex) {
-        let may = |e: &Entry| e.index <= index;
-        while self.bytes > bytes_max && self.entries.front().is_some_and(may) {
+    /// Evicts the oldest entries until the window fits into `bytes_max`, but none after `through`.
+    /// Followers that need them are served from the log.
+    pub(crate) fn forget_beyond/*>evict_to_fit*/(&mut self, bytes_max: u64, through: LogIndex) {
+        let may_evict = |entry: &Entry| entry.index <= through;
+        while self.bytes > bytes_max && self.entries.front().is_some_and(may_evict) {
             self.forget_first();
         }
     }
 
-    fn forget_first(&mut self) {
+    /// Evicts the oldest entry of the window from memory.
+    fn forget_first/*>evict_first*/(&mut self) {
         if let Some(first) = self.entries.pop_front() {
-            self.before = (first.index, first.term, first.next_offset);
+            self.before = WindowBase {
+                index: first.index,
+                term: first.term,
+                next_offset: first.next_offset,
+            };
             self.bytes -= first.data.len() as u64;
         }
     }
 
-    /// The term of an entry that the log has, or of the one before its start.
+    /// Returns the term of the entry at `index`, if it is in the log or just before the log's
+    /// start.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
-        if index == self.before.0 {
-            return Some(self.before.1);
+        if index == self.before.index {
+            return Some(self.before.term);
         }
         if Some(index.0) == self.start.index.0.checked_sub(1) {
             return Some(self.start.term_before);
@@ -242,31 +275,34 @@ impl Store {
             return None;
         }
         let after = self.terms.partition_point(|(first, _)| *first <= index);
-        let term = after.checked_sub(1).and_then(|i| self.terms.get(i));
+        let term = after.checked_sub(1).and_then(|position| self.terms.get(position));
         term.map(|(_, term)| *term)
     }
 
-    pub(crate) fn wants(&self) -> bool {
+    /// Returns whether raft-rs has requested entries that must be read from the log.
+    pub(crate) fn wants/*>has_read_requests*/(&self) -> bool {
         !self.wanted.borrow().is_empty()
     }
 
-    /// Reads that the engine waits for.
-    pub(crate) fn take_wanted(&mut self) -> Vec<(LogIndex, GetEntriesContext)> {
+    /// Removes and returns the requests of raft-rs for entries that must be read from the log.
+    pub(crate) fn take_wanted/*>take_read_requests*/(&mut self) -> Vec<(LogIndex, GetEntriesContext)> {
         std::mem::take(self.wanted.get_mut())
     }
 
-    /// What was read for a follower, while the engine looks at it.
-    pub(crate) fn set_fetched(&mut self, entries: Vec<Entry>) {
+    /// Makes entries that were read for a follower available to raft-rs, replacing any earlier
+    /// ones.
+    pub(crate) fn set_fetched/*>set_catch_up_entries*/(&mut self, entries: Vec<Entry>) {
         self.fetched = entries;
     }
 
+    /// Returns the entry at `index`, if it is in memory.
     pub(crate) fn get(&self, index: u64) -> Option<&Entry> {
         self.entries.get(self.place(index)?)
     }
 }
 
-/// The entry as the engine carries it. Batches say their offsets themselves.
-pub(crate) fn to_raft(entry: &Entry) -> RaftEntry {
+/// Converts a log entry to its raft-rs form.
+pub(crate) fn to_raft/*>to_raft_entry*/(entry: &Entry) -> RaftEntry {
     let mut raft = RaftEntry::default();
     raft.set_entry_type(match entry.kind {
         EntryKind::Members => EntryType::EntryConfChangeV2,
@@ -279,7 +315,9 @@ pub(crate) fn to_raft(entry: &Entry) -> RaftEntry {
     raft
 }
 
-pub(crate) fn context(kind: EntryKind, base: Offset) -> Bytes {
+/// Encodes an entry's kind and base offset as its raft-rs context. The context is empty for
+/// batches, openings and configurations, where both can be derived.
+pub(crate) fn context/*>encode_entry_context*/(kind: EntryKind, base_offset: Offset) -> Bytes {
     if matches!(
         kind,
         EntryKind::Batch | EntryKind::Opening | EntryKind::Members
@@ -288,16 +326,19 @@ pub(crate) fn context(kind: EntryKind, base: Offset) -> Bytes {
     }
     let mut context = [0u8; CONTEXT_BYTES];
     context[0] = kind as u8;
-    context[1..].copy_from_slice(&base.0.to_le_bytes());
+    context[1..].copy_from_slice(&base_offset.0.to_le_bytes());
     Bytes::copy_from_slice(&context)
 }
 
-/// The reverse of [`to_raft`], for an entry that follows the offset `end`.
-pub(crate) fn from_raft(raft: RaftEntry, end: Offset) -> Result<Entry, String> {
-    let (kind, base_offset, next_offset) = describe(&raft, end)?;
-    if base_offset != end {
+/// Converts a raft-rs entry to a log entry that starts at the offset `log_end`.
+///
+/// # Errors
+/// If the entry is malformed, or has another base offset.
+pub(crate) fn from_raft/*>from_raft_entry*/(raft: RaftEntry, log_end: Offset) -> Result<Entry, String> {
+    let (kind, base_offset, next_offset) = describe(&raft, log_end)?;
+    if base_offset != log_end {
         return Err(format!(
-            "entry {} begins at offset {base_offset}, but the log ends at {end}",
+            "entry {} begins at offset {base_offset}, but the log ends at {log_end}",
             raft.index
         ));
     }
@@ -311,47 +352,49 @@ pub(crate) fn from_raft(raft: RaftEntry, end: Offset) -> Result<Entry, String> {
     })
 }
 
-fn describe(raft: &RaftEntry, end: Offset) -> Result<(EntryKind, Offset, Offset), String> {
+/// Returns the kind, base offset and next offset of a raft-rs entry. Openings and configurations
+/// occupy no offsets, and lie at `log_end`.
+fn describe/*>decode_kind_and_offsets*/(raft: &RaftEntry, log_end: Offset) -> Result<(EntryKind, Offset, Offset), String> {
     if raft.get_entry_type() != EntryType::EntryNormal {
-        return Ok((EntryKind::Members, end, end));
+        return Ok((EntryKind::Members, log_end, log_end));
     }
     if let Some((kind, base)) = raft.context.split_first() {
-        let kind = EntryKind::from_u8(*kind).ok_or("an entry of an unknown kind")?;
-        let base = base.try_into().map_err(|_| "a malformed context")?;
+        let kind = EntryKind::from_u8(*kind).ok_or("an entry has an unknown kind")?;
+        let base = base.try_into().map_err(|_| "an entry has a malformed context")?;
         let base = Offset(i64::from_le_bytes(base));
-        let takes = i64::from(kind == EntryKind::Metadata);
-        return Ok((kind, base, base.plus(takes)));
+        let offset_count = i64::from(kind == EntryKind::Metadata);
+        return Ok((kind, base, base.plus(offset_count)));
     }
     if raft.data.is_empty() {
-        return Ok((EntryKind::Opening, end, end));
+        return Ok((EntryKind::Opening, log_end, log_end));
     }
     let base = raft
         .data
         .first_chunk::<8>()
-        .ok_or("a batch without a header")?;
-    let delta = raft.data.get(BATCH_DELTA_AT..BATCH_DELTA_AT + 4);
+        .ok_or("a batch has an incomplete header")?;
+    let delta = raft.data.get(BATCH_DELTA_AT..BATCH_DELTA_AT + size_of::<i32>());
     let delta = delta
-        .and_then(|d| d.first_chunk::<4>())
-        .ok_or("a batch without a header")?;
+        .and_then(|bytes| bytes.first_chunk::<4>())
+        .ok_or("a batch has an incomplete header")?;
     let base = Offset(i64::from_be_bytes(*base));
     let count = i64::from(i32::from_be_bytes(*delta)) + 1;
     let next = base
         .0
         .checked_add(count)
-        .ok_or("a batch whose offsets overflow")?;
+        .ok_or("the offsets of a batch overflow")?;
     Ok((EntryKind::Batch, base, Offset(next)))
 }
 
-/// At least one, then as many as `bytes_max` allows.
-fn limited<'a>(found: impl Iterator<Item = &'a Entry>, bytes_max: u64) -> Vec<RaftEntry> {
-    let mut left = bytes_max;
+/// Converts as many entries to their raft-rs form as fit into `bytes_max`, but at least one.
+fn limited/*>to_raft_entries*/<'a>(available: impl Iterator<Item = &'a Entry>, bytes_max: u64) -> Vec<RaftEntry> {
+    let mut bytes_left = bytes_max;
     let mut entries = Vec::new();
-    for entry in found {
+    for entry in available {
         let bytes = entry.data.len() as u64;
-        if bytes > left && !entries.is_empty() {
+        if bytes > bytes_left && !entries.is_empty() {
             break;
         }
-        left = left.saturating_sub(bytes);
+        bytes_left = bytes_left.saturating_sub(bytes);
         entries.push(to_raft(entry));
     }
     entries
@@ -362,14 +405,16 @@ impl Storage for Store {
         let mut hard_state = raft::prelude::HardState::default();
         hard_state.term = self.hard_state.term.0;
         hard_state.vote = self.hard_state.vote;
-        // A commit index beyond the log would be a hole; what is in segments was committed, and
-        // so was what lies before the log's start, settled or not.
-        let gone = LogIndex(self.start.index.0.saturating_sub(1));
-        let known = self.hard_state.commit.max(self.before.0).max(gone);
-        // Members are changed once the last change is committed.
-        let changes = self.entries.iter().filter(|e| e.kind == EntryKind::Members);
-        let known = changes.rev().nth(1).map_or(known, |e| known.max(e.index));
-        let committed = known.min(self.last().0);
+        // The stored commit index may lag. Settled entries were committed, and so were all entries
+        // before the log start.
+        let last_deleted = LogIndex(self.start.index.0.saturating_sub(1));
+        let commit = self.hard_state.commit.max(self.before.index).max(last_deleted);
+        // A configuration is proposed only after the previous one has committed. So the last but
+        // one is committed.
+        let changes = self.entries.iter().filter(|entry| entry.kind == EntryKind::Members);
+        let commit = changes.rev().nth(1).map_or(commit, |entry| commit.max(entry.index));
+        // A commit index beyond the end of the log would leave a gap.
+        let committed = commit.min(self.last().0);
         hard_state.commit = committed.0;
         Ok(RaftState {
             hard_state,
@@ -387,16 +432,16 @@ impl Storage for Store {
         if low < self.start.index.0 {
             return Err(Error::Store(StorageError::Compacted));
         }
-        let max = max_size.into().unwrap_or(u64::MAX);
+        let bytes_max = max_size.into().unwrap_or(u64::MAX);
         if let Some(from) = self.place(low) {
-            let to = usize::try_from(high - low).map_or(usize::MAX, |n| from.saturating_add(n));
+            let to = usize::try_from(high - low).map_or(usize::MAX, |count| from.saturating_add(count));
             let to = to.min(self.entries.len());
-            return Ok(limited(self.entries.range(from.min(to)..to), max));
+            return Ok(limited(self.entries.range(from.min(to)..to), bytes_max));
         }
         let fetched = self.fetched.iter().skip_while(|entry| entry.index.0 < low);
         let mut fetched = fetched.take_while(|entry| entry.index.0 < high).peekable();
         if fetched.peek().is_some_and(|entry| entry.index.0 == low) {
-            return Ok(limited(fetched, max));
+            return Ok(limited(fetched, bytes_max));
         }
         if !context.can_async() {
             return Err(Error::Store(StorageError::Unavailable));
@@ -406,8 +451,7 @@ impl Storage for Store {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        let found = self.term_at(LogIndex(index));
-        found.map(|term| term.0).ok_or_else(|| {
+        self.term_at(LogIndex(index)).map(|term| term.0).ok_or_else(|| {
             let compacted = index < self.start.index.0;
             Error::Store(if compacted {
                 StorageError::Compacted
@@ -426,6 +470,7 @@ impl Storage for Store {
     }
 
     fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {
+        // Snapshots bypass raft-rs: see `snapshot.rs`.
         Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }
 }

@@ -1,8 +1,8 @@
-//! Which messages the engine may see.
+//! Validates messages before they reach raft-rs.
 //!
-//! raft-rs trusts its peers: where a message contradicts what this replica holds, it panics, and
-//! that ends the process with all its groups. Such messages come from members that have lost
-//! something, or have it from one that has. So each message is validated here first.
+//! raft-rs trusts its peers. It panics if a message contradicts the local log, and that ends the
+//! process with all its groups. Such messages come from members that have lost state, or that got
+//! their log from such a member.
 
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
@@ -10,106 +10,117 @@ use raft::prelude::{Message, MessageType};
 use crate::api::StateLoss;
 use crate::engine::Engine;
 
-/// Terms are Kafka's leader epochs.
+/// The highest valid term. Terms are Kafka's leader epochs, which are `i32`.
 pub(crate) const TERM_MAX: u64 = i32::MAX as u64;
 
+/// The result of validating a received Raft message against the local state.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
-    Sound,
-    /// No sound member says this to this replica as it is now: late, doubled, or forged.
-    Senseless,
-    /// This replica has acknowledged what it doesn't hold.
+pub(crate) enum Verdict/*>MessageVerdict*/ {
+    /// The message can safely be passed to raft-rs.
+    Sound/*>Valid*/,
+    /// The message must be dropped: it is late, duplicated or forged. No correct member sends it to
+    /// a replica in this state.
+    Senseless/*>Invalid*/,
+    /// The message shows that this replica has lost entries that it acknowledged. The text has the
+    /// details.
     LostState(String),
-    /// The leader has other entries where this replica has committed ones: see `contradiction.rs`.
+    /// The leader's entries conflict with locally committed ones: see `contradiction.rs`. The text
+    /// has the details.
     Contradiction(String),
 }
 
 impl Engine {
-    pub(crate) fn validate(&self, m: &Message) -> Verdict {
+    /// Checks a received message against the local term, role and log.
+    pub(crate) fn validate(&self, message: &Message) -> Verdict {
         use MessageType::*;
         let raft = &self.node.raft;
-        if m.term == 0 || m.term > TERM_MAX {
+        if message.term == 0 || message.term > TERM_MAX {
             return Verdict::Senseless;
         }
-        // The engine answers an earlier term with the present one, and looks no further.
-        if m.term < raft.term {
+        // raft-rs at most responds to an earlier term with the current one, and ignores the
+        // content.
+        if message.term < raft.term {
             return Verdict::Sound;
         }
-        let is_sound = match m.get_msg_type() {
-            // There is one leader a term.
-            MsgAppend | MsgHeartbeat if self.leads() && m.term == raft.term => false,
-            MsgAppend => return self.validate_append(m),
-            MsgHeartbeat => return self.validate_commit(m),
-            MsgAppendResponse if self.leads() => self.is_sound_answer(m),
-            // A candidate asks for votes once its log is durable, and asks for its next term first.
+        let is_valid = match message.get_msg_type() {
+            // There is only one leader per term.
+            MsgAppend | MsgHeartbeat if self.leads() && message.term == raft.term => false,
+            MsgAppend => return self.validate_append(message),
+            MsgHeartbeat => return self.validate_commit(message),
+            MsgAppendResponse if self.leads() => self.is_sound_answer(message),
+            // A candidate requests votes only once its log is durable, and requests pre-votes for
+            // its next term.
             MsgRequestVoteResponse if raft.state == StateRole::Candidate => {
-                m.reject || self.is_flushed()
+                message.reject || self.is_flushed()
             }
             MsgRequestPreVoteResponse if raft.state == StateRole::PreCandidate => {
-                m.reject || m.term == raft.term + 1
+                message.reject || message.term == raft.term + 1
             }
             MsgTimeoutNow => {
-                let is_leader = m.term == raft.term && m.from == raft.leader_id;
+                let is_leader = message.term == raft.term && message.from == raft.leader_id;
                 is_leader && self.lost_state.forgot == StateLoss::Nothing && self.may_campaign()
             }
             _ => true,
         };
-        if is_sound {
+        if is_valid {
             Verdict::Sound
         } else {
             Verdict::Senseless
         }
     }
 
-    /// Whether the entry at `index` may have this term, as far as this replica knows.
-    fn agrees(&self, index: u64, term: u64) -> bool {
-        let known = self.node.raft.raft_log.term(index).unwrap_or(0);
-        known == 0 || known == term
+    /// Returns whether the local entry at `index` has `term`, or its term is unknown.
+    fn agrees/*>may_have_term*/(&self, index: u64, term: u64) -> bool {
+        let local_term = self.node.raft.raft_log.term(index).unwrap_or(0);
+        local_term == 0 || local_term == term
     }
 
-    /// What is committed here is committed everywhere: no leader has other entries there.
-    fn validate_append(&self, m: &Message) -> Verdict {
-        // For the engine, every index beyond its log has term 0.
-        if m.log_term == 0 && m.index != 0 {
+    /// Checks that an append agrees with all locally committed entries, as that of any correct
+    /// leader does.
+    fn validate_append(&self, message: &Message) -> Verdict {
+        // raft-rs gives every index beyond its log the term 0, so such an append would appear to
+        // match.
+        if message.log_term == 0 && message.index != 0 {
             return Verdict::Senseless;
         }
         let committed = self.node.raft.raft_log.committed;
-        let before = std::iter::once((m.index, m.log_term));
-        let entries = m.entries.iter().map(|entry| (entry.index, entry.term));
-        let mut old = before.chain(entries).take_while(|(at, _)| *at <= committed);
-        match old.find(|(index, term)| !self.agrees(*index, *term)) {
+        let previous = std::iter::once((message.index, message.log_term));
+        let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+        let mut overlap = previous.chain(entries).take_while(|(entry_index, _)| *entry_index <= committed);
+        match overlap.find(|(index, term)| !self.agrees(*index, *term)) {
             None => Verdict::Sound,
             Some((index, term)) => Verdict::Contradiction(format!(
                 "the leader of term {} has an entry of term {term} at index {index}, \
                      where another was committed",
-                m.term
+                message.term
             )),
         }
     }
 
-    /// A leader names no commit beyond what this replica has acknowledged to it.
-    fn validate_commit(&self, m: &Message) -> Verdict {
+    /// Checks that the local log has the entry at a heartbeat's commit index. A leader sends no
+    /// commit index beyond what this replica has acknowledged, so a missing entry was lost.
+    fn validate_commit(&self, message: &Message) -> Verdict {
         let log = &self.node.raft.raft_log;
-        let is_held = m.commit <= log.last_index() && self.agrees(m.commit, m.commit_term);
-        if m.commit <= log.committed || is_held {
+        let has_entry = message.commit <= log.last_index() && self.agrees(message.commit, message.commit_term);
+        if message.commit <= log.committed || has_entry {
             return Verdict::Sound;
         }
-        let why = format!(
+        let reason = format!(
             "index {} of term {} was acknowledged here, but the log ends at index {} of term {}",
-            m.commit,
-            m.commit_term,
+            message.commit,
+            message.commit_term,
             log.last_index(),
             log.last_term()
         );
-        Verdict::LostState(why)
+        Verdict::LostState(reason)
     }
 
-    /// A follower acknowledges, or misses, an entry that this leader has.
-    fn is_sound_answer(&self, m: &Message) -> bool {
-        let last = self.node.raft.raft_log.last_index();
-        if m.reject {
-            return m.index <= last && m.reject_hint <= m.index;
+    /// Returns whether an append response acknowledges or rejects an entry that this leader has.
+    fn is_sound_answer/*>is_valid_append_response*/(&self, response: &Message) -> bool {
+        let last_index = self.node.raft.raft_log.last_index();
+        if response.reject {
+            return response.index <= last_index && response.reject_hint <= response.index;
         }
-        m.index <= last && (m.log_term == 0 || self.agrees(m.index, m.log_term))
+        response.index <= last_index && (response.log_term == 0 || self.agrees(response.index, response.log_term))
     }
 }

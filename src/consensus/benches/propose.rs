@@ -1,4 +1,5 @@
-//! What a proposal costs: one at a time and 100 together, a lone replica and three, without I/O.
+//! Measures the cost of a proposal without I/O: singly and 100 at a time, with one replica and with
+//! three.
 //!
 //! `cargo bench -p corelog-consensus`
 
@@ -12,16 +13,20 @@ use corelog_fuzz::time;
 const GROUP: GroupId = GroupId(1);
 const NOW: Monotonic = Monotonic(0);
 
-/// Members of one group, each with a disk that flushes at once.
+/// The members of one group, each with a disk that flushes instantly.
 struct Cluster {
     nodes: Vec<Consensus>,
+    /// The position of the leader in `nodes`.
     leader: usize,
-    next: Offset,
+    next/*>next_offset*/: Offset,
+    /// The record batch that each proposal copies.
     batch: Vec<u8>,
+    /// The number of committed entries, summed over all members.
     committed: u64,
 }
 
 impl Cluster {
+    /// Creates a group of `count` voters, and elects the first.
     fn new(count: i32) -> Self {
         let voters: Vec<Member> = (1..=count)
             .map(|id| Member {
@@ -31,7 +36,7 @@ impl Cluster {
             .collect();
         let nodes = voters
             .iter()
-            .map(|r| Consensus::new(r.id, r.node))
+            .map(|voter| Consensus::new(voter.id, voter.node))
             .collect();
         let mut cluster = Self {
             nodes,
@@ -40,7 +45,7 @@ impl Cluster {
             batch: vec![7; 1_024],
             committed: 0,
         };
-        for (at, replica) in voters.iter().enumerate() {
+        for (node_index, replica) in voters.iter().enumerate() {
             let spec = Spec {
                 group: GROUP,
                 me: replica.id,
@@ -48,50 +53,52 @@ impl Cluster {
                 learners: Vec::new(),
             };
             let restored = Restored::default();
-            cluster.settle(at, vec![In::Create { spec, restored }]);
+            cluster.settle(node_index, vec![In::Create { spec, restored }]);
         }
         cluster.settle(0, vec![In::Campaign { group: GROUP }]);
         assert_eq!(cluster.leader, 0);
         cluster
     }
 
-    /// Steps one node, and everything that follows from it.
-    fn settle(&mut self, at: usize, inputs: Vec<In>) {
-        let mut work = vec![(at, inputs)];
-        while let Some((at, inputs)) = work.pop() {
+    /// Passes `inputs` to one node, and handles all resulting outputs on all nodes.
+    fn settle/*>run_until_idle*/(&mut self, node_index: usize, inputs: Vec<In>) {
+        let mut work = vec![(node_index, inputs)];
+        while let Some((node_index, inputs)) = work.pop() {
             let mut out = Vec::new();
             for input in inputs {
-                self.nodes[at].step(NOW, input, &mut out);
+                self.nodes[node_index].step(NOW, input, &mut out);
             }
-            self.nodes[at].flush(NOW, &mut out);
-            for out in out {
-                work.extend(self.follow(at, out));
+            self.nodes[node_index].flush(NOW, &mut out);
+            for output in out {
+                work.extend(self.follow(node_index, output));
             }
         }
     }
 
-    fn follow(&mut self, at: usize, out: Out) -> Option<(usize, Vec<In>)> {
-        match out {
+    /// Handles one output of a node. Returns the inputs that it causes, and the node that gets
+    /// them.
+    fn follow/*>handle_output*/(&mut self, node_index: usize, output: Out) -> Option<(usize, Vec<In>)> {
+        match output {
             Out::Append {
                 group,
                 entries,
                 hard_state,
             } => {
-                let mut told = Vec::new();
-                told.extend(entries.last().map(|last| In::Persisted {
+                let mut inputs = Vec::new();
+                inputs.extend(entries.last().map(|last| In::Persisted {
                     group,
                     index: last.index,
                     term: last.term,
                 }));
                 let state =
                     hard_state.map(|hard_state| In::HardStatePersisted { group, hard_state });
-                told.extend(state);
-                Some((at, told))
+                inputs.extend(state);
+                Some((node_index, inputs))
             }
             Out::Send { message, .. } => Some((message.to() as usize - 1, vec![In::Peer(message)])),
             Out::Leadership { role, .. } => {
                 if role == Role::Leader {
-                    self.leader = at;
+                    self.leader = node_index;
                 }
                 None
             }
@@ -104,9 +111,11 @@ impl Cluster {
         }
     }
 
+    /// Proposes `count` batches in one turn, and runs until they are committed.
     fn propose(&mut self, count: usize) {
         let mut inputs = Vec::with_capacity(count);
         for _ in 0..count {
+            // Consensus reads only the base offset and the last offset delta of a batch.
             self.batch[..8].copy_from_slice(&self.next.0.to_be_bytes());
             self.batch[23..27].copy_from_slice(&0i32.to_be_bytes());
             inputs.push(In::Propose {
@@ -123,31 +132,31 @@ impl Cluster {
     }
 }
 
-fn proposals() {
-    for consensus in [1, 3] {
+fn proposals/*>bench_proposals*/() {
+    for replicas in [1, 3] {
         for count in [1usize, 100] {
-            let mut cluster = Cluster::new(consensus);
-            let name = format!("propose {count} of 1 KiB to commit, {consensus} replicas");
+            let mut cluster = Cluster::new(replicas);
+            let name = format!("propose {count} of 1 KiB to commit, {replicas} replicas");
             time(&name, || cluster.propose(black_box(count)));
         }
     }
 }
 
-/// A boot of a core with 10,000 partitions: create, elect, persist, ready.
-fn boot() {
+/// Measures the start of a core with 10,000 partitions, until all their leaders are ready.
+fn boot/*>bench_boot*/() {
     time("create and elect 10,000 lone groups", || {
         let mut consensus = Consensus::new(1, NodeId(1));
         let mut out = Vec::new();
         let mut ready = 0;
         for id in 1..=10_000 {
-            let me = Member {
+            let member = Member {
                 node: NodeId(1),
                 id,
             };
             let spec = Spec {
                 group: GroupId(id),
                 me: id,
-                voters: vec![me],
+                voters: vec![member],
                 learners: Vec::new(),
             };
             let restored = Restored::default();
@@ -158,8 +167,8 @@ fn boot() {
         consensus.flush(NOW, &mut out);
         while !out.is_empty() {
             let mut next = Vec::new();
-            for out in out.drain(..) {
-                match out {
+            for output in out.drain(..) {
+                match output {
                     Out::Append {
                         group,
                         entries,
@@ -168,12 +177,12 @@ fn boot() {
                         if let Some(last) = entries.last() {
                             let index = last.index;
                             let term = last.term;
-                            let told = In::Persisted { group, index, term };
-                            consensus.step(NOW, told, &mut next);
+                            let persisted = In::Persisted { group, index, term };
+                            consensus.step(NOW, persisted, &mut next);
                         }
                         if let Some(hard_state) = hard_state {
-                            let told = In::HardStatePersisted { group, hard_state };
-                            consensus.step(NOW, told, &mut next);
+                            let persisted = In::HardStatePersisted { group, hard_state };
+                            consensus.step(NOW, persisted, &mut next);
                         }
                     }
                     Out::Ready { .. } => ready += 1,
