@@ -43,8 +43,8 @@ pub(crate) fn detach(
     job: &InstallSnapshotJob,
 ) -> Option<(HardState, StateLoss)> {
     let settled = job.settled();
-    let offered = (job.hard_state.term, settled.index);
-    shard.raft.consensus.end(job.group, offered, settled.term)
+    let leader_term = job.hard_state.term;
+    shard.raft.consensus.end(job.group, leader_term, settled.index, settled.term)
 }
 
 fn take_news(shard: &mut Shard, news: News, fx: &mut Effects) {
