@@ -1,4 +1,4 @@
-//! A group's configuration: its voters and learners. Each change is an entry of its log that lists all members.
+//! A group's voters and learners. Each change is a log entry that lists all members:
 //!
 //! | bytes | field (little-endian) |
 //! |---|---|
