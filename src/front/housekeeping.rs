@@ -1,4 +1,5 @@
-//! What a TLS handshake needs in a task of tokio that is `Send`, and so can't hold a [`corelog_rt::Runtime`].
+//! Supports TLS handshakes in tokio tasks, which must be `Send` and so can't hold a
+//! [`corelog_rt::Runtime`].
 
 use std::io;
 use std::time::Duration;
@@ -6,8 +7,8 @@ use std::time::Duration;
 use corelog_base::TimestampMs;
 use corelog_tls_stream::Host;
 
-/// For tasks of tokio.
-pub struct Housekeeping;
+/// Provides timers, the clock and the crypto thread to a TLS handshake that runs in a tokio task.
+pub struct Housekeeping/*>TokioTlsHost*/;
 
 impl Host for Housekeeping {
     fn offload<T: Send + 'static>(

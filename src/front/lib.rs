@@ -1,16 +1,17 @@
-//! The listeners: what comes in from sockets and goes out again. A listener never imports another.
+//! The client listeners, which translate between the protocols and the broker's operations.
 //!
-//! [`kafka`] speaks Kafka's protocol on every core, [`native`] corelog's own. A listener translates: it
-//! knows no disk, no Raft and no partition, only the broker's operations. What is no protocol's own
-//! is beside them: connections, and what is asked of a broker.
+//! [`kafka`] serves Kafka's protocol and [`native`] serves corelog's own, each on every core. No
+//! listener imports another, and none touches the disk, Raft or a partition directly. The other
+//! modules are shared by both protocols: connections, logins, authorization, quotas, and the
+//! operations on the broker.
 //!
-//! The administrative APIs and the HTTP listener are in `corelog-admin`, which builds on this crate.
-//! Tests that need a broker are in `tests/simkafka/tests/listeners`.
+//! The administrative APIs and the HTTP listener are in `corelog-admin`, which builds on this
+//! crate. Tests that need a broker are in `tests/simkafka/tests/listeners`.
 
 mod access;
 pub mod audit;
 mod connection;
-mod housekeeping;
+mod housekeeping/*>tokio_host*/;
 pub mod kafka;
 mod linger;
 pub mod login;

@@ -1,7 +1,7 @@
-//! Keeps the listeners of a stopping node open until its clients have heard who leads now.
+//! Keeps the listeners of a stopping node open until its clients have learned the new leaders.
 //!
-//! A client that is refused with the new leader's name goes there at once. A client whose connection closes first has to
-//! ask another node, and may back off before it does.
+//! A client whose error response names the new leader goes there at once. If its connection closes
+//! first, it has to request metadata from another node, and may back off before it does.
 
 use std::time::Duration;
 
@@ -9,27 +9,30 @@ use corelog_broker::Broker;
 
 use crate::Door;
 
-/// The clients have gone once no request has come for so long.
-const QUIET: Duration = Duration::from_millis(50);
-/// Some clients never go: those of partitions with one replica, or those that ask for metadata.
+/// The time without any request after which the clients are assumed to have moved to other nodes.
+const QUIET/*>QUIET_PERIOD*/: Duration = Duration::from_millis(50);
+/// The longest time that a stopping node waits for its clients. Some never leave: those of
+/// partitions with one replica, and those that request metadata.
 const LINGER_MAX: Duration = Duration::from_millis(500);
 
-/// After [`Broker::hand_over`] on all cores, and before [`Door::drain`] on any. Returns at once if clients have no other
-/// node to go to.
-pub async fn linger(broker: &Broker, doors: &[Door]) {
+/// Waits briefly until the clients of a stopping node have stopped sending requests. Returns at
+/// once if no other node is reachable.
+///
+/// Call it after [`Broker::hand_over`] on all cores, and before [`Door::drain`] on any.
+pub async fn linger(broker: &Broker, listeners: &[Door]) {
     let nodes: Vec<_> = broker.image(|image| image.nodes().map(|node| node.id).collect());
-    let is_other = |node| node != broker.node() && broker.can_reach(node);
-    if !nodes.into_iter().any(is_other) {
+    let is_reachable_peer = |node| node != broker.node() && broker.can_reach(node);
+    if !nodes.into_iter().any(is_reachable_peer) {
         return;
     }
     let rt = broker.runtime();
-    let until = rt.now() + LINGER_MAX;
-    let counters = || doors.iter().map(Door::counters);
-    let requests = || counters().map(|counted| counted.requests).sum::<u64>();
-    while rt.now() < until && counters().any(|counted| counted.connections_open > 0) {
-        let before = requests();
+    let deadline = rt.now() + LINGER_MAX;
+    let counters = || listeners.iter().map(Door::counters);
+    let requests = || counters().map(|counts| counts.requests).sum::<u64>();
+    while rt.now() < deadline && counters().any(|counts| counts.connections_open > 0) {
+        let requests_before = requests();
         rt.sleep(QUIET).await;
-        if requests() == before {
+        if requests() == requests_before {
             return;
         }
     }

@@ -1,5 +1,5 @@
-//! What listens while the node recovers. On the housekeeping thread, before any core serves: what
-//! is answered, each listener says.
+//! A minimal server that answers clients while the node recovers. It runs on the housekeeping
+//! thread before any core serves, and each protocol supplies its responses.
 
 use std::io;
 use std::time::Duration;
@@ -11,41 +11,44 @@ use corelog_tls_stream::MaybeTls;
 use crate::audit::Audit;
 use crate::tls::ListenerTls;
 
-/// Connections at a time, and what each may send at once: the node has not yet set aside memory.
+/// The most connections per port during recovery, when the node has not set aside any memory yet.
 const CONNECTIONS_MAX: u64 = 64;
+/// The size limit of a request during recovery.
 pub(crate) const FRAME_BYTES_MAX: usize = 2 << 20;
 
-/// What a listener says meanwhile.
-pub(crate) trait Answers: Clone + 'static {
-    /// As much of a frame as tells its length.
+/// Delimits and answers the requests of one protocol while the node recovers.
+pub(crate) trait Answers/*>RecoveryResponder*/: Clone + 'static {
+    /// The number of leading bytes from which a frame's length can be determined.
     const PREFIX_BYTES: usize;
 
-    /// The whole frame's length, prefix included; None if the prefix is no request's.
+    /// Returns the length of the whole frame including its prefix, or `None` if the prefix is
+    /// invalid.
     fn frame_bytes(&self, prefix: &[u8]) -> Option<usize>;
 
-    /// None if the connection is to be closed.
+    /// Returns the encoded response to a frame, or `None` to close the connection.
     fn reply(&self, frame: &[u8]) -> Option<Vec<Bytes>>;
 }
 
-/// Answers until it is dropped; every connection ends with it. `wait` is how long a client may take
-/// for the next frame, and to receive its answer.
-pub(crate) async fn answer<A: Answers>(
+/// Accepts connections and answers their requests until the future is dropped, which closes all of
+/// them. `wait` is how long a client may take to send its next frame, and to receive the response.
+pub(crate) async fn answer/*>serve_during_recovery*/<A: Answers>(
     rt: &Runtime,
-    answers: A,
+    responder: A,
     listener: Listener,
     tls: Option<ListenerTls>,
     wait: Duration,
 ) {
     let serving = listener.serve(rt, CONNECTIONS_MAX, async move |rt, stream| {
         if let Some(stream) = secure(rt, stream, tls, wait).await {
-            serve(rt, &answers, stream, wait).await;
+            serve(rt, &responder, stream, wait).await;
         }
     });
     serving.await;
 }
 
-/// Nothing is served yet, so there is no login to audit.
-async fn secure(
+/// Runs the TLS handshake if the listener has TLS, and returns `None` if it fails. The login is not
+/// audited, because nothing is served yet.
+async fn secure/*>handshake*/(
     rt: &Runtime,
     socket: TcpStream,
     tls: Option<ListenerTls>,
@@ -58,22 +61,24 @@ async fn secure(
     accepted.map(|accepted| accepted.stream)
 }
 
-async fn serve<A: Answers>(rt: &Runtime, answers: &A, stream: impl Stream, wait: Duration) {
-    while let Ok(Ok(Some(frame))) = timeout(rt, wait, next(answers, &stream)).await
-        && let Some(parts) = answers.reply(&frame)
+/// Answers one connection's requests until it closes, times out or sends an invalid frame.
+async fn serve/*>serve_connection*/<A: Answers>(rt: &Runtime, responder: &A, stream: impl Stream, wait: Duration) {
+    while let Ok(Ok(Some(frame))) = timeout(rt, wait, next(responder, &stream)).await
+        && let Some(parts) = responder.reply(&frame)
     {
-        // A client that reads nothing would keep one of the few places until the node serves.
+        // Without a timeout, a client that doesn't read would keep one of the few slots until the
+        // recovery ends.
         if !matches!(timeout(rt, wait, stream.send(parts)).await, Ok(Ok(()))) {
             return;
         }
     }
 }
 
-/// The next frame; None if its prefix is no request's.
-async fn next<A: Answers>(answers: &A, stream: &impl Stream) -> io::Result<Option<Vec<u8>>> {
+/// Reads the next frame, or returns `None` if its prefix is invalid.
+async fn next/*>read_frame*/<A: Answers>(responder: &A, stream: &impl Stream) -> io::Result<Option<Vec<u8>>> {
     let mut frame = Vec::new();
     fill(stream, &mut frame, A::PREFIX_BYTES).await?;
-    let bytes = answers.frame_bytes(&frame);
+    let bytes = responder.frame_bytes(&frame);
     let Some(bytes) = bytes.filter(|n| *n >= A::PREFIX_BYTES) else {
         return Ok(None);
     };
@@ -81,8 +86,8 @@ async fn next<A: Answers>(answers: &A, stream: &impl Stream) -> io::Result<Optio
     Ok(Some(frame))
 }
 
-/// Receives until `frame` has so many bytes, and nothing of the next frame.
-async fn fill(stream: &impl Stream, frame: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
+/// Receives until `frame` holds `bytes`, without reading any of the next frame.
+async fn fill/*>read_until_length*/(stream: &impl Stream, frame: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
     while frame.len() < bytes {
         let (received, part) = stream
             .recv(BytesMut::with_capacity(bytes - frame.len()))

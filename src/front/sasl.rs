@@ -1,4 +1,4 @@
-//! What the node tells a listener about logins.
+//! The SASL settings of a listener.
 
 use std::time::Duration;
 
@@ -7,16 +7,19 @@ use corelog_tls::authority::TrustList;
 
 /// The settings of one listener that requires a login.
 #[derive(Clone, Debug)]
-pub struct Sasl {
-    /// Empty where only a node's key logs in.
+pub struct Sasl/*>SaslOptions*/ {
+    /// The enabled mechanisms. Empty if only a node's key can log in.
     pub mechanisms: Vec<Mechanism>,
+    /// Verifies the credentials that are not stored in the metadata, such as tokens.
     pub verifiers: Verifiers,
-    /// `connections.max.reauth.ms`: a client must log in again within this time. A token may end the session earlier.
+    /// The time within which a client must log in again (`connections.max.reauth.ms`). A token may
+    /// end the session earlier.
     pub session_max: Option<Duration>,
-    /// `connection.failed.authentication.delay.ms`: a refusal is sent after this time.
+    /// The delay before a failed login is answered (`connection.failed.authentication.delay.ms`).
     pub failure_delay: Duration,
-    /// The cluster's authority. A client with the certificate of one of its nodes needs no login.
-    pub anchor: Option<TrustList>,
+    /// The cluster's certificate authority. A client with the certificate of one of its nodes needs
+    /// no SASL login.
+    pub anchor/*>cluster_authority*/: Option<TrustList>,
 }
 
 impl Default for Sasl {

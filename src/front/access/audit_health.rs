@@ -1,4 +1,4 @@
-//! What `corelog cluster health` says about the audit log.
+//! Reports dropped audit lines as a warning of `corelog cluster health`.
 
 use std::time::Duration;
 
@@ -7,33 +7,36 @@ use corelog_broker::{Broker, Finding, FindingKind, Subject};
 
 use super::Access;
 
+/// The health warning that the audit log is dropping lines, or has recently dropped some.
 const LINES_DROPPED: FindingKind = FindingKind::warning("audit_lines_dropped");
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The warning outlasts the loss, so that a periodic check sees it.
-const WARN_FOR: Duration = Duration::from_secs(600);
+/// How often the audit log is checked for dropped lines.
+const LOOK_EVERY/*>CHECK_INTERVAL*/: Duration = Duration::from_secs(1);
+/// How long the warning stays after the last dropped line, so that a periodic health check sees it.
+const WARN_FOR/*>WARNING_DURATION*/: Duration = Duration::from_secs(600);
 
-/// Warns of lost lines until the broker's core ends. One core of a node calls it.
+/// Spawns a task that raises a health warning when the audit log drops lines. The task runs until
+/// the broker's core stops. Call this on one core per node.
 pub fn report_audit_losses(broker: &Broker, access: &Access) {
     let rt = broker.runtime();
     let broker = broker.clone();
     let access = access.clone();
     rt.spawn(async move {
         let rt = broker.runtime();
-let mut seen = 0;
-let mut until = Monotonic::default();
+let mut dropped_before = 0;
+let mut warn_until = Monotonic::default();
         loop {
             rt.sleep(LOOK_EVERY).await;
             let dropped = access.audit().dropped();
-            if dropped > std::mem::replace(&mut seen, dropped) {
-                until = rt.now() + WARN_FOR;
+            if dropped > std::mem::replace(&mut dropped_before, dropped) {
+                warn_until = rt.now() + WARN_FOR;
             }
-            let why = match access.audit().failure() {
+            let warning = match access.audit().failure() {
                 Some(error) => Some(format!("the audit log can't be written, so its lines are dropped: {error}")),
-                None => (rt.now() < until).then(|| {
-                    format!("the audit log has dropped lines, {dropped} since the start: see its events `dropped`")
+                None => (rt.now() < warn_until).then(|| {
+                    format!("the audit log has dropped {dropped} lines since the node started: see its `dropped` events")
                 }),
             };
-            broker.put_finding(LINES_DROPPED, Subject::Node, why.map(Finding::new));
+            broker.put_finding(LINES_DROPPED, Subject::Node, warning.map(Finding::new));
         }
     });
 }

@@ -1,12 +1,14 @@
-//! Who may do what on this node: its settings, what each API needs, and what a connection was granted.
+//! Authorization on this node: its settings, the ACLs that each API requires, and each connection's
+//! cached grants.
 //!
-//! The ACLs themselves are metadata. This folder adds super users to them, and knows no socket.
+//! The ACLs themselves are metadata. This module adds super users to them, and never touches a
+//! socket.
 
 mod audit_health;
-mod grants;
-mod needs;
-mod password;
-mod settings;
+mod grants/*>grant_cache*/;
+mod needs/*>required_acls*/;
+mod password/*>login_credential*/;
+mod settings/*>access_control*/;
 
 pub use audit_health::report_audit_losses;
 pub(crate) use grants::Grants;

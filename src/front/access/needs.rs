@@ -1,27 +1,33 @@
-//! The operations that an API needs. Both protocols have a table of them.
+//! The ACL operations that an API requires. Each protocol has a table of them.
 
 use corelog_cluster::{AclOperation, CLUSTER_RESOURCE, ResourceType};
 
-/// The operation that an API needs on each resource that a request names, by the resource's type.
+/// The ACL operation that an API requires on each resource that a request names, by resource type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Needs {
+pub struct Needs/*>RequiredAcls*/ {
+    /// The operation required on each topic, if any.
     topic: Option<AclOperation>,
+    /// The operation required on each group, if any.
     group: Option<AclOperation>,
+    /// The operation required on each transactional id, if any.
     transactional_id: Option<AclOperation>,
+    /// The operation required on the cluster, if any.
     cluster: Option<AclOperation>,
-    /// This operation on the cluster stands in for all the others.
-    pub instead: Option<AclOperation>,
+    /// An operation on the cluster that, if allowed, replaces all the other requirements.
+    pub instead/*>cluster_alternative*/: Option<AclOperation>,
 }
 
-/// One operation on one resource.
+/// An action to authorize: one operation on one resource.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Want<'a> {
+pub struct Want/*>AclAction*/<'a> {
     pub operation: AclOperation,
     pub resource_type: ResourceType,
+    /// The name of the resource.
     pub(crate) name: &'a str,
 }
 
 impl Needs {
+    /// Requires no ACL.
     pub(crate) const NOTHING: Self = Self {
         topic: None,
         group: None,
@@ -30,55 +36,65 @@ impl Needs {
         instead: None,
     };
 
-    /// To create a topic, whatever the API.
+    /// The requirement for creating a topic through any API: Create on the topic or on the cluster.
     pub const CREATE: Self = Self::on_topic(AclOperation::Create).or_cluster(AclOperation::Create);
 
+    /// Requires `operation` on each topic of the request.
     pub const fn on_topic(operation: AclOperation) -> Self {
         Self::NOTHING.and_topic(operation)
     }
 
+    /// Requires `operation` on each group of the request.
     pub const fn on_group(operation: AclOperation) -> Self {
         Self::NOTHING.and_group(operation)
     }
 
+    /// Requires `operation` on each transactional id of the request.
     pub const fn on_transactional_id(operation: AclOperation) -> Self {
-        let mut needs = Self::NOTHING;
-        needs.transactional_id = Some(operation);
-        needs
+        let mut required = Self::NOTHING;
+        required.transactional_id = Some(operation);
+        required
     }
 
+    /// Requires `operation` on the cluster.
     pub const fn on_cluster(operation: AclOperation) -> Self {
         Self::NOTHING.and_cluster(operation)
     }
 
-    /// For configs, which topics, groups and brokers have. Those of brokers are the cluster's.
+    /// Requires `operation` on each resource that has configs: topics, groups and brokers. For a
+    /// broker, the ACLs of the cluster apply.
     pub const fn on_configs(operation: AclOperation) -> Self {
-        let needs = Self::on_topic(operation).and_group(operation);
-        needs.and_cluster(operation)
+        let required = Self::on_topic(operation).and_group(operation);
+        required.and_cluster(operation)
     }
 
+    /// Also requires `operation` on each topic of the request.
     pub const fn and_topic(mut self, operation: AclOperation) -> Self {
         self.topic = Some(operation);
         self
     }
 
+    /// Also requires `operation` on each group of the request.
     pub const fn and_group(mut self, operation: AclOperation) -> Self {
         self.group = Some(operation);
         self
     }
 
+    /// Also requires `operation` on the cluster.
     pub(crate) const fn and_cluster(mut self, operation: AclOperation) -> Self {
         self.cluster = Some(operation);
         self
     }
 
+    /// Accepts `operation` on the cluster as an alternative to all other requirements.
     pub const fn or_cluster(mut self, operation: AclOperation) -> Self {
         self.instead = Some(operation);
         self
     }
 
-    /// None if the API needs nothing on resources of this type.
-    pub fn on(self, resource_type: ResourceType, name: &str) -> Option<Want<'_>> {
+    /// Returns the action that must be allowed on a resource, or `None` if the API requires nothing
+    /// on resources of this type.
+    pub fn on/*>action_for*/(self, resource_type: ResourceType, name: &str) -> Option<Want<'_>> {
         let operation = match resource_type {
             ResourceType::Topic => self.topic,
             ResourceType::Group => self.group,
@@ -94,8 +110,18 @@ impl Needs {
     }
 }
 
-impl Want<'_> {
-    pub(crate) fn of_cluster(operation: AclOperation) -> Self {
+impl<'a> Want<'a> {
+    /// Creates the action of `operation` on the resource with this type and name.
+    pub fn new(operation: AclOperation, resource_type: ResourceType, name: &'a str) -> Self {
+        Self {
+            operation,
+            resource_type,
+            name,
+        }
+    }
+
+    /// Creates the action of `operation` on the cluster resource.
+    pub(crate) fn of_cluster/*>on_cluster*/(operation: AclOperation) -> Self {
         Self {
             operation,
             resource_type: ResourceType::Cluster,
@@ -103,7 +129,8 @@ impl Want<'_> {
         }
     }
 
-    /// Whether the audit log has a line each time it is allowed, and not only the first time.
+    /// Returns whether the action creates, deletes or alters something. Such an action is audited
+    /// each time it is allowed, and not only the first time.
     pub(crate) fn is_change(&self) -> bool {
         use AclOperation::{Alter, AlterConfigs, Create, Delete};
         matches!(self.operation, Create | Delete | Alter | AlterConfigs)

@@ -1,35 +1,42 @@
-//! The stored credential behind a connection's login, which the controller checks at each change.
+//! The stored credential with which a connection has logged in.
 
 use std::cell::{Cell, RefCell};
 
 use corelog_cluster::{Credential, StoredLogin};
 
+/// The stored credential with which a connection has logged in. The controller checks it again at
+/// each metadata change that the connection requests.
 #[derive(Default)]
-pub(crate) struct Password {
-    /// None unless the client has logged in as a stored user.
+pub(crate) struct Password/*>LoginCredential*/ {
+    /// The credential, or `None` unless the client has logged in as a user that is stored in the
+    /// metadata.
     login: RefCell<Option<StoredLogin>>,
+    /// Whether the client has changed its own password since this flag was last taken.
     has_own_change: Cell<bool>,
 }
 
 impl Password {
+    /// Returns the credential, if the client has logged in as a stored user.
     pub(crate) fn login(&self) -> Option<StoredLogin> {
         self.login.borrow().clone()
     }
 
+    /// Replaces the credential after a successful login.
     pub(crate) fn set_login(&self, login: Option<StoredLogin>) {
         self.login.replace(login);
     }
 
-    /// The client has changed its own user, which now has this credential. Tools send one request per mechanism, and the
-    /// first one must not lock out the second.
-    pub(crate) fn note_own_change(&self, next: Credential) {
+    /// Switches to the new credential after the client has changed its own password. Tools send one
+    /// request per mechanism, and the first request must not lock out the second.
+    pub(crate) fn note_own_change/*>record_own_change*/(&self, new_credential: Credential) {
         if let Some(login) = &mut *self.login.borrow_mut() {
-            (login.credential, login.is_cleartext) = (next, false);
+                        login.credential = new_credential;
+                        login.is_cleartext = false;
             self.has_own_change.set(true);
         }
     }
 
-    /// True once after such a change.
+    /// Returns whether the client has changed its own password since the last call.
     pub(crate) fn take_own_change(&self) -> bool {
         self.has_own_change.take()
     }

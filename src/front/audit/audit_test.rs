@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::file::{AuditFile, OLDER_FILES};
 use super::{Audit, Event, Fate, Line, Login, Verdict};
 
-fn login(audit: &Audit, user: &str, refusal: Option<&str>) {
+/// Audits a login of `user`, which has failed if there is a `refusal`.
+fn login/*>record_login*/(audit: &Audit, user: &str, refusal: Option<&str>) {
     audit.login(Login {
         time: TimestampMs(1_709_210_096_007),
         address: ([10, 0, 0, 7], 4711).into(),
@@ -19,13 +20,14 @@ fn login(audit: &Audit, user: &str, refusal: Option<&str>) {
     });
 }
 
-fn lines(path: &Path) -> Vec<Value> {
+/// Parses each line of an audit file.
+fn lines/*>read_lines*/(path: &Path) -> Vec<Value> {
     let text = fs::read_to_string(path).unwrap();
     let parse = |line| serde_json::from_str(line).unwrap();
     text.lines().map(parse).collect()
 }
 
-fn mode(path: &Path) -> u32 {
+fn mode/*>permission_bits*/(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
@@ -34,21 +36,21 @@ fn a_login_is_one_line_whatever_the_client_calls_itself() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let audit = Audit::to_file(&path, 1 << 20).unwrap();
-    let odd = "a\"}\n{\"event\":\"login\"\u{1b}[2J";
+    let hostile_name = "a\"}\n{\"event\":\"login\"\u{1b}[2J";
     login(&audit, "billing", None);
-    login(&audit, odd, Some("wrong password"));
+    login(&audit, hostile_name, Some("wrong password"));
     login(&audit, &"ä".repeat(30_000), Some("no such user"));
     audit.flush();
-    let found = lines(&path);
+    let written = lines(&path);
     let first = json!({
         "time": "2024-02-29T12:34:56.007Z", "event": "login", "principal": "User:billing",
         "address": "10.0.0.7:4711", "listener": "SASL_SSL", "mechanism": "PLAIN", "verdict": "allowed",
     });
-    assert_eq!((found.len(), &found[0]), (3, &first));
-    assert_eq!(found[1]["principal"], format!("User:{odd}"));
-    assert_eq!(found[1]["verdict"], "refused");
-    assert_eq!(found[1]["reason"], "wrong password");
-    assert_eq!(found[2]["principal"], format!("User:{}…", "ä".repeat(509)));
+    assert_eq!((written.len(), &written[0]), (3, &first));
+    assert_eq!(written[1]["principal"], format!("User:{hostile_name}"));
+    assert_eq!(written[1]["verdict"], "refused");
+    assert_eq!(written[1]["reason"], "wrong password");
+    assert_eq!(written[2]["principal"], format!("User:{}…", "ä".repeat(509)));
     assert_eq!(mode(&path), 0o600);
 }
 
@@ -109,24 +111,24 @@ fn a_link_is_not_rotated() {
 
 #[test]
 fn floods_of_logins_are_summed_and_leave_room_for_others() {
-    let (audit, reader) = Audit::queue();
+    let (audit, receiver) = Audit::queue();
     for number in 0..5000 {
         login(&audit, &number.to_string(), Some("wrong password"));
         login(&audit, "flood", None);
     }
     login(&audit, "billing", None);
-    let found = reader.lines();
-    assert!(found.len() < 250 && audit.dropped() == 0);
-    assert!(found.iter().any(|line| line["principal"] == "User:billing"));
-    let counts = found.iter().map(|line| line["count"].as_u64().unwrap_or(1));
+    let written = receiver.lines();
+    assert!(written.len() < 250 && audit.dropped() == 0);
+    assert!(written.iter().any(|line| line["principal"] == "User:billing"));
+    let counts = written.iter().map(|line| line["count"].as_u64().unwrap_or(1));
     assert_eq!(counts.sum::<u64>(), 10_001);
     login(&audit, "in the next interval", Some("wrong password"));
-    assert_eq!(reader.lines()[0]["event"], "login");
+    assert_eq!(receiver.lines()[0]["event"], "login");
 }
 
 #[test]
 fn failed_logins_from_many_addresses_are_bounded_together() {
-    let (audit, reader) = Audit::queue();
+    let (audit, receiver) = Audit::queue();
     for number in 0..20_000u32 {
         audit.put(|| Line {
             address: Some((number.to_be_bytes(), 1).into()),
@@ -134,16 +136,16 @@ fn failed_logins_from_many_addresses_are_bounded_together() {
             ..Line::new(TimestampMs(0), Event::Login)
         });
     }
-    let found = reader.lines();
-    let counts = found.iter().map(|line| line["count"].as_u64().unwrap_or(1));
-    assert!(found.len() < 1000 && counts.sum::<u64>() == 20_000);
+    let written = receiver.lines();
+    let counts = written.iter().map(|line| line["count"].as_u64().unwrap_or(1));
+    assert!(written.len() < 1000 && counts.sum::<u64>() == 20_000);
 }
 
 #[test]
 fn a_principal_that_fills_its_queue_loses_only_its_own_lines_and_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
-    let (audit, reader) = Audit::queue();
+    let (audit, receiver) = Audit::queue();
     let offer = |user: &str, event| {
         audit.offer(|| Line {
             principal: Some(user.into()),
@@ -158,31 +160,31 @@ fn a_principal_that_fills_its_queue_loses_only_its_own_lines_and_is_named() {
     assert_eq!(offer("flood", Event::Change), Fate::Queued);
     assert_eq!(audit.dropped(), 1);
     drop(audit);
-    reader.write_to(AuditFile::open(&path, 1 << 30).unwrap());
-    let found = lines(&path);
-    assert_eq!(found.len(), queued + 3);
-    let told = ["event", "principal", "count"].map(|key| &found[queued + 2][key]);
-    assert_eq!(json!(told), json!(["dropped", "flood", 1]));
+    receiver.write_to(AuditFile::open(&path, 1 << 30).unwrap());
+    let written = lines(&path);
+    assert_eq!(written.len(), queued + 3);
+    let loss_report = ["event", "principal", "count"].map(|key| &written[queued + 2][key]);
+    assert_eq!(json!(loss_report), json!(["dropped", "flood", 1]));
 }
 
 #[test]
-fn lines_that_cannot_be_written_are_counted_and_told_later() {
+fn lines_that_cannot_be_written_are_counted_and_told_later/*>lines_that_cannot_be_written_are_counted_and_reported_later*/() {
     let dir = tempfile::tempdir().unwrap();
-    let folder = dir.path().join("logs");
-    let path = folder.join("audit.log");
+    let log_dir = dir.path().join("logs");
+    let path = log_dir.join("audit.log");
     assert!(Audit::to_file(&path, 1 << 20).is_err());
-    fs::create_dir(&folder).unwrap();
+    fs::create_dir(&log_dir).unwrap();
     let audit = Audit::to_file(&path, 1 << 20).unwrap();
-    fs::remove_dir_all(&folder).unwrap();
+    fs::remove_dir_all(&log_dir).unwrap();
     login(&audit, "lost", None);
     audit.flush();
     assert_eq!(audit.dropped(), 1);
     assert!(audit.failure().is_some());
-    fs::create_dir(&folder).unwrap();
+    fs::create_dir(&log_dir).unwrap();
     login(&audit, "kept", None);
     audit.flush();
-    let found = lines(&path);
+    let written = lines(&path);
     assert_eq!(audit.failure(), None);
-    assert_eq!(found[0]["principal"], "User:kept");
-    assert_eq!((found.len(), &found[1]["count"]), (2, &json!(1)));
+    assert_eq!(written[0]["principal"], "User:kept");
+    assert_eq!((written.len(), &written[1]["count"]), (2, &json!(1)));
 }

@@ -1,4 +1,5 @@
-//! The lines that wait for the writer. They keep their order, but each queue has its own bound.
+//! The audit lines that wait for the writer thread. They keep their order, but each class of lines
+//! has its own size limit.
 
 use std::collections::BTreeMap;
 
@@ -7,88 +8,102 @@ use corelog_base::TimestampMs;
 use super::line::{Event, Line, Verdict};
 use super::sums::Sums;
 
-/// So many principals are named as having lost lines. Further losses are told without a name.
-const LOSERS_MAX: usize = 256;
+/// The most principals whose dropped lines are reported by name. Further losses are reported
+/// without a name.
+const LOSERS_MAX/*>NAMED_LOSSES_MAX*/: usize = 256;
 
+/// A bounded buffer of the audit lines that have not been written to the file yet.
 #[derive(Default, Debug)]
-pub(super) struct Backlog {
+pub(super) struct Backlog/*>AuditBacklog*/ {
+    /// The pending lines as JSON, each with its newline.
     encoded: Vec<u8>,
-    /// By [`Queue`].
-    used: [Used; 3],
-    sums: Sums,
-    /// Dropped lines that the log has yet to tell of, by principal.
-    untold: BTreeMap<Option<String>, u64>,
+    /// The space that each class of lines uses, indexed by [`Queue`].
+    used/*>usage*/: [Used; 3],
+    /// Limits the refusals and logins that get a line of their own.
+    sums/*>summarizer*/: Sums,
+    /// The number of dropped lines that the log has not reported yet, by principal.
+    untold/*>unreported_losses*/: BTreeMap<Option<String>, u64>,
 }
 
-/// What became of a line.
+/// The outcome of adding a line to the audit log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fate {
-    /// Also if there is no log.
+pub(crate) enum Fate/*>EnqueueOutcome*/ {
+    /// The line will be written. This is also the outcome if no audit log is configured.
     Queued,
-    /// It counts in a line at the end of the interval.
+    /// The line is only counted, in a `summed` line at the end of the interval.
     Summed,
+    /// The line is lost, because its queue or its principal's share of the queue is full.
     Dropped,
 }
 
+/// A class of audit lines that has its own size limit in the backlog.
 #[derive(Clone, Copy)]
-enum Queue {
+enum Queue/*>LineClass*/ {
+    /// Refused operations and failed logins.
     Refusals,
+    /// Allowed operations.
     Allowed,
-    /// And successful logins.
+    /// Metadata changes and successful logins.
     Changes,
 }
 
+/// The space that one class of lines uses in the backlog.
 #[derive(Default, Debug)]
-struct Used {
+struct Used/*>ClassUsage*/ {
+    /// The total size of the pending lines.
     bytes: usize,
-    /// Each entry has a line that waits.
-    by_principal: BTreeMap<Option<String>, usize>,
+    /// The size of each principal's pending lines. Only principals with a pending line have an
+    /// entry.
+    by_principal/*>bytes_by_principal*/: BTreeMap<Option<String>, usize>,
 }
 
 impl Backlog {
-    pub(super) fn put(&mut self, line: Line) -> Fate {
+    /// Adds a line to the backlog, unless it is summed or there is no space for it.
+    pub(super) fn put/*>enqueue*/(&mut self, line: Line) -> Fate {
         if self.sums.absorbs(&line) {
             return Fate::Summed;
         }
-        let queue = Queue::of(&line);
-        let used = &mut self.used[queue as usize];
-        let own = used.by_principal.get(&line.principal).copied().unwrap_or(0);
-        if used.bytes >= queue.bytes_max() || own >= queue.bytes_max() / 2 {
-            // The name in a failed login is only a claim.
-            let is_claim = line.event == Event::Login && line.verdict == Some(Verdict::Refused);
-            self.note_loss(line.principal.filter(|_| !is_claim), 1);
+        let class = Queue::of(&line);
+        let usage = &mut self.used[class as usize];
+        let principal_bytes = usage.by_principal.get(&line.principal).copied().unwrap_or(0);
+        if usage.bytes >= class.bytes_max() || principal_bytes >= class.bytes_max() / 2 {
+            // The name in a failed login is not verified, so the loss is not attributed to it.
+            let is_failed_login = line.event == Event::Login && line.verdict == Some(Verdict::Refused);
+            self.note_loss(line.principal.filter(|_| !is_failed_login), 1);
             return Fate::Dropped;
         }
-        let before = self.encoded.len();
+        let length_before = self.encoded.len();
         line.encode(&mut self.encoded);
-        let bytes = self.encoded.len() - before;
+        let bytes = self.encoded.len() - length_before;
         self.sums.note_written(&line, bytes);
-        used.bytes += bytes;
-        used.by_principal.insert(line.principal, own + bytes);
+        usage.bytes += bytes;
+        usage.by_principal.insert(line.principal, principal_bytes + bytes);
         Fate::Queued
     }
 
-    pub(super) fn note_loss(&mut self, principal: Option<String>, count: u64) {
-        let has_room = self.untold.len() < LOSERS_MAX || self.untold.contains_key(&principal);
+    /// Counts dropped lines, to be reported later in a `dropped` line.
+    pub(super) fn note_loss/*>record_loss*/(&mut self, principal: Option<String>, count: u64) {
+        let can_be_named = self.untold.len() < LOSERS_MAX || self.untold.contains_key(&principal);
         *self
             .untold
-            .entry(principal.filter(|_| has_room))
+            .entry(principal.filter(|_| can_be_named))
             .or_default() += count;
     }
 
-    /// Adds the sums to the lines that wait.
+    /// Ends the summing interval, and adds its `summed` lines to the pending lines.
     pub(super) fn end_interval(&mut self) {
         for line in std::mem::take(&mut self.sums).into_lines() {
             line.encode(&mut self.encoded);
         }
     }
 
-    /// Whole lines, each with its end.
+    /// Removes and returns all pending lines, each complete with its newline.
     pub(super) fn take_lines(&mut self) -> Vec<u8> {
         self.used = Default::default();
         std::mem::take(&mut self.encoded)
     }
 
+    /// Returns one `dropped` line per principal with unreported losses, and resets the counts.
     pub(super) fn take_losses(&mut self, now: TimestampMs) -> Vec<Line> {
         let line = |(principal, count)| Line {
             principal,
@@ -103,7 +118,8 @@ impl Backlog {
 }
 
 impl Queue {
-    fn of(line: &Line) -> Self {
+    /// Returns the class to which `line` belongs.
+    fn of/*>from_line*/(line: &Line) -> Self {
         match (line.verdict, line.event) {
             (Some(Verdict::Refused), _) => Self::Refusals,
             (_, Event::Access) => Self::Allowed,
@@ -111,7 +127,10 @@ impl Queue {
         }
     }
 
-    /// One principal gets half. A usual line has 300 bytes, and one request may change 10,000 ACLs.
+    /// Returns the size limit for the pending lines of this class. One principal may use half of
+    /// it.
+    ///
+    /// A typical line has 300 bytes, and one request may change 10,000 ACLs.
     fn bytes_max(self) -> usize {
         match self {
             Self::Refusals => 2 << 20,

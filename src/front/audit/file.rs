@@ -1,23 +1,30 @@
-//! The audit log's file: for its owner only, bounded in size, and opened again when somebody has moved it.
+//! The audit log's file. Only its owner can read it, it is rotated by size, and it is reopened if
+//! it was moved.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// Full files that are kept, as `NAME.1` (the newest) and so on.
-pub(super) const OLDER_FILES: u32 = 4;
-const OWNER_ONLY: u32 = 0o600;
+/// The number of rotated files that are kept, as `NAME.1` (the newest), `NAME.2` and so on.
+pub(super) const OLDER_FILES/*>ROTATED_FILES_MAX*/: u32 = 4;
+/// The file mode that lets only the owner read and write.
+const OWNER_ONLY/*>OWNER_ONLY_MODE*/: u32 = 0o600;
+/// The permission bits of a file's group and of other users.
+const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
+/// The open audit file, which rotates itself when it is full.
 pub(super) struct AuditFile {
     path: PathBuf,
+    /// The file is rotated before a write would take it beyond this size.
     bytes_max: u64,
     file: File,
-    /// The last write failed, and the node's log has said so.
+    /// Whether the last write has failed. The node's log reports only changes of this state.
     is_failing: bool,
 }
 
 impl AuditFile {
+    /// Opens the file for appending, and creates it if it is missing.
     pub(super) fn open(path: &Path, bytes_max: u64) -> io::Result<Self> {
         Ok(Self {
             path: path.to_owned(),
@@ -27,28 +34,32 @@ impl AuditFile {
         })
     }
 
-    /// Appends whole lines.
+    /// Appends complete lines. Reports in the node's log when writes begin to fail, and when they
+    /// succeed again.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        let written = self.try_append(lines);
+        let result = self.try_append(lines);
         let path = self.path.display();
-        match (&written, self.is_failing) {
+        match (&result, self.is_failing) {
             (Err(error), false) => tracing::error!(
                 "the audit log {path} can't be written, so its lines are dropped: {error}"
             ),
-            (Ok(()), true) => tracing::info!("the audit log {path} is written again"),
+            (Ok(()), true) => tracing::info!("the audit log {path} can be written again"),
             _ => {}
         }
-        self.is_failing = written.is_err();
-        written
+        self.is_failing = result.is_err();
+        result
     }
 
+    /// Appends complete lines. First reopens the file if it was moved, and rotates it if it is
+    /// full.
     fn try_append(&mut self, lines: &[u8]) -> io::Result<()> {
-        let own = self.file.metadata()?;
-        let is_there = |found: fs::Metadata| (found.dev(), found.ino()) == (own.dev(), own.ino());
-        if !fs::metadata(&self.path).is_ok_and(is_there) {
+        let opened = self.file.metadata()?;
+        let is_same_file = |at_path: fs::Metadata| (at_path.dev(), at_path.ino()) == (opened.dev(), opened.ino());
+        // A tool such as logrotate may have moved the open file away.
+        if !fs::metadata(&self.path).is_ok_and(is_same_file) {
             self.file = open(&self.path)?;
         }
-        // A link or a device, such as /dev/stdout, is somebody else's to rotate.
+        // A symlink or a device, such as /dev/stdout, is never rotated.
         if !fs::symlink_metadata(&self.path)?.is_file() {
             return self.file.write_all(lines);
         }
@@ -57,11 +68,14 @@ impl AuditFile {
             self.rotate()?;
             length = 0;
         }
-        // A full disk may take half a line. The next line must not continue it.
+        // A full disk may accept half a line. Truncate it, so that the next line doesn't continue
+        // it.
         let written = self.file.write_all(lines);
         written.inspect_err(|_| drop(self.file.set_len(length)))
     }
 
+    /// Renames the file to `NAME.1` and starts a new one. Older files move up by one number, and
+    /// the oldest is overwritten.
     fn rotate(&mut self) -> io::Result<()> {
         for number in (1..OLDER_FILES).rev() {
             match fs::rename(self.older(number), self.older(number + 1)) {
@@ -74,27 +88,29 @@ impl AuditFile {
         Ok(())
     }
 
-    fn older(&self, number: u32) -> PathBuf {
+    /// Returns the path of a rotated file, `NAME.<number>`.
+    fn older/*>rotated_path*/(&self, number: u32) -> PathBuf {
         let mut name = self.path.clone().into_os_string();
         name.push(format!(".{number}"));
         name.into()
     }
 
-    /// A pipe or a terminal can't be flushed, and needn't be.
+    /// Syncs the file to disk. Errors are ignored, because a pipe or a terminal can't be synced.
     pub(super) fn flush(&self) {
         let _ = self.file.sync_data();
     }
 }
 
-fn open(path: &Path) -> io::Result<File> {
+/// Opens or creates a file for appending, and restricts a regular file to its owner.
+fn open/*>open_private*/(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     let file = options
         .append(true)
         .create(true)
         .mode(OWNER_ONLY)
         .open(path)?;
-    let found = fs::symlink_metadata(path)?;
-    if found.is_file() && found.mode() & 0o077 != 0 {
+    let metadata = fs::symlink_metadata(path)?;
+    if metadata.is_file() && metadata.mode() & GROUP_AND_OTHER_BITS != 0 {
         file.set_permissions(Permissions::from_mode(OWNER_ONLY))?;
     }
     Ok(file)

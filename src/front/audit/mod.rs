@@ -1,14 +1,15 @@
-//! The audit log: who did what from where, allowed or refused, as one JSON object per line.
+//! The audit log: logins, authorization decisions and metadata changes, as one JSON object per
+//! line.
 //!
-//! Cores and the housekeeping thread put lines into bounded queues. A thread of its own writes them.
-//! Nobody ever waits for the disk: a line that finds its queue full is dropped and counted.
+//! The cores and the housekeeping thread put lines into bounded queues, and a dedicated thread
+//! writes them. No caller waits for the disk: if a queue is full, the line is dropped and counted.
 
 mod backlog;
 mod file;
 mod line;
-mod nodes;
+mod nodes/*>peer_changes*/;
 mod queue;
-mod sums;
+mod sums/*>summarizer*/;
 
 #[cfg(test)]
 mod audit_test;

@@ -1,4 +1,5 @@
-//! Changes that come by the port for peers: join tokens, and the authority.
+//! Audits the changes that arrive at the peer listener: those of join tokens and of the certificate
+//! authority.
 
 use std::net::SocketAddr;
 
@@ -7,18 +8,19 @@ use corelog_base::{Principal, TimestampMs};
 use super::{Audit, Event, Line, Outcome, text};
 
 impl Audit {
-    /// The name of the port for peers in the audit log.
-    pub const PEERS: &str = "peers";
+    /// The name of the peer listener in audit lines.
+    pub const PEERS/*>PEER_LISTENER*/: &str = "peers";
 
-    pub fn change_by_peer(
+    /// Records a completed change that `principal` has requested through the peer listener.
+    pub fn change_by_peer/*>record_peer_change*/(
         &self,
         time: TimestampMs,
         address: SocketAddr,
-        by: &Principal,
+        principal: &Principal,
         change: &str,
     ) {
         self.put(|| Line {
-            principal: Some(text(by.as_str())),
+            principal: Some(text(principal.as_str())),
             address: Some(address),
             listener: Some(text(Self::PEERS)),
             change: Some(text(change)),

@@ -1,4 +1,4 @@
-//! The way of a line from a core to the thread that writes it.
+//! Passes audit lines from the cores to the thread that writes them.
 
 use std::io;
 use std::path::Path;
@@ -13,35 +13,41 @@ use super::backlog::{Backlog, Fate};
 use super::file::AuditFile;
 use super::line::{Line, Login};
 
-/// Refusals and logins are summed over this time.
-const INTERVAL: Duration = Duration::from_secs(60);
-/// A write ends with the line that reaches this size. The file is rotated between two writes.
-const WRITE_BYTES: usize = 64 << 10;
-/// How long a node that stops waits for a disk that hangs.
+/// The interval over which excess refusals and logins are summed into one line.
+const INTERVAL/*>SUMMARY_INTERVAL*/: Duration = Duration::from_secs(60);
+/// The approximate size of one write, which ends with the line that reaches this size. The file is
+/// rotated only between writes.
+const WRITE_BYTES/*>WRITE_CHUNK_BYTES*/: usize = 64 << 10;
+/// How long a stopping node waits for the audit log to be flushed, in case the disk hangs.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Where lines go. Clones share the queue; the default has none, and takes no lines.
+/// A handle for adding lines to the audit log. Clones share one queue. The default has no queue,
+/// and discards all lines.
 #[derive(Clone, Default, Debug)]
-pub struct Audit(Option<(SyncSender<()>, Arc<Mutex<State>>)>);
+pub struct Audit/*>AuditLog*/(Option<(SyncSender<()>, Arc<Mutex<State>>)>);
 
-/// Its lock is never held while the file is written.
+/// The state that the handles of the audit log share with its writer. The lock is never held while
+/// the file is written.
 #[derive(Default, Debug)]
-struct State {
+struct State/*>AuditQueueState*/ {
     backlog: Backlog,
-    dropped: u64,
-    /// Why the last write has failed.
-    failure: Option<String>,
-    /// Each is answered once all earlier lines are on disk.
-    flushes: Vec<Sender<()>>,
+    /// The number of lines that were dropped since the node started.
+    dropped/*>dropped_lines*/: u64,
+    /// The error of the last write, or `None` if it succeeded.
+    failure/*>write_error*/: Option<String>,
+    /// The callers that wait for a flush. Each is notified once all earlier lines are on disk.
+    flushes/*>flush_waiters*/: Vec<Sender<()>>,
 }
 
-/// The other end of the queue.
-pub struct Reader {
-    wakes: Receiver<()>,
+/// The receiving end of the audit log's queue.
+pub struct Reader/*>AuditReceiver*/ {
+    /// Signals that there are new lines or flush requests.
+    wakes/*>wakeups*/: Receiver<()>,
     state: Arc<Mutex<State>>,
 }
 
 impl State {
+    /// Adds dropped lines to the total and to the metric.
     fn count_dropped(&mut self, count: u64) {
         self.dropped += count;
         AUDIT_LINES_DROPPED.add("", count as f64);
@@ -49,65 +55,73 @@ impl State {
 }
 
 impl Audit {
-    /// Appends to a file, which is rotated before it exceeds `bytes_max`. The writer ends with the last clone.
+    /// Starts a thread that appends the lines to a file, and rotates the file before it exceeds
+    /// `bytes_max`. The thread ends when the last clone is dropped.
     ///
     /// # Errors
-    /// The file can't be opened, or no thread started.
+    /// If the file can't be opened, or the thread can't be started.
     pub fn to_file(path: &Path, bytes_max: u64) -> io::Result<Self> {
         let file = AuditFile::open(path, bytes_max)?;
+        // Export the metric from the start, before any line is dropped.
         AUDIT_LINES_DROPPED.add("", 0.0);
-        let (audit, reader) = Self::queue();
+        let (audit, receiver) = Self::queue();
         let writer = std::thread::Builder::new().name("audit".into());
-        writer.spawn(move || reader.write_to(file))?;
+        writer.spawn(move || receiver.write_to(file))?;
         Ok(audit)
     }
 
-    /// A log without a file or a thread. The caller reads the lines.
-    pub fn queue() -> (Self, Reader) {
-        let (wake, wakes) = sync_channel(1);
+    /// Creates an audit log without a file or a thread. The caller takes the lines from the
+    /// receiver.
+    pub fn queue/*>in_memory*/() -> (Self, Reader) {
+        let (wake, wakeups) = sync_channel(1);
         let state = Arc::default();
         (
             Self(Some((wake, Arc::clone(&state)))),
-            Reader { wakes, state },
+            Reader { wakes: wakeups, state },
         )
     }
 
-    pub fn login(&self, login: Login<'_>) {
+    /// Records a successful or failed login.
+    pub fn login/*>record_login*/(&self, login: Login<'_>) {
         self.put(|| login.into());
     }
 
-    /// Never waits for the disk. The line is only made if there is a log.
-    pub(crate) fn put(&self, line: impl FnOnce() -> Line) {
-        self.offer(line);
+    /// Queues a line without waiting for the disk. `build_line` is called only if an audit log is
+    /// configured.
+    pub(crate) fn put/*>record*/(&self, build_line: impl FnOnce() -> Line) {
+        self.offer(build_line);
     }
 
-    /// As [`Audit::put`], for a caller that tries again later.
-    pub(crate) fn offer(&self, line: impl FnOnce() -> Line) -> Fate {
+    /// Queues a line like [`Audit::put`], and returns the outcome, so that the caller can retry a
+    /// dropped line later.
+    pub(crate) fn offer/*>try_record*/(&self, build_line: impl FnOnce() -> Line) -> Fate {
         let Some((wake, state)) = &self.0 else {
             return Fate::Queued;
         };
-        let line = line();
-        let fate = lock(state).backlog.put(line);
-        match fate {
-            // If the channel is full, the writer comes anyway.
+        let line = build_line();
+        let outcome = lock(state).backlog.put(line);
+        match outcome {
+            // If the channel is full, a wakeup is already pending.
             Fate::Queued => _ = wake.try_send(()),
             Fate::Summed => {}
             Fate::Dropped => lock(state).count_dropped(1),
         }
-        fate
+        outcome
     }
 
-    /// Lines that are missing in the log, because the queue was full or the file could not be written.
-    pub fn dropped(&self) -> u64 {
+    /// Returns the number of lines that were lost, because the queue was full or the file could not
+    /// be written.
+    pub fn dropped/*>dropped_lines*/(&self) -> u64 {
         self.0.as_ref().map_or(0, |(_, state)| lock(state).dropped)
     }
 
-    /// Why the file can't be written at present.
-    pub(crate) fn failure(&self) -> Option<String> {
+    /// Returns the error of the last write to the file, or `None` if it succeeded.
+    pub(crate) fn failure/*>write_error*/(&self) -> Option<String> {
         lock(&self.0.as_ref()?.1).failure.clone()
     }
 
-    /// Blocks until all lines and sums so far are on disk, for a few seconds at most. Not for a core.
+    /// Blocks until all lines and summaries so far are on disk, for a few seconds at most. A core
+    /// must not call this.
     pub fn flush(&self) {
         if let Some((wake, state)) = &self.0 {
             let (done, flushed) = channel();
@@ -119,36 +133,40 @@ impl Audit {
 }
 
 impl Reader {
-    /// Ends the interval of the sums, and takes the lines that wait.
-    pub fn lines(&self) -> Vec<serde_json::Value> {
+    /// Ends the summing interval, and removes and returns the pending lines as parsed JSON.
+    pub fn lines/*>take_lines*/(&self) -> Vec<serde_json::Value> {
         let mut state = lock(&self.state);
         state.flushes.clear();
         state.backlog.end_interval();
         let bytes = state.backlog.take_lines();
         let lines = serde_json::Deserializer::from_slice(&bytes).into_iter();
-        lines.map(|line| line.expect("a line is JSON")).collect()
+        lines.map(|line| line.expect("an audit line is valid JSON")).collect()
     }
 
-    pub(super) fn write_to(self, mut file: AuditFile) {
-        let mut began = Instant::now();
-        let mut is_last = false;
-        while !is_last {
-            let left = INTERVAL.saturating_sub(began.elapsed());
-            is_last = self.wakes.recv_timeout(left) == Err(RecvTimeoutError::Disconnected);
-            let flushes = std::mem::take(&mut lock(&self.state).flushes);
-            if is_last || !flushes.is_empty() || began.elapsed() >= INTERVAL {
+    /// Writes queued lines to `file` until the last [`Audit`] is dropped. This is the writer
+    /// thread's loop.
+    pub(super) fn write_to/*>run_writer*/(self, mut file: AuditFile) {
+        let mut interval_start = Instant::now();
+        let mut is_disconnected = false;
+        while !is_disconnected {
+            let remaining = INTERVAL.saturating_sub(interval_start.elapsed());
+            is_disconnected = self.wakes.recv_timeout(remaining) == Err(RecvTimeoutError::Disconnected);
+            // Take the waiters before the lines, so that a flush covers all lines queued before it.
+            let flush_waiters = std::mem::take(&mut lock(&self.state).flushes);
+            if is_disconnected || !flush_waiters.is_empty() || interval_start.elapsed() >= INTERVAL {
                 lock(&self.state).backlog.end_interval();
-                began = Instant::now();
+                interval_start = Instant::now();
             }
             self.write_lines(&mut file);
             self.write_losses(&mut file);
-            for done in flushes {
+            for waiter in flush_waiters {
                 file.flush();
-                let _ = done.send(());
+                let _ = waiter.send(());
             }
         }
     }
 
+    /// Writes all pending lines in chunks. The lines of a chunk that fails count as dropped.
     fn write_lines(&self, file: &mut AuditFile) {
         let bytes = lock(&self.state).backlog.take_lines();
         let mut rest = &bytes[..];
@@ -168,7 +186,8 @@ impl Reader {
         }
     }
 
-    /// A loss that can't be told now is told later.
+    /// Writes the `dropped` lines that report earlier losses. If that fails, the losses are
+    /// reported later.
     fn write_losses(&self, file: &mut AuditFile) {
         let losses = lock(&self.state).backlog.take_losses(now());
         let mut bytes = Vec::new();
@@ -183,6 +202,7 @@ impl Reader {
         }
     }
 
+    /// Appends lines to the file, and keeps the error, if any, for the health check.
     fn append(&self, file: &mut AuditFile, lines: &[u8]) -> io::Result<()> {
         let written = file.append(lines);
         lock(&self.state).failure = written.as_ref().err().map(ToString::to_string);
@@ -190,11 +210,13 @@ impl Reader {
     }
 }
 
+/// Locks the state, even if the mutex is poisoned.
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns the time of the system clock.
 fn now() -> TimestampMs {
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }

@@ -1,75 +1,93 @@
-//! Lines that a client can cause without any ACL: refusals and logins. In each interval, the first lines of a source are
-//! written, and the rest is only counted. Otherwise anybody could rotate the log away.
+//! Limits the audit lines that a client can cause without any ACL: refusals and logins.
+//!
+//! In each interval, the first lines of a source are written, and the rest are only counted.
+//! Otherwise anybody could flood the log until rotation deletes its history.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::line::{Event, Line, Verdict};
 
-/// Of one source in one interval: about 50 refusals, or 100 logins.
+/// The bytes of audit lines that one source may write per interval: about 50 refusals, or 100
+/// logins.
 const SOURCE_BYTES_MAX: usize = 16 << 10;
-/// Of all failed logins in one interval, because a stranger may have many addresses.
+/// The bytes that all failed logins together may write per interval, because an attacker may have
+/// many addresses.
 const FAILED_LOGINS_BYTES_MAX: usize = 64 << 10;
-/// Of one kind in one interval.
+/// The most sources that are tracked separately, per kind of line and interval.
 const SOURCES_MAX: usize = 512;
 
-/// Of one interval, by [`Kind`].
+/// Tracks how much each source has written in one interval, and counts its excess lines. Has one
+/// table per [`Kind`].
 #[derive(Default, Debug)]
-pub(super) struct Sums([Table; 3]);
+pub(super) struct Sums/*>AuditSummarizer*/([Table; 3]);
 
+/// A kind of audit line that is summed when a source causes too many.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum Kind/*>SummaryKind*/ {
+    /// A refused operation. Its source is the principal.
     Refusal,
+    /// A failed login. Its source is the IP address.
     FailedLogin,
+    /// A successful login. Its source is the principal at one IP address.
     Login,
 }
 
-/// The default stands for all sources beyond [`SOURCES_MAX`].
+/// The principal or address, or both, against whose limit an audit line counts. The default stands
+/// for all sources beyond [`SOURCES_MAX`].
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Source {
+struct Source/*>LineSource*/ {
     principal: Option<String>,
     address: Option<IpAddr>,
 }
 
+/// The usage of all sources for one kind of audit line in one interval.
 #[derive(Default, Debug)]
-struct Table {
+struct Table/*>SummaryTable*/ {
+    /// The size of the lines that all sources together have written.
     written_bytes: usize,
     by_source: BTreeMap<Source, Sum>,
 }
 
+/// The audit lines that one source has caused in one interval.
 #[derive(Default, Debug)]
-struct Sum {
+struct Sum/*>SourceUsage*/ {
+    /// The size of the lines that were written individually.
     written_bytes: usize,
-    rest: Option<Line>,
+    /// The `summed` line that counts the lines beyond the limit, if there are any.
+    rest/*>summary*/: Option<Line>,
 }
 
 impl Sums {
-    /// Counts the line if its source has written enough in this interval.
-    pub(super) fn absorbs(&mut self, line: &Line) -> bool {
+    /// Counts the line in a summary if its source has reached its limit for this interval. Returns
+    /// false if the line should be written individually.
+    pub(super) fn absorbs/*>try_summarize*/(&mut self, line: &Line) -> bool {
         let Some((kind, source)) = self.source(line) else {
             return false;
         };
         let table = &mut self.0[kind as usize];
-        let is_spent = kind == Kind::FailedLogin && table.written_bytes >= FAILED_LOGINS_BYTES_MAX;
+        let is_total_exceeded = kind == Kind::FailedLogin && table.written_bytes >= FAILED_LOGINS_BYTES_MAX;
+        // The summary gets only those fields of the line that identify its source.
         let principal = source.principal.as_ref().and(line.principal.as_ref());
         let address = source.address.and(line.address);
-        let sum = table.by_source.entry(source).or_default();
-        if !is_spent && sum.written_bytes < SOURCE_BYTES_MAX {
+        let usage = table.by_source.entry(source).or_default();
+        if !is_total_exceeded && usage.written_bytes < SOURCE_BYTES_MAX {
             return false;
         }
-        let rest = sum.rest.get_or_insert_with(|| Line {
+        let summary = usage.rest.get_or_insert_with(|| Line {
             principal: principal.cloned(),
             address,
             verdict: line.verdict,
             reason: Some(kind.reason().into()),
             ..Line::new(line.time, Event::Summed)
         });
-        rest.time = line.time;
-        *rest.count.get_or_insert(0) += 1;
+        summary.time = line.time;
+        *summary.count.get_or_insert(0) += 1;
         true
     }
 
-    pub(super) fn note_written(&mut self, line: &Line, bytes: usize) {
+    /// Charges a line that is written individually to its source's limit.
+    pub(super) fn note_written/*>record_written*/(&mut self, line: &Line, bytes: usize) {
         if let Some((kind, source)) = self.source(line) {
             let table = &mut self.0[kind as usize];
             table.written_bytes += bytes;
@@ -77,36 +95,38 @@ impl Sums {
         }
     }
 
+    /// Returns one `summed` line for each source that has exceeded its limit.
     pub(super) fn into_lines(self) -> impl Iterator<Item = Line> {
-        let sums = self
+        let usages = self
             .0
             .into_iter()
             .flat_map(|table| table.by_source.into_values());
-        sums.filter_map(|sum| sum.rest)
+        usages.filter_map(|usage| usage.rest)
     }
 
-    /// None for a line that is never summed.
-    fn source(&self, line: &Line) -> Option<(Kind, Source)> {
+    /// Returns the kind and the source of a line, or `None` if the line must not be summed.
+    fn source/*>classify*/(&self, line: &Line) -> Option<(Kind, Source)> {
         let address = line.address.map(|address| address.ip());
         let (kind, principal, address) = match (line.event, line.verdict?) {
-            // The client chooses the name, so it could use up the lines of any user.
+            // Ignore the name: the client chooses it, and could use up the limit of any user.
             (Event::Login, Verdict::Refused) => (Kind::FailedLogin, None, address),
             (Event::Login, Verdict::Allowed) => (Kind::Login, line.principal.clone(), address),
             (_, Verdict::Refused) => (Kind::Refusal, line.principal.clone(), None),
             (_, Verdict::Allowed) => return None,
         };
         let source = Source { principal, address };
-        let known = &self.0[kind as usize].by_source;
-        if known.len() < SOURCES_MAX || known.contains_key(&source) {
+        let tracked = &self.0[kind as usize].by_source;
+        if tracked.len() < SOURCES_MAX || tracked.contains_key(&source) {
             Some((kind, source))
         } else {
-            // A successful login never loses its name.
+            // A successful login is never summed without its principal.
             (kind != Kind::Login).then(|| (kind, Source::default()))
         }
     }
 }
 
 impl Kind {
+    /// Returns the `reason` field for a `summed` line of this kind.
     fn reason(self) -> &'static str {
         match self {
             Self::Refusal => "refusals",

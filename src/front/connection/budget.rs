@@ -1,4 +1,5 @@
-//! What the listeners of one core share: memory, places for connections, and their counts.
+//! The resources that the listeners of one core share: memory, connection slots and request
+//! metrics.
 
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -12,43 +13,55 @@ use super::meter::Meter;
 use super::options::Options;
 use super::places::Places;
 
-/// Of one core. Clones share it.
+/// The memory, connection slots and request metrics that all listeners of one core share. Clones
+/// share the same state.
 #[derive(Clone)]
-pub struct Budget {
+pub struct Budget/*>ListenerBudget*/ {
+    /// The memory of the whole core.
     pub(crate) pools: Rc<Pools>,
-    /// Of the principals that have a connection, or have had one since the last sweep.
-    pub(super) shares: Shared<BTreeMap<Principal, Weak<Pools>>>,
-    pub(crate) connections: Places,
-    /// None without a broker, whose metadata has them.
-    pub(super) limits: Option<Limits>,
+    /// The memory share of each principal that has a connection, or has had one since the last
+    /// sweep.
+    pub(super) shares/*>principal_shares*/: Shared<BTreeMap<Principal, Weak<Pools>>>,
+    /// Limits the number of connections on this core.
+    pub(crate) connections/*>connection_slots*/: Places,
+    /// Limits the connections per address and principal. `None` without a broker, because the
+    /// limits are in its metadata.
+    pub(super) limits/*>limiter*/: Option<Limits>,
     pub(crate) meter: Meter,
 }
 
-/// The memory of a core, or one principal's share of it.
-pub struct Pools {
-    /// For frames, from their first byte until they are answered.
+/// The memory budgets of a core's listeners, or one principal's share of them, in bytes.
+pub struct Pools/*>MemoryPools*/ {
+    /// Memory for request frames, from their first byte until they are answered.
     pub(crate) frames: Credits,
-    /// Memory for decoding and for responses without records. Who waits for it holds a frame at
-    /// most, and who holds it waits for `records` at most, so it always comes free.
+    /// Memory for decoding, and for responses without records.
+    ///
+    /// A request that waits for it holds at most a frame, and one that holds it waits at most for
+    /// `records`. So these waits can't deadlock.
     pub(crate) work: Credits,
-    /// Memory for records on their way out, and for recompressed batches. Who holds it waits for
-    /// a socket or a disk, and those have deadlines: shorter ones while somebody waits for it.
+    /// Memory for outgoing records, and for recompressed batches.
+    ///
+    /// Its holders wait only for a socket or a disk. Those waits have deadlines, which are shorter
+    /// while another request waits for memory.
     pub(crate) records: Credits,
-    /// For what subscriptions remember. Nobody waits for it, as it is held for hours.
+    /// Memory for the state of subscriptions. No request waits for it, because it may be held for
+    /// hours.
     pub(crate) streams: Credits,
 }
 
 impl Budget {
+    /// Creates the budget of one core, and divides `options.memory_bytes` among the pools.
     pub fn new(options: &Options) -> Self {
-        let all = options.memory_bytes;
-        let frames = all / 4 * 3;
-        let streams = (all - frames) / 16;
-        let work = (all - frames) / 4 - streams;
+        let total = options.memory_bytes;
+        // Frames get three quarters. Of the rest, records get 12/16, work 3/16 and streams 1/16.
+        let frames = total / 4 * 3;
+        let streams = (total - frames) / 16;
+        let work = (total - frames) / 4 - streams;
         Self {
             pools: Rc::new(Pools {
                 frames: Credits::new(frames),
                 work: Credits::new(work),
-                records: Credits::new(all - frames - work - streams),
+                records: Credits::new(total - frames - work - streams),
                 streams: Credits::new(streams),
             }),
             shares: Shared::new(BTreeMap::new()),
@@ -58,16 +71,17 @@ impl Budget {
         }
     }
 
-    /// With the limits for connections that the broker's metadata has.
-    pub(crate) fn limited_by(self, broker: &Broker, options: &Options) -> Self {
+    /// Adds the connection limits from the broker's metadata.
+    pub(crate) fn limited_by/*>with_connection_limits*/(self, broker: &Broker, options: &Options) -> Self {
         Self {
             limits: Some(Limits::new(broker, &options.census)),
             ..self
         }
     }
 
-    /// What all connections of a principal may hold together. The largest request always fits.
-    pub(super) fn share_of(&self, principal: Principal, options: &Options) -> Rc<Pools> {
+    /// Returns the memory that all connections of a principal may hold together: half of each pool,
+    /// or more for streams. The largest request always fits.
+    pub(super) fn share_of/*>principal_share*/(&self, principal: Principal, options: &Options) -> Rc<Pools> {
         let Pools {
             frames,
             work,
@@ -75,37 +89,40 @@ impl Budget {
             streams,
         } = &*self.pools;
         self.shares.with(|shares| {
-            let known = shares.entry(principal).or_default();
-            known.upgrade().unwrap_or_else(|| {
+            let entry = shares.entry(principal).or_default();
+            entry.upgrade().unwrap_or_else(|| {
                 let share = Rc::new(Pools {
                     frames: frames
                         .share((frames.total() / 2).max(options.request_bytes_max.into())),
                     work: work.share(work.total() / 2),
                     records: records.share(records.total() / 2),
-                    // More, because beyond it a subscription is refused, and doesn't only wait.
+                    // A larger share, because a subscription beyond it is refused instead of
+                    // waiting.
                     streams: streams.share(streams.total() / 4 * 3),
                 });
-                *known = Rc::downgrade(&share);
+                *entry = Rc::downgrade(&share);
                 share
             })
         })
     }
 
-    pub(super) fn forget_unused_shares(&self) {
+    /// Removes the memory shares of principals that have no connection left.
+    pub(super) fn forget_unused_shares/*>remove_unused_shares*/(&self) {
         self.shares
             .with(|shares| shares.retain(|_, share| share.strong_count() > 0));
     }
 }
 
 impl Pools {
-    /// Waits for memory, at most for all that there is. A caller that holds some of it already must not.
+    /// Reserves memory for decoding and responding, and waits until it is free. `bytes` is capped
+    /// at the pool's size. The caller must not hold work memory already.
     pub async fn take_work(&self, bytes: u64) -> Credit {
         self.work.take(bytes.min(self.work.total())).await
     }
 
-    /// Somebody waits for memory of some kind.
-    pub(crate) fn is_awaited(&self) -> bool {
-        let kinds = [&self.frames, &self.work, &self.records];
-        kinds.into_iter().any(Credits::is_awaited)
+    /// Returns whether any request waits for memory from one of the pools.
+    pub(crate) fn is_awaited/*>has_waiters*/(&self) -> bool {
+        let pools = [&self.frames, &self.work, &self.records];
+        pools.into_iter().any(Credits::is_awaited)
     }
 }

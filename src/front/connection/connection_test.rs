@@ -1,5 +1,5 @@
-//! Connections over sockets in memory and virtual time, with a service whose requests are words:
-//! the first byte says what a request does, the rest is echoed.
+//! Tests of connections, with in-memory sockets and virtual time. Each request is a word that the
+//! service echoes, and its first byte selects the behaviour.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,26 +17,32 @@ use super::testing::{Client, TestRuntime};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-/// What the service was asked, and the answers that the test still owes.
+/// The requests that the service has started, and those that wait for the test.
 #[derive(Default)]
-struct Book {
+struct Book/*>RequestLog*/ {
+    /// The names of all started requests, in order.
     started: Vec<String>,
-    owed: BTreeMap<String, Sender<()>>,
+    /// The senders that let waiting requests complete, by request name.
+    owed/*>pending*/: BTreeMap<String, Sender<()>>,
 }
 
-struct Words(Shared<Book>);
+/// A service that responds with the name of each request.
+struct Words/*>EchoService*/(Shared<Book>);
 
 impl Words {
-    fn wait(&self, name: &str) -> Receiver<()> {
+    /// Records a request as started. The receiver resolves when the test completes the request.
+    fn wait/*>start_pending*/(&self, name: &str) -> Receiver<()> {
         let (sender, receiver) = oneshot();
-        self.0.with(|book| {
-            book.started.push(name.to_owned());
-            book.owed.insert(name.to_owned(), sender);
+        self.0.with(|requests| {
+            requests.started.push(name.to_owned());
+            requests.owed.insert(name.to_owned(), sender);
         });
         receiver
     }
 }
 
+/// Builds the reply to a request. A name with `t` first is throttled, and one with `B` gets a large
+/// response.
 fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
     let throttle = if name.starts_with('t') {
         5 * SECOND
@@ -55,8 +61,14 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
     })
 }
 
-/// `p`: overlaps, waits for the test. `w`: alone, waits. `0`: overlaps, silent. `x`: closes.
-/// `B`: a large response. Anything else: answered at once.
+/// The first byte of a request selects its behaviour:
+///
+/// - `p` runs concurrently, and waits for the test.
+/// - `w` runs exclusively, and waits for the test.
+/// - `0` runs concurrently, and has no response.
+/// - `x` closes the connection.
+/// - `B` gets a large response.
+/// - Any other request is answered at once.
 impl Service for Words {
     fn order(&self, frame: &[u8]) -> Order {
         match frame.first() {
@@ -68,7 +80,7 @@ impl Service for Words {
     fn start(&self, frame: Frame) -> Task<Started> {
         let name = String::from_utf8_lossy(&frame.bytes).trim_end().to_owned();
         let Some(kind @ (b'p' | b'w')) = name.bytes().next() else {
-            self.0.with(|book| book.started.push(name.clone()));
+            self.0.with(|requests| requests.started.push(name.clone()));
             return Box::pin(async move {
                 Started::Done(match name.as_bytes() {
                     [b'0', ..] => Reply::Silence,
@@ -77,9 +89,9 @@ impl Service for Words {
                 })
             });
         };
-        let answer = self.wait(&name);
+        let completed = self.wait(&name);
         let task = async move {
-            answer.await;
+            completed.await;
             reply(&name, Some(frame.credit))
         };
         Box::pin(async move {
@@ -91,10 +103,11 @@ impl Service for Words {
     }
 }
 
-pub(crate) struct Setup {
+/// A listener with the echo service, on the test runtime.
+pub(crate) struct Setup/*>EchoFixture*/ {
     pub(crate) rt: TestRuntime,
-    pub(crate) door: Door,
-    book: Shared<Book>,
+    pub(crate) door/*>listener*/: Door,
+    book/*>requests*/: Shared<Book>,
 }
 
 impl Setup {
@@ -102,34 +115,35 @@ impl Setup {
         Self::with(Options::default())
     }
 
-    pub(crate) fn with(options: Options) -> Self {
+    pub(crate) fn with/*>with_options*/(options: Options) -> Self {
         let rt = TestRuntime::new();
-        let book = Shared::new(Book::default());
+        let requests = Shared::new(Book::default());
         let services = {
-            let book = book.clone();
-            Box::new(move |_| Box::new(Words(book.clone())) as Box<dyn Service>)
+            let requests = requests.clone();
+            Box::new(move |_| Box::new(Words(requests.clone())) as Box<dyn Service>)
         };
         let address = "127.0.0.1:0".parse().unwrap();
         let budget = Budget::new(&options);
         let framing = crate::kafka::FRAMING;
-        let door = Door::listen(rt.handle(), address, options, budget, framing, services);
-        let door = futures_lite::future::block_on(door).unwrap();
-        Self { rt, door, book }
+        let listener = Door::listen(rt.handle(), address, options, budget, framing, services);
+        let listener = futures_lite::future::block_on(listener).unwrap();
+        Self { rt, door: listener, book: requests }
     }
 
-    /// The service's answer to a request that waits.
-    pub(crate) fn answer(&self, name: &str) {
-        let owed = self.book.with(|book| book.owed.remove(name));
-        owed.expect("this request has started").send(()).unwrap();
+    /// Lets a waiting request complete, and runs all tasks.
+    pub(crate) fn answer/*>complete*/(&self, name: &str) {
+        let sender = self.book.with(|requests| requests.owed.remove(name));
+        sender.expect("this request has started").send(()).unwrap();
         self.rt.settle();
     }
 
+    /// Returns the names of the requests that have started, in order.
     pub(crate) fn started(&self) -> Vec<String> {
-        self.book.with(|book| book.started.clone())
+        self.book.with(|requests| requests.started.clone())
     }
 }
 
-/// A frame of the least length or more, padded by spaces.
+/// Encodes a request, padded with spaces to the minimum length.
 fn frame(name: &str) -> Vec<u8> {
     let body = format!("{name:<8}");
     let mut frame = (body.len() as u32).to_be_bytes().to_vec();
@@ -137,13 +151,14 @@ fn frame(name: &str) -> Vec<u8> {
     frame
 }
 
+/// Sends requests with these names in one write.
 pub(crate) fn send(client: &Client, names: &[&str]) {
     let frames: Vec<Vec<u8>> = names.iter().map(|name| frame(name)).collect();
     client.send(&frames.concat());
 }
 
 #[track_caller]
-fn received(client: &Client, expected: &str) {
+fn received/*>assert_received*/(client: &Client, expected: &str) {
     assert_eq!(String::from_utf8(client.received()).unwrap(), expected);
 }
 
@@ -201,7 +216,8 @@ fn a_long_poll_holds_up_no_other_connection() {
     received(&first, "");
 }
 
-/// They would be begun and dropped, one after the other, and what each has set in motion goes on.
+/// Otherwise each request would be started and then dropped, and the work that it triggered would
+/// continue.
 #[test]
 fn what_a_gone_peer_left_behind_is_not_started() {
     let setup = Setup::new();
@@ -288,7 +304,7 @@ fn a_large_frame_waits_for_memory_and_gives_it_back() {
     assert_eq!(setup.door.free_frame_bytes(), 100_002);
 }
 
-/// Behind a poll of minutes, a large request would hold memory that others need as long.
+/// Otherwise a large request behind a long poll would hold shared memory for minutes.
 #[test]
 fn a_large_frame_takes_memory_when_nothing_stands_before_it() {
     let setup = Setup::new();
@@ -298,16 +314,13 @@ fn a_large_frame_takes_memory_when_nothing_stands_before_it() {
     assert_eq!(setup.door.free_frame_bytes(), 192 << 20);
     setup.answer("w");
     received(&client, &format!("w;b;{large};"));
-    // Requests that overlap are no hindrance: each has started.
+    // Concurrent requests don't delay the frame, because they have already started.
     let large = format!("p{}", "1".repeat(99_999));
     send(&client, &["p1", &large]);
     assert_eq!(setup.door.free_frame_bytes(), (192 << 20) - 100_000);
     assert_eq!(setup.started()[3..], ["p1".into(), large]);
 }
 
-/// Two announce what fills the pool; one of them goes on sending, the other does not. A third, whose
-/// request is whole, waits for seconds and not for the deadline.
-/// What it does not take pins memory: others wait for that, of whichever kind.
 #[test]
 fn at_the_cap_of_requests_reading_stops() {
     let setup = Setup::new();
@@ -337,7 +350,7 @@ fn at_the_cap_of_finished_bytes_nothing_starts() {
     assert_eq!(client.received().len(), FINISHED_BYTES_MAX as usize + 4);
 }
 
-/// Answers that no pool accounts for are small each, and a client may ask for many and read none.
+/// Responses outside the pools are small, but a client may request many and read none.
 #[test]
 fn at_the_cap_of_own_bytes_nothing_starts() {
     let setup = Setup::new();
@@ -372,8 +385,8 @@ fn a_disconnect_cancels_what_waits_but_not_what_was_sent() {
     client.close();
     assert_eq!(setup.started(), ["w", "p1"]);
     assert_eq!(setup.door.counters().connections_open, 0);
-    let gone = setup.book.with(|book| book.owed.remove("w")).unwrap();
-    assert!(gone.send(()).is_err(), "nobody waits any more");
+    let sender = setup.book.with(|requests| requests.owed.remove("w")).unwrap();
+    assert!(sender.send(()).is_err(), "nobody waits any more");
 }
 
 #[test]
@@ -413,10 +426,10 @@ fn a_drain_answers_what_was_started_and_closes() {
     send(&waiting, &["p2", "w", "p3"]);
     setup.answer("p2");
     let drained = Shared::new(false);
-    let door = setup.door.clone();
+    let listener = setup.door.clone();
     let done = drained.clone();
     setup.rt.handle().spawn(async move {
-        door.drain().await;
+        listener.drain().await;
         done.with(|done| *done = true);
     });
     setup.rt.settle();

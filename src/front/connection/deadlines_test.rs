@@ -1,4 +1,4 @@
-//! When a connection is closed that takes its time, with the service of the connections' tests.
+//! Tests of the deadlines after which a slow or idle connection is closed.
 
 use super::connection_test::{SECOND, Setup, send};
 use super::options::Options;
@@ -17,7 +17,7 @@ fn a_frame_that_does_not_arrive_frees_its_memory() {
     setup.rt.advance(5 * SECOND);
     assert!(client.is_closed());
     assert_eq!(setup.door.free_frame_bytes(), 192 << 20);
-    // A length that drips, and what it stands for: one deadline for both.
+    // A length prefix that arrives slowly shares one deadline with the frame's body.
     let client = setup.rt.dial();
     client.send(&[0]);
     setup.rt.advance(20 * SECOND);
@@ -26,7 +26,7 @@ fn a_frame_that_does_not_arrive_frees_its_memory() {
     assert!(!client.is_closed());
     setup.rt.advance(5 * SECOND);
     assert!(client.is_closed());
-    // Not even a length.
+    // The deadline also applies to an incomplete length prefix.
     let client = setup.rt.dial();
     client.send(&[0, 0]);
     setup.rt.advance(35 * SECOND);
@@ -34,6 +34,8 @@ fn a_frame_that_does_not_arrive_frees_its_memory() {
     assert_eq!(setup.door.counters().connections_expired, 3);
 }
 
+/// Two clients announce frames that fill the pool, and only one continues to send. A third client's
+/// complete request then waits for seconds, and not for the full deadline.
 #[test]
 fn a_frame_that_stalls_gives_way_to_who_waits() {
     let options = Options {
@@ -42,22 +44,22 @@ fn a_frame_that_stalls_gives_way_to_who_waits() {
         ..Options::default()
     };
     let setup = Setup::with(options);
-    let stalls = setup.rt.dial();
-    let goes_on = setup.rt.dial();
-    for client in [&stalls, &goes_on] {
+    let stalled = setup.rt.dial();
+    let sending = setup.rt.dial();
+    for client in [&stalled, &sending] {
         client.send(&(1_500_000u32).to_be_bytes());
         setup.rt.settle();
     }
     setup.rt.advance(8 * SECOND);
-    assert!(!stalls.is_closed(), "nobody waits");
-    let waits = setup.rt.dial();
+    assert!(!stalled.is_closed(), "nobody waits");
+    let waiting = setup.rt.dial();
     let name = format!("p{}", "x".repeat(300_000));
-    send(&waits, &[&name]);
+    send(&waiting, &[&name]);
     assert!(setup.started().is_empty());
-    goes_on.send(&vec![b'p'; 1_000_000]);
+    sending.send(&vec![b'p'; 1_000_000]);
     setup.rt.advance(2 * SECOND);
     assert_eq!(setup.started(), [name]);
-    assert!(stalls.is_closed() && !goes_on.is_closed());
+    assert!(stalled.is_closed() && !sending.is_closed());
 }
 
 #[test]
@@ -90,6 +92,7 @@ fn a_socket_that_takes_nothing_is_closed() {
     assert_eq!(setup.door.counters().connections_open, 0);
 }
 
+/// Unsent responses hold memory, so a waiter in any pool shortens the send deadline.
 #[test]
 fn a_socket_that_takes_nothing_gives_way_to_who_waits() {
     for index in 0..3 {
@@ -99,15 +102,15 @@ fn a_socket_that_takes_nothing_gives_way_to_who_waits() {
         send(&client, &["a-name"]);
         setup.rt.advance(8 * SECOND);
         assert!(!client.is_closed());
-        // All of it is held, and somebody waits.
+        // Exhaust the pool, and let a task wait for it.
         let pool = setup.door.pools()[index].clone();
-        let held = pool.try_take(pool.total()).unwrap();
+        let reservation = pool.try_take(pool.total()).unwrap();
         setup
             .rt
             .handle()
             .spawn(async move { drop(pool.take(1).await) });
         setup.rt.advance(2 * SECOND);
         assert!(client.is_closed(), "{index}");
-        drop(held);
+        drop(reservation);
     }
 }

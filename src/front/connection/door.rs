@@ -1,4 +1,5 @@
-//! The listener of one core: its accept loop, its table of connections, its sweep, its drain.
+//! A listener on one core: accepts connections, closes those that miss a deadline, and drains them
+//! at shutdown.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,17 +22,19 @@ use super::stopwatch::Stopwatch;
 use super::ticket::Ticket;
 use crate::tls::{Accepted, Handshakes};
 
-/// What the listener has done on this core, for metrics.
+/// The connection and traffic counters of one listener on one core, for metrics.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Counters {
+pub struct Counters/*>ListenerCounters*/ {
     pub connections_open: u64,
     pub connections_accepted: u64,
-    /// Above the cap.
+    /// The number of connections that were closed on arrival, because a limit was reached.
     pub connections_refused: u64,
-    /// Idle, or too slow in sending or receiving.
+    /// The number of connections that were closed as idle, or as too slow in sending or receiving.
     pub connections_expired: u64,
+    /// The number of requests received.
     pub requests: u64,
     pub received_bytes: u64,
+    /// The number of responses sent.
     pub responses: u64,
     pub sent_bytes: u64,
 }
@@ -54,22 +57,24 @@ impl Add for Counters {
 }
 
 impl Counters {
-    pub(crate) fn received(&mut self, bytes: u64) {
+    /// Counts one received request of this size.
+    pub(crate) fn received/*>count_request*/(&mut self, bytes: u64) {
         self.requests += 1;
         self.received_bytes += bytes;
     }
 
-    pub(crate) fn sent(&mut self, responses: u64, bytes: u64) {
+    /// Counts sent responses and their total size.
+    pub(crate) fn sent/*>count_responses*/(&mut self, responses: u64, bytes: u64) {
         self.responses += responses;
         self.sent_bytes += bytes;
     }
 }
 
-/// Makes what a connection's requests are given to.
-pub(crate) type Services = Box<dyn Fn(Session) -> Box<dyn Service>>;
+/// Creates the service that handles the requests of a new connection.
+pub(crate) type Services/*>ServiceFactory*/ = Box<dyn Fn(Session) -> Box<dyn Service>>;
 
-/// One core's listener. Clones share it.
-pub struct Door(Rc<Inner>);
+/// Accepts and serves client connections at one address, on one core. Clones share the listener.
+pub struct Door/*>ClientListener*/(Rc<Inner>);
 
 impl Clone for Door {
     fn clone(&self) -> Self {
@@ -77,139 +82,151 @@ impl Clone for Door {
     }
 }
 
-struct Inner {
+/// The state that a listener's handles and tasks share.
+struct Inner/*>ListenerState*/ {
     rt: Runtime,
     options: Rc<Options>,
+    /// The address to which the socket is bound.
     address: SocketAddr,
     budget: Budget,
     framing: Framing,
-    services: Services,
-    /// None without TLS.
+    services/*>service_factory*/: Services,
+    /// Runs and limits the TLS handshakes. `None` without TLS.
     handshakes: Option<Handshakes>,
-    /// Bounded by `connections_max`.
-    open: Shared<BTreeMap<u64, (Lane, TcpStream, Session)>>,
+    /// The open connections by id, bounded by `connections_max`.
+    open/*>connections*/: Shared<BTreeMap<u64, (Lane, TcpStream, Session)>>,
     counters: Shared<Counters>,
-    /// Every connection is inside.
+    /// Held by every connection's task, so that a drain can wait for all of them.
     gate: Gate,
+    /// Stops the accept loop.
     stop_accepting: Notify,
+    /// Stops the loop that checks deadlines.
     stop_sweeping: Notify,
 }
 
 impl Door {
-    /// Listens and starts to serve.
+    /// Binds `address`, and spawns the tasks that accept connections and check their deadlines.
     ///
     /// # Errors
-    /// What listening says.
+    /// If the address can't be bound.
     ///
     /// # Panics
-    /// If the memory for frames cannot hold one of the largest size.
+    /// If the frame pool can't hold one request of the largest size.
     pub(crate) async fn listen(
         rt: Runtime,
         address: SocketAddr,
         options: Options,
         budget: Budget,
         framing: Framing,
-        services: Services,
+        service_factory: Services,
     ) -> io::Result<Self> {
         assert!(budget.pools.frames.total() >= u64::from(options.request_bytes_max));
-        let listener = rt.listen(address).await?;
-        let door = Self(Rc::new(Inner {
-            address: listener.local_addr()?,
+        let socket = rt.listen(address).await?;
+        let listener = Self(Rc::new(Inner {
+            address: socket.local_addr()?,
             handshakes: options.tls.clone().map(Handshakes::new),
             rt,
             options: Rc::new(options),
             budget,
             framing,
-            services,
+            services: service_factory,
             open: Shared::new(BTreeMap::new()),
             counters: Shared::new(Counters::default()),
             gate: Gate::new(),
             stop_accepting: Notify::new(),
             stop_sweeping: Notify::new(),
         }));
-        let inner = Rc::clone(&door.0);
-        door.0.rt.spawn(async move {
-            or(inner.accept(&listener), inner.stop_accepting.notified()).await;
+        let inner = Rc::clone(&listener.0);
+        listener.0.rt.spawn(async move {
+            or(inner.accept(&socket), inner.stop_accepting.notified()).await;
         });
-        let inner = Rc::clone(&door.0);
-        door.0.rt.spawn(async move {
+        let inner = Rc::clone(&listener.0);
+        listener.0.rt.spawn(async move {
             or(inner.sweep(), inner.stop_sweeping.notified()).await;
         });
-        Ok(door)
+        Ok(listener)
     }
 
-    /// Where it listens; the port that was given if 0 was asked for.
+    /// Returns the bound address, with the assigned port if port 0 was requested.
     pub fn local_addr(&self) -> SocketAddr {
         self.0.address
     }
 
-    /// Bytes of the frames' memory that nobody holds, for metrics.
+    /// Returns the free bytes of the core's pool for request frames, for metrics.
     pub fn free_frame_bytes(&self) -> u64 {
         self.0.budget.pools.frames.free()
     }
 
-    /// The memory for frames, for decoding and for records. Tests look for leaks in it.
+    /// Returns the memory pools for frames, for decoding and for records. Tests check them for
+    /// leaks.
     pub fn pools(&self) -> [corelog_rt::Credits; 3] {
         let pools = &self.0.budget.pools;
         [&pools.frames, &pools.work, &pools.records].map(Clone::clone)
     }
 
-    /// Bytes of the streams' memory that nobody holds.
-    pub fn stream_bytes_free(&self) -> u64 {
+    /// Returns the free bytes of the core's pool for subscriptions.
+    pub fn stream_bytes_free/*>free_stream_bytes*/(&self) -> u64 {
         self.0.budget.pools.streams.free()
     }
 
-    /// All listeners of a core share it.
+    /// Returns the request metrics that all listeners of the core share.
     pub fn meter(&self) -> &super::Meter {
         &self.0.budget.meter
     }
 
+    /// Returns the current values of the listener's counters.
     pub fn counters(&self) -> Counters {
         self.0.counters.with(|counters| *counters)
     }
 
-    /// Accepts and reads nothing more; answers what was started, except for what waits for
-    /// records; returns when every connection is closed, after at most a few seconds.
+    /// Stops accepting and reading, and waits until every connection is closed, which takes a few
+    /// seconds at most. Started requests are still answered, except for those that wait for
+    /// records.
     pub async fn drain(&self) {
         self.0.stop_accepting.notify();
-        let lanes: Vec<Lane> = self
+        let pipelines: Vec<Lane> = self
             .0
             .open
-            .with(|open| open.values().map(|(lane, ..)| lane.clone()).collect());
+            .with(|open| open.values().map(|(pipeline, ..)| pipeline.clone()).collect());
         let closed = self.0.gate.close();
-        for lane in lanes {
-            lane.end(End::Drained);
+        for pipeline in pipelines {
+            pipeline.end(End::Drained);
         }
         closed.await;
+        // Stop the sweep last, so that deadlines still apply during the drain.
         self.0.stop_sweeping.notify();
     }
 }
 
 impl Inner {
-    async fn accept(self: &Rc<Self>, listener: &Listener) {
-        let mut pause = ACCEPT_PAUSE_MIN;
+    /// Accepts connections forever, with exponential backoff after errors.
+    async fn accept/*>accept_loop*/(self: &Rc<Self>, listener: &Listener) {
+        let mut backoff = ACCEPT_PAUSE_MIN;
         loop {
             match listener.accept().await {
                 Ok(stream) => {
-                    pause = ACCEPT_PAUSE_MIN;
+                    backoff = ACCEPT_PAUSE_MIN;
                     self.admit(stream);
                 }
-                // No descriptors, or no memory in the kernel: it goes on once others have closed.
+                // File descriptors or kernel memory have run out. Accepting works again once other
+                // connections have closed.
                 Err(error) => {
-                    tracing::warn!(%error, pause_ms = pause.as_millis() as u64, "accept failed");
-                    self.rt.sleep(pause).await;
-                    pause = (pause * 2).min(ACCEPT_PAUSE_MAX);
+                    tracing::warn!(%error, pause_ms = backoff.as_millis() as u64, "accept failed");
+                    self.rt.sleep(backoff).await;
+                    backoff = (backoff * 2).min(ACCEPT_PAUSE_MAX);
                 }
             }
         }
     }
 
+    /// Spawns the task that serves a new connection. Closes the connection instead if a limit is
+    /// reached, or the listener is draining.
     fn admit(self: &Rc<Self>, stream: TcpStream) {
-        let lane = Lane::new(self.rt.now(), &self.options);
+        let pipeline = Lane::new(self.rt.now(), &self.options);
         let session = Session::new(stream.peer_addr(), Rc::clone(&self.budget.pools));
-        let ticket = || Ticket::new(&self.budget, &self.options, &session, &lane);
-        let admitted = self.gate.enter().and_then(|pass| Some((ticket()?, pass)));
-        let Some((ticket, pass)) = admitted else {
+        let permit = || Ticket::new(&self.budget, &self.options, &session, &pipeline);
+        let admitted = self.gate.enter().and_then(|gate_guard| Some((permit()?, gate_guard)));
+        let Some((permit, gate_guard)) = admitted else {
             self.counters
                 .with(|counters| counters.connections_refused += 1);
             stream.close();
@@ -221,28 +238,30 @@ impl Inner {
             counters.connections_accepted
         });
         self.open
-            .with(|open| open.insert(id, (lane.clone(), stream.clone(), session.clone())));
+            .with(|open| open.insert(id, (pipeline.clone(), stream.clone(), session.clone())));
         let inner = Rc::clone(self);
         self.rt.spawn(async move {
-            if !ticket.delay.is_zero() {
-                inner.rt.sleep(ticket.delay).await;
+            if !permit.delay.is_zero() {
+                inner.rt.sleep(permit.delay).await;
             }
-            if let Some(stream) = inner.secure(stream, &lane, &session).await {
-                inner.serve(stream, lane, session, ticket).await;
+            if let Some(stream) = inner.secure(stream, &pipeline, &session).await {
+                inner.serve(stream, pipeline, session, permit).await;
             }
             inner.open.with(|open| open.remove(&id));
             inner
                 .counters
                 .with(|counters| counters.connections_open -= 1);
-            drop(pass);
+            drop(gate_guard);
         });
     }
 
-    /// Shakes hands if the listener has TLS. None if that fails, or the connection is ended first.
-    async fn secure(
+    /// Runs the TLS handshake if the listener has TLS, and stores the client's certificates and
+    /// principal in the session. Returns `None` if the handshake fails, or the connection is ended
+    /// first.
+    async fn secure/*>handshake*/(
         &self,
         socket: TcpStream,
-        lane: &Lane,
+        pipeline: &Lane,
         session: &Session,
     ) -> Option<MaybeTls<TcpStream>> {
         let Some(handshakes) = &self.handshakes else {
@@ -250,13 +269,13 @@ impl Inner {
         };
         let wait = self.options.frame_wait;
         let audit = self.options.access.audit();
-        let shaken = Box::pin(handshakes.accept(&self.rt, socket.clone(), wait, audit));
+        let handshake = Box::pin(handshakes.accept(&self.rt, socket.clone(), wait, audit));
         let ended = async {
-            lane.ended().await;
+            pipeline.ended().await;
             socket.close();
             None
         };
-        let Accepted { stream, principal } = or(ended, shaken).await?;
+        let Accepted { stream, principal } = or(ended, handshake).await?;
         if stream.is_tls() {
             session.has_shown(stream.peer_certificates());
         }
@@ -266,16 +285,17 @@ impl Inner {
         Some(stream)
     }
 
+    /// Returns the future that serves an admitted connection until it closes.
     fn serve(
         &self,
         stream: MaybeTls<TcpStream>,
-        lane: Lane,
+        pipeline: Lane,
         session: Session,
-        ticket: Ticket,
+        permit: Ticket,
     ) -> impl Future<Output = ()> {
         let frames = Frames::new(
             stream.clone(),
-            lane.clone(),
+            pipeline.clone(),
             self.budget.pools.frames.clone(),
             self.framing,
             self.options.request_bytes_max,
@@ -286,35 +306,36 @@ impl Inner {
             stopwatch: Stopwatch::new(self.rt.clone(), meter, labels, session.clone()),
             rt: self.rt.clone(),
             stream,
-            lane,
+            lane: pipeline,
             service: (self.services)(session),
             counters: self.counters.clone(),
-            ticket,
+            ticket: permit,
         };
         connection.serve(frames)
     }
 
-    /// Closes what is overdue. One timer a core, instead of several a request.
-    async fn sweep(&self) {
+    /// Periodically closes the connections that have missed a deadline. This needs one timer per
+    /// listener instead of several per request.
+    async fn sweep/*>sweep_loop*/(&self) {
         loop {
             self.rt.sleep(SWEEP_EVERY).await;
             let now = self.rt.now();
             self.budget.forget_unused_shares();
             let idle_max = self.options.idle_max;
             let overdue: Vec<_> = self.open.with(|open| {
-                let swept = open.values();
-                let look = |(lane, stream, session): &(Lane, TcpStream, Session)| {
+                let connections = open.values();
+                let check = |(pipeline, stream, session): &(Lane, TcpStream, Session)| {
                     let pools = [&*self.budget.pools, session.pools()];
-                    let pressed = Pressed {
+                    let pressure = Pressed {
                         frames: pools.iter().any(|pools| pools.frames.is_awaited()),
                         any: pools.iter().any(|pools| pools.is_awaited()),
                     };
-                    Some((lane.sweep(now, idle_max, pressed)?, stream.clone()))
+                    Some((pipeline.sweep(now, idle_max, pressure)?, stream.clone()))
                 };
-                swept.filter_map(look).collect()
+                connections.filter_map(check).collect()
             });
-            for (why, stream) in overdue {
-                tracing::debug!(peer = %stream.peer_addr(), ?why, "connection closed");
+            for (deadline, stream) in overdue {
+                tracing::debug!(peer = %stream.peer_addr(), why = ?deadline, "closed a connection that timed out");
                 self.counters
                     .with(|counters| counters.connections_expired += 1);
                 stream.close();

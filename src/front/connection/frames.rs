@@ -1,10 +1,11 @@
-//! Frames out of a socket: a prefix that tells the length, then that many bytes.
+//! Reads request frames from a socket: a prefix with the length, then that many bytes.
 //!
-//! A frame's whole length is reserved before its body is read: in the connection's own memory, or
-//! in the pool once nothing of the connection waits to be started and its quota lets it start.
-//! A small frame is copied out of the
-//! connection's chunk into memory of its own size, so that a batch that the log keeps pins
-//! nothing else; a larger one is received in place.
+//! Memory for the whole frame is reserved before its body is read. If the frame fits, that is the
+//! connection's private memory. Otherwise it comes from the pool, once no earlier request of the
+//! connection waits to start and the quota allows the request.
+//!
+//! A small frame is copied from the read buffer into an allocation of its own size, so that a batch
+//! that the log keeps pins no other memory. A larger frame is received in place.
 
 use std::io;
 
@@ -16,68 +17,81 @@ use super::options::{CHUNK_BYTES, HEAD_BYTES, LOGIN_FRAME_BYTES_MAX, OWN_FRAME_B
 use super::pause::Pause;
 use super::service::Frame;
 
-/// How a protocol's frames are told apart.
+/// Describes how a protocol divides its byte stream into frames.
 #[derive(Clone, Copy)]
 pub(crate) struct Framing {
-    /// As much of a frame as tells its length.
+    /// The number of leading bytes from which a frame's length can be determined.
     pub(crate) prefix_bytes: usize,
-    pub(crate) prefix: Prefix,
-    /// From a prefix and the largest request, the length of what the service is given, or why there
-    /// is no such frame.
-    pub(crate) measure: fn(&[u8], u32) -> Result<u32, String>,
+    /// Whether the service receives the prefix as part of the frame.
+    pub(crate) prefix/*>prefix_mode*/: Prefix,
+    /// Takes a prefix and the request size limit. Returns the length of the frame as the service
+    /// receives it, or the reason why the prefix is invalid.
+    pub(crate) measure/*>frame_length*/: fn(&[u8], u32) -> Result<u32, String>,
+    /// Extracts the labels for request metrics from a frame.
     pub(crate) labels: super::Labels,
 }
 
-/// What becomes of a frame's prefix.
+/// Whether a frame's length prefix is passed on to the service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Prefix {
-    /// It is the frame's begin, and the length counts it.
+pub(crate) enum Prefix/*>PrefixMode*/ {
+    /// The prefix is the start of the frame, and the length includes it.
     Kept,
+    /// The prefix is stripped, and the length excludes it.
     Dropped,
 }
 
-/// A connection's frames take one of so many parts of the pool at most, or else one frame. Otherwise one producer whose
-/// partition is slow would hold all of it, and no other connection could send a large request.
-const POOL_SHARES: u64 = 4;
+/// Limits one connection's frames to the pool's size divided by this, or to one larger frame.
+/// Otherwise one producer with a slow partition could hold the whole pool, and no other connection
+/// could send a large request.
+const POOL_SHARES/*>POOL_SHARE_DIVISOR*/: u64 = 4;
 
-/// No protocol has a longer prefix.
+/// The longest length prefix that a protocol may have.
 const PREFIX_BYTES_MAX: usize = 64;
 const _: () = assert!(PREFIX_BYTES_MAX < CHUNK_BYTES);
 
-/// Why no more frames come.
+/// The reason why no more frames can be read from a connection.
 #[derive(Debug)]
-pub(crate) enum Ended {
-    /// The peer has closed between two frames.
+pub(crate) enum Ended/*>FrameReadError*/ {
+    /// The client closed the connection between two frames.
     Closed,
-    /// The peer has closed within a frame.
+    /// The client closed the connection in the middle of a frame.
     Truncated,
-    /// Not a prefix that a request has.
-    Refused(String),
-    /// The start of a TLS handshake.
-    Tls,
+    /// The prefix is malformed or announces an unacceptable length, as the text describes.
+    Refused/*>InvalidPrefix*/(String),
+    /// The client started a TLS handshake where a request was expected.
+    Tls/*>UnexpectedTls*/,
+    /// Receiving from the socket failed.
     Io(io::Error),
 }
 
-pub(crate) struct Frames<S: Stream> {
+/// Reads request frames from a stream, and reserves memory for each before it reads the body.
+pub(crate) struct Frames/*>FrameReader*/<S: Stream> {
     stream: S,
-    lane: Lane,
-    /// What has arrived; `chunk[position..]` is unread.
-    chunk: BytesMut,
+    lane/*>pipeline*/: Lane,
+    /// The received bytes. Those from `position` on are unread.
+    chunk/*>buffer*/: BytesMut,
+    /// The index of the first unread byte in the buffer.
     position: usize,
-    own: Credits,
+    /// The connection's private memory budget for small frames.
+    own/*>private_memory*/: Credits,
+    /// The shared memory budget for frames that don't fit the private one.
     pool: Credits,
-    /// The connection's part of the core's pool.
+    /// The most frame bytes that the connection's running requests may hold: its part of the core's
+    /// pool.
     running_bytes_max: u64,
     framing: Framing,
-    bytes_max: u32,
+    /// The size of the largest acceptable request.
+    bytes_max/*>request_bytes_max*/: u32,
 }
 
 impl<S: Stream> Frames<S> {
+    /// Creates a reader that accepts requests of up to `bytes_max`.
+    ///
     /// # Panics
-    /// If the pool could not hold one frame of `bytes_max`.
+    /// If the pool can't hold one frame of `bytes_max`.
     pub(crate) fn new(
         stream: S,
-        lane: Lane,
+        pipeline: Lane,
         pool: Credits,
         framing: Framing,
         bytes_max: u32,
@@ -86,7 +100,7 @@ impl<S: Stream> Frames<S> {
         assert!((1..=PREFIX_BYTES_MAX).contains(&framing.prefix_bytes));
         Self {
             stream,
-            lane,
+            lane: pipeline,
             chunk: BytesMut::with_capacity(CHUNK_BYTES),
             position: 0,
             own: Credits::new(OWN_FRAME_BYTES),
@@ -97,21 +111,25 @@ impl<S: Stream> Frames<S> {
         }
     }
 
-    /// Further frames take their memory from this share of the pool.
-    pub(super) fn confine_to(&mut self, share: Credits) {
+    /// Makes all further frames take their memory from this share of the pool.
+    pub(super) fn confine_to/*>set_pool*/(&mut self, share: Credits) {
         self.pool = share;
     }
 
-    pub(super) async fn next(&mut self, pause: Pause<'_>) -> Result<Frame, Ended> {
+    /// Reads the next request frame. A frame that doesn't fit the connection's private memory first
+    /// waits for earlier requests to start, for its quota, and for pool memory.
+    pub(super) async fn next/*>read_frame*/(&mut self, quota_wait: Pause<'_>) -> Result<Frame, Ended> {
         let bytes = self.length(self.framing).await?;
         if let Some(credit) = self.own.try_take(u64::from(bytes)) {
             return self.body(bytes, credit).await;
         }
-        // Its deadline is for the peer, who need not wait for others.
+        // Suspend the frame's deadline, because the following waits are not the client's fault.
         self.lane.pause_frame(true);
         self.lane.nothing_before().await;
-        let mut has_paused = false;
-        if pause.service.has_quotas() {
+        let mut was_throttled = false;
+        if quota_wait.service.has_quotas() {
+            // Read only enough to find the request's quotas, so that a throttled request holds no
+            // pool memory. The deadline runs while those bytes are awaited.
             let head_bytes = HEAD_BYTES.min(bytes as usize);
             self.lane.pause_frame(false);
             while self.unread().len() < head_bytes {
@@ -120,15 +138,15 @@ impl<S: Stream> Frames<S> {
             }
             self.lane.pause_frame(true);
             let head = &self.unread()[..head_bytes];
-            has_paused = !pause.left(head).is_zero();
-            if has_paused {
-                pause.over(head).await;
+            was_throttled = !quota_wait.left(head).is_zero();
+            if was_throttled {
+                quota_wait.over(head).await;
             }
         }
         self.lane
             .running_at_most(self.running_bytes_max.saturating_sub(bytes.into()))
             .await;
-        // A prefix on top of the largest request may not fit: then it has all that there is.
+        // The largest request plus its prefix may exceed the pool. It then takes the whole pool.
         let credit = self
             .pool
             .take(u64::from(bytes).min(self.pool.total()))
@@ -137,26 +155,28 @@ impl<S: Stream> Frames<S> {
         let frame = self.body(bytes, credit).await?;
         Ok(Frame {
             is_pooled: true,
-            has_paused,
+            has_paused: was_throttled,
             ..frame
         })
     }
 
-    /// A frame of a client that has not logged in. It takes nothing from the pool.
-    pub(crate) async fn next_of_login(&mut self, framing: Framing) -> Result<Frame, Ended> {
+    /// Reads a frame of a client that has not logged in. The frame must be small, and takes no pool
+    /// memory.
+    pub(crate) async fn next_of_login/*>read_login_frame*/(&mut self, framing: Framing) -> Result<Frame, Ended> {
         let bytes = self.length(framing).await?;
         let credit = Credits::new(LOGIN_FRAME_BYTES_MAX as u64).try_take(bytes.into());
-        let large = || Ended::Refused(format!("a request of {bytes} bytes before the login"));
-        self.body(bytes, credit.ok_or_else(large)?).await
+        let too_large = || Ended::Refused(format!("a request of {bytes} bytes is too large before the login"));
+        self.body(bytes, credit.ok_or_else(too_large)?).await
     }
 
-    async fn body(&mut self, bytes: u32, credit: Credit) -> Result<Frame, Ended> {
+    /// Reads a frame of `bytes` into a new allocation, for which `credit` was reserved.
+    async fn body/*>read_body*/(&mut self, bytes: u32, credit: Credit) -> Result<Frame, Ended> {
         let bytes = bytes as usize;
         let mut frame = BytesMut::with_capacity(bytes);
-        let here = self.unread().len().min(bytes);
-        frame.extend_from_slice(&self.unread()[..here]);
-        self.position += here;
-        if here < bytes {
+        let buffered = self.unread().len().min(bytes);
+        frame.extend_from_slice(&self.unread()[..buffered]);
+        self.position += buffered;
+        if buffered < bytes {
             self.lane.frame_begins(bytes as u64);
             frame = self.receive(frame, bytes).await?;
         }
@@ -170,21 +190,22 @@ impl<S: Stream> Frames<S> {
         })
     }
 
+    /// Returns the bytes that were received but not consumed yet.
     fn unread(&self) -> &[u8] {
         &self.chunk[self.position..]
     }
 
-    /// Reads the next frame's length, which is within bounds.
-    async fn length(&mut self, framing: Framing) -> Result<u32, Ended> {
+    /// Reads the next frame's prefix, and returns the validated length.
+    async fn length/*>read_length*/(&mut self, framing: Framing) -> Result<u32, Ended> {
         loop {
             let prefix_bytes = framing.prefix_bytes;
             if let Some(prefix) = self.unread().get(..prefix_bytes) {
                 let length = (framing.measure)(prefix, self.bytes_max);
-                let length = length.map_err(|why| {
+                let length = length.map_err(|reason| {
                     if corelog_tls::starts_handshake(prefix) {
                         Ended::Tls
                     } else {
-                        Ended::Refused(why)
+                        Ended::Refused(reason)
                     }
                 })?;
                 if framing.prefix == Prefix::Dropped {
@@ -196,33 +217,35 @@ impl<S: Stream> Frames<S> {
         }
     }
 
-    /// Receives once. The few unread bytes move to the front first, so the whole rest is free.
-    async fn fill_chunk(&mut self) -> Result<(), Ended> {
-        let left = self.unread().len();
+    /// Receives once into the read buffer. First moves the unread bytes to the front, so that all
+    /// the rest is free.
+    async fn fill_chunk/*>fill_buffer*/(&mut self) -> Result<(), Ended> {
+        let unread_bytes = self.unread().len();
         self.chunk.copy_within(self.position.., 0);
-        self.chunk.truncate(left);
+        self.chunk.truncate(unread_bytes);
         self.position = 0;
-        if left > 0 {
+        // A part of a frame has arrived, so its deadline starts even if its length is unknown.
+        if unread_bytes > 0 {
             self.lane.frame_begins(0);
         }
-        let chunk = std::mem::take(&mut self.chunk);
-        let (received, chunk) = self.stream.recv(chunk).await;
-        self.chunk = chunk;
+        let buffer = std::mem::take(&mut self.chunk);
+        let (received, buffer) = self.stream.recv(buffer).await;
+        self.chunk = buffer;
         match received {
-            Ok(0) if left == 0 => Err(Ended::Closed),
+            Ok(0) if unread_bytes == 0 => Err(Ended::Closed),
             Ok(0) => Err(Ended::Truncated),
             Ok(_) => Ok(()),
             Err(error) => Err(Ended::Io(error)),
         }
     }
 
-    /// Receives until `frame` holds `bytes`. What the kernel gave beyond them goes to the chunk,
-    /// which is empty here.
-    async fn receive(&mut self, mut frame: BytesMut, bytes: usize) -> Result<BytesMut, Ended> {
+    /// Receives directly into `frame` until it holds `bytes`. Surplus bytes move to the read
+    /// buffer, which must be empty.
+    async fn receive/*>receive_rest*/(&mut self, mut frame: BytesMut, bytes: usize) -> Result<BytesMut, Ended> {
         debug_assert!(self.unread().is_empty());
         while frame.len() < bytes {
-            let (received, back) = self.stream.recv(frame).await;
-            frame = back;
+            let (received, filled) = self.stream.recv(frame).await;
+            frame = filled;
             match received {
                 Ok(0) => return Err(Ended::Truncated),
                 Ok(count) => self.lane.frame_goes_on(count as u64),

@@ -1,30 +1,34 @@
-//! Ends a long poll early for the sake of a request behind it.
+//! Ends a long poll early when an urgent request is queued behind it.
 
 use std::cell::Cell;
 
 use corelog_rt::Notify;
 
-/// Counts one connection's requests that were read, have not started, and must not wait for a long poll.
+/// Counts the queued requests of one connection that must not wait for a long poll.
 #[derive(Default)]
-pub(crate) struct Hurry {
-    /// Bounded by the connection's requests in flight.
+pub(crate) struct Hurry/*>UrgentRequests*/ {
+    /// The number of urgent requests that were read and have not started. Bounded by the
+    /// connection's requests in flight.
     waiting: Cell<u32>,
-    came: Notify,
+    /// Notified when an urgent request is read.
+    came/*>arrived*/: Notify,
 }
 
 impl Hurry {
-    pub(crate) fn note_read(&self) {
+    /// Counts an urgent request that was just read, and wakes the long poll.
+    pub(crate) fn note_read/*>on_read*/(&self) {
         self.waiting.set(self.waiting.get().saturating_add(1));
         self.came.notify();
     }
 
-    /// A request that was read during a login was not counted.
-    pub(crate) fn note_started(&self) {
+    /// Removes an urgent request from the count when it starts.
+    pub(crate) fn note_started/*>on_started*/(&self) {
+        // Saturating, because a request that was read during a login was not counted.
         self.waiting.set(self.waiting.get().saturating_sub(1));
     }
 
-    /// Waits until there is such a request. Cancel-safe. One poll waits at a time.
-    pub(crate) async fn needed(&self) {
+    /// Waits until an urgent request is queued. Cancel-safe. Only one long poll may wait at a time.
+    pub(crate) async fn needed/*>wait_for_any*/(&self) {
         while self.waiting.get() == 0 {
             self.came.notified().await;
         }

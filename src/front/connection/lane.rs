@@ -1,7 +1,8 @@
-//! The state of one connection, shared by its loops: what was read, what runs, what is finished.
+//! The requests in flight on one connection, and its deadlines. The connection's loops share this
+//! state.
 //!
-//! A request moves down once: read, running, finished, sent. Its place among the others never
-//! changes, so responses leave in the order of requests.
+//! A request passes each stage once: queued, running, finished, sent. It never overtakes another
+//! request, so responses leave in the order of their requests.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -17,97 +18,121 @@ use super::options::{
 };
 use super::service::{Frame, Reply, Response, Task};
 
-/// Why a connection ends.
+/// The reason why a connection ends, which decides whether its remaining responses are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum End {
-    /// The peer has gone, or is of no use any more: nothing that is left is wanted.
-    Gone,
-    /// The broker stops: what was started is answered.
+pub(crate) enum End/*>CloseReason*/ {
+    /// The client has disconnected, or the connection is unusable. Remaining responses are
+    /// discarded.
+    Gone/*>Disconnected*/,
+    /// The node closes the connection in an orderly way, such as at shutdown. Started requests are
+    /// still answered.
     Drained,
 }
 
-/// What leaves next.
-pub(crate) enum Outgoing {
+/// An item in the queue of a connection's write loop.
+pub(crate) enum Outgoing/*>WriteItem*/ {
+    /// A response to send.
     Response(Response),
+    /// Closes the connection after the earlier responses.
     Close,
 }
 
+/// The requests and responses of one connection, by stage.
 #[derive(Default)]
-struct State {
-    read: VecDeque<Frame>,
-    /// Beside each other, in order; the first may be out of the queue, being awaited.
+struct State/*>PipelineState*/ {
+    /// The requests that were read and have not started.
+    read/*>queued*/: VecDeque<Frame>,
+    /// The concurrent requests in order, each with the size of its frame. The oldest is removed
+    /// while it is awaited.
     running: VecDeque<(u64, Task<Reply>)>,
-    first_runs: bool,
-    /// Of the frames of those that run, which each has beside it in `running`.
+    /// Whether the oldest concurrent request was removed from `running` and is being awaited.
+    first_runs/*>is_awaiting_oldest*/: bool,
+    /// The total frame size of the concurrent requests that have not finished.
     running_bytes: u64,
-    /// Of the frame that was taken last.
-    taken_bytes: u64,
-    /// A request that has been taken and is not in `running`.
-    taken: bool,
-    /// Streams that have begun and are not yet driven; bounded by what the service lets begin.
-    begun: Vec<Task<()>>,
+    /// The frame size of the request that was dequeued last.
+    taken_bytes/*>current_bytes*/: u64,
+    /// Whether a request was dequeued, and is neither in `running` nor finished yet.
+    taken/*>has_current*/: bool,
+    /// The streams that the stream loop has not picked up yet. The service bounds their number.
+    begun/*>new_streams*/: Vec<Task<()>>,
+    /// The responses that wait for the write loop, in order.
     finished: VecDeque<Outgoing>,
-    /// Of what is finished, and of what is being sent: both are memory.
-    finished_bytes: u64,
-    /// Of what is being sent.
+    /// The size of the responses that are finished or being sent. Both hold memory.
+    finished_bytes/*>unsent_bytes*/: u64,
+    /// The size of the responses that are being sent.
     sending_bytes: u64,
-    /// Of both, what no pool accounts for.
-    own_finished_bytes: u64,
-    own_sending_bytes: u64,
-    end: Option<End>,
-    /// The node wants the connection closed, so no request waits for its quota any longer.
-    is_dismissed: bool,
-    clock: Clock,
-    /// The connection's task: all its loops are one task, so there is one to wake.
+    /// The size of the unsent responses that no memory pool accounts for.
+    own_finished_bytes/*>unpooled_unsent_bytes*/: u64,
+    /// The size of the responses being sent that no memory pool accounts for.
+    own_sending_bytes/*>unpooled_sending_bytes*/: u64,
+    /// The reason why the connection is ending, or `None` while it is open.
+    end/*>close_reason*/: Option<End>,
+    /// Whether the node has ended the connection, so that no request waits for its quota any
+    /// longer.
+    is_dismissed/*>is_closed_by_node*/: bool,
+    clock/*>deadlines*/: Clock,
+    /// Wakes the connection's task. One waker is enough, because all loops run in that task.
     waker: Option<Waker>,
-    /// A loop waits for a later one to make room.
-    is_held_up: bool,
+    /// Whether a loop waits for a later loop to make progress, which must then wake the task.
+    is_held_up/*>is_blocked*/: bool,
 }
 
-/// What the sweep looks at.
+/// The timestamps from which the periodic sweep decides whether a connection has timed out.
 #[derive(Default)]
-struct Clock {
-    /// The last request or response.
-    active: Monotonic,
-    /// When a frame whose begin has arrived must be whole; none while there is no such frame.
-    frame_due: Option<Monotonic>,
-    /// Since when the frame is received, and how much of it has come.
-    frame_began: Monotonic,
-    frame_bytes: u64,
-    /// The frame waits for memory, which is none of the peer's doing.
-    frame_paused: bool,
-    /// Since when the socket takes what it was given; none while it was given nothing.
-    send_began: Option<Monotonic>,
-    /// Nothing is read before this.
+struct Clock/*>ConnectionDeadlines*/ {
+    /// The time of the last request or response.
+    active/*>last_active*/: Monotonic,
+    /// The time by which the partly received frame must be complete, or `None` without such a
+    /// frame.
+    frame_due/*>frame_deadline*/: Option<Monotonic>,
+    /// The time at which the current frame began to arrive.
+    frame_began/*>frame_started_at*/: Monotonic,
+    /// The bytes of the current frame that have arrived since its deadline started.
+    frame_bytes/*>frame_received_bytes*/: u64,
+    /// Whether the frame's deadline is suspended, because the frame waits for memory or for its
+    /// quota.
+    frame_paused/*>is_frame_suspended*/: bool,
+    /// The time at which the current write to the socket began, or `None` without one.
+    send_began/*>send_started_at*/: Option<Monotonic>,
+    /// The time until which the connection is throttled, and starts no request.
     muted_until: Monotonic,
-    /// The sweep's own time, so that the loops need not ask for it.
+    /// The time of the last sweep. The loops use it instead of reading the clock.
     now: Monotonic,
-    /// [`Options::frame_wait`] and [`Options::send_wait`].
+    /// The time allowed for receiving a frame: [`Options::frame_wait`].
     frame_wait: Duration,
+    /// The time allowed for one write to the socket: [`Options::send_wait`].
     send_wait: Duration,
 }
 
-/// Clones share one connection. Only the connection's own task waits here.
+/// Keeps one connection's requests in order from reading to sending, and tracks its deadlines.
+///
+/// Clones share the state. Only the connection's own task may wait on it.
 #[derive(Clone)]
-pub(crate) struct Lane(Shared<State>);
+pub(crate) struct Lane/*>RequestPipeline*/(Shared<State>);
 
-/// Of which of the listener's memory somebody waits for more.
+/// Which memory pools have waiting requests. Slow connections get shorter deadlines then.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Pressed {
+pub(crate) struct Pressed/*>MemoryPressure*/ {
+    /// Whether a request waits for frame memory.
     pub(crate) frames: bool,
-    /// Of any: what is not sent pins answers, and requests behind them.
+    /// Whether a request waits for any pool. A slow receiver can block each of them, through its
+    /// unsent responses and the requests behind those.
     pub(crate) any: bool,
 }
 
-/// What a sweep found.
+/// The deadline that a connection has missed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Overdue {
+pub(crate) enum Overdue/*>MissedDeadline*/ {
+    /// A request frame did not arrive completely in time.
     Frame,
+    /// The client did not read its responses in time.
     Send,
+    /// The connection had no requests for longer than the idle timeout.
     Idle,
 }
 
 impl Lane {
+    /// Creates the empty pipeline of a connection that was accepted at `now`.
     pub(crate) fn new(now: Monotonic, options: &Options) -> Self {
         Self(Shared::new(State {
             clock: Clock {
@@ -121,45 +146,49 @@ impl Lane {
         }))
     }
 
-    /// Changes the state, then wakes the connection's task: any of its loops may go on.
-    fn change<O>(&self, step: impl FnOnce(&mut State) -> O) -> O {
-        let (out, waker) = self.0.with(|state| {
+    /// Updates the state and wakes the connection's task, because any of its loops may be able to
+    /// continue.
+    fn change/*>update_and_wake*/<O>(&self, update: impl FnOnce(&mut State) -> O) -> O {
+        let (result, waker) = self.0.with(|state| {
             state.is_held_up = false;
-            (step(state), state.waker.take())
+            (update(state), state.waker.take())
         });
         if let Some(waker) = waker {
             waker.wake();
         }
-        out
+        result
     }
 
-    /// The same for a loop that moves a request down. The next loop is polled after it anyway.
-    fn pass_on(&self, step: impl FnOnce(&mut State)) {
+    /// Updates the state to move a request to its next stage. Wakes the task only if an earlier
+    /// loop is blocked, because the later loops are polled next anyway.
+    fn pass_on/*>advance*/(&self, update: impl FnOnce(&mut State)) {
         if self.0.with(|state| state.is_held_up) {
-            self.change(step)
+            self.change(update)
         } else {
-            self.0.with(step)
+            self.0.with(update)
         }
     }
 
-    /// Waits until `look` finds what it looks for. It is asked at every poll of the task.
-    fn until<O>(&self, mut look: impl FnMut(&mut State) -> Option<O>) -> impl Future<Output = O> {
+    /// Waits until `check` returns a value, for a condition that a later loop fulfils. `check` runs
+    /// at every poll of the task.
+    fn until/*>wait_for_downstream*/<O>(&self, mut check: impl FnMut(&mut State) -> Option<O>) -> impl Future<Output = O> {
         self.until_given(move |state| {
-            let found = look(state);
-            state.is_held_up |= found.is_none();
-            found
+            let value = check(state);
+            state.is_held_up |= value.is_none();
+            value
         })
     }
 
-    /// The same for what comes from an earlier loop, or from another task.
-    fn until_given<O>(
+    /// Waits until `check` returns a value, for a condition that an earlier loop or another task
+    /// fulfils.
+    fn until_given/*>wait_for*/<O>(
         &self,
-        mut look: impl FnMut(&mut State) -> Option<O>,
+        mut check: impl FnMut(&mut State) -> Option<O>,
     ) -> impl Future<Output = O> {
         let state = self.0.clone();
         poll_fn(move |cx| {
-            state.with(|state| match look(state) {
-                Some(found) => Poll::Ready(found),
+            state.with(|state| match check(state) {
+                Some(value) => Poll::Ready(value),
                 None => {
                     state.keep(cx);
                     Poll::Pending
@@ -168,64 +197,74 @@ impl Lane {
         })
     }
 
-    // Time. The sweep runs each second, so these deadlines are exact to about two seconds.
+    // Deadlines. The sweep runs once per second, so they are accurate to about two seconds.
 
-    pub(crate) fn frame_begins(&self, bytes: u64) {
+    /// Starts or extends the deadline for a partly received frame. `bytes` is the frame's length,
+    /// or 0 if that is not known yet.
+    pub(crate) fn frame_begins/*>start_frame_deadline*/(&self, bytes: u64) {
         self.0.with(|state| {
+            // A large frame gets one more second per MiB.
             let wait = state.clock.frame_wait + Duration::from_secs(bytes >> 20);
             if state.clock.frame_due.is_none() {
                 state.clock.frame_began = state.clock.now;
                 state.clock.frame_bytes = 0;
             }
-            // From its first byte on: a length that drips does not prolong it.
-            let due = state.clock.frame_began + wait;
-            let known = state.clock.frame_due.unwrap_or(due);
-            state.clock.frame_due = Some(known.max(due));
+            // Count from the first byte, so that a client gains no time by sending the length
+            // slowly.
+            let deadline = state.clock.frame_began + wait;
+            let previous = state.clock.frame_due.unwrap_or(deadline);
+            state.clock.frame_due = Some(previous.max(deadline));
         });
     }
 
-    /// While a frame waits for memory, its time stands still.
-    pub(crate) fn pause_frame(&self, paused: bool) {
-        self.0.with(|state| state.clock.frame_paused = paused);
+    /// Suspends or resumes the current frame's deadline. It is suspended while the frame waits for
+    /// memory or for its quota.
+    pub(crate) fn pause_frame/*>set_frame_suspended*/(&self, is_suspended: bool) {
+        self.0.with(|state| state.clock.frame_paused = is_suspended);
     }
 
-    pub(crate) fn frame_goes_on(&self, bytes: u64) {
+    /// Records that more bytes of the current frame have arrived.
+    pub(crate) fn frame_goes_on/*>record_frame_progress*/(&self, bytes: u64) {
         self.0.with(|state| state.clock.frame_bytes += bytes);
     }
 
-    pub(crate) fn frame_ends(&self) {
+    /// Clears the deadline of a frame that is now complete, and resets the idle timer.
+    pub(crate) fn frame_ends/*>clear_frame_deadline*/(&self) {
         self.0.with(|state| {
             state.clock.frame_due = None;
             state.clock.active = state.clock.now;
         });
     }
 
-    pub(crate) fn send_begins(&self) {
+    /// Starts the deadline for a write to the socket.
+    pub(crate) fn send_begins/*>start_send_deadline*/(&self) {
         self.0.with(|state| {
             state.clock.send_began = Some(state.clock.now);
         });
     }
 
-    pub(crate) fn send_ends(&self) {
+    /// Clears the deadline of a completed write, and resets the idle timer.
+    pub(crate) fn send_ends/*>clear_send_deadline*/(&self) {
         self.0.with(|state| {
             state.clock.send_began = None;
             state.clock.active = state.clock.now;
         });
     }
 
-    /// What is overdue at `now`, if anything.
-    pub(crate) fn sweep(
+    /// Advances the connection's clock to `now`, and returns the deadline that it has missed, if
+    /// any.
+    pub(crate) fn sweep/*>check_deadlines*/(
         &self,
         now: Monotonic,
         idle_max: Option<Duration>,
-        pressed: Pressed,
+        pressure: Pressed,
     ) -> Option<Overdue> {
         self.0.with(|state| {
             state.clock.pass(now);
-            if state.clock.is_frame_overdue(pressed.frames) {
+            if state.clock.is_frame_overdue(pressure.frames) {
                 return Some(Overdue::Frame);
             }
-            if state.clock.is_send_overdue(pressed.any) {
+            if state.clock.is_send_overdue(pressure.any) {
                 return Some(Overdue::Send);
             }
             let idle = now.since(state.clock.active);
@@ -234,45 +273,50 @@ impl Lane {
         })
     }
 
-    /// A connection whose request waits for a quota is not idle.
-    pub(crate) fn note_active(&self) {
+    /// Resets the idle timer, so that a connection that waits for a quota is not closed as idle.
+    pub(crate) fn note_active/*>reset_idle_timer*/(&self) {
         self.0.with(|state| state.clock.active = state.clock.now);
     }
 
-    /// Until when nothing is read; zero if no throttle holds.
+    /// Returns the time until which a response has throttled the connection, or zero if none has.
     pub(crate) fn muted_until(&self) -> Monotonic {
         self.0.with(|state| state.clock.muted_until)
     }
 
+    /// Throttles the connection: no request starts before `until`. Never shortens an earlier
+    /// throttle.
     pub(crate) fn mute(&self, until: Monotonic) {
         self.0.with(|state| {
             state.clock.muted_until = state.clock.muted_until.max(until);
         });
     }
 
-    // The way of a request.
+    // The stages of a request.
 
-    /// Waits until one more request may be read.
-    pub(crate) fn may_read(&self) -> impl Future<Output = ()> {
+    /// Waits until the limits on requests in flight and on unsent bytes allow reading another
+    /// request.
+    pub(crate) fn may_read/*>wait_for_read_capacity*/(&self) -> impl Future<Output = ()> {
         self.until(|state| state.has_room().then_some(()))
     }
 
-    /// Waits until no request stands between the next one and its start: who takes shared memory
-    /// for a request must not hold it behind a poll of minutes.
-    pub(crate) fn nothing_before(&self) -> impl Future<Output = ()> {
+    /// Waits until no earlier request is queued or runs exclusively. A request must not hold shared
+    /// memory while it is queued behind a long poll.
+    pub(crate) fn nothing_before/*>wait_for_empty_queue*/(&self) -> impl Future<Output = ()> {
         self.until(|state| (state.read.is_empty() && !state.taken).then_some(()))
     }
 
-    /// Waits until the requests that run hold no more than so many bytes of frames.
-    pub(crate) fn running_at_most(&self, bytes: u64) -> impl Future<Output = ()> {
-        self.until(move |state| (state.running_bytes <= bytes).then_some(()))
+    /// Waits until the frames of the running requests total at most `bytes_max`.
+    pub(crate) fn running_at_most/*>wait_for_running_bytes*/(&self, bytes_max: u64) -> impl Future<Output = ()> {
+        self.until(move |state| (state.running_bytes <= bytes_max).then_some(()))
     }
 
-    pub(crate) fn push(&self, frame: Frame) {
+    /// Queues a request that was just read.
+    pub(crate) fn push/*>enqueue*/(&self, frame: Frame) {
         self.pass_on(|state| state.read.push_back(frame));
     }
 
-    /// The next request, once responses have room. None when no more will come.
+    /// Dequeues the next request, once the unsent responses are below their limits, and makes it
+    /// the current request. Returns `None` when the connection has ended and the queue is empty.
     pub(crate) fn next_request(&self) -> impl Future<Output = Option<Frame>> {
         self.until_given(|state| {
             debug_assert!(!state.taken);
@@ -293,13 +337,14 @@ impl Lane {
         })
     }
 
-    /// Waits until no request runs but the one that was taken last.
-    pub(crate) fn earlier_finished(&self) -> impl Future<Output = ()> {
+    /// Waits until all requests before the current one have finished.
+    pub(crate) fn earlier_finished/*>wait_for_earlier_requests*/(&self) -> impl Future<Output = ()> {
         self.until(|state| (state.running.is_empty() && !state.first_runs).then_some(()))
     }
 
-    /// The request that was taken last now runs beside others.
-    pub(crate) fn run(&self, task: Task<Reply>) {
+    /// Moves the current request to the concurrent ones, so that the next can start. `task`
+    /// produces its reply.
+    pub(crate) fn run/*>run_concurrently*/(&self, task: Task<Reply>) {
         self.pass_on(|state| {
             state.taken = false;
             state.running_bytes += state.taken_bytes;
@@ -307,8 +352,8 @@ impl Lane {
         });
     }
 
-    /// The request that was taken last has its reply, and nothing before it runs.
-    pub(crate) fn finish_taken(&self, reply: Reply) {
+    /// Queues the reply to the current request. All earlier requests must have finished.
+    pub(crate) fn finish_taken/*>finish_current*/(&self, reply: Reply) {
         self.pass_on(|state| {
             debug_assert!(state.running.is_empty() && !state.first_runs);
             state.taken = false;
@@ -316,20 +361,20 @@ impl Lane {
         });
     }
 
-    /// The request that was taken last is dropped.
-    pub(crate) fn drop_taken(&self) {
+    /// Drops the current request without a reply.
+    pub(crate) fn drop_taken/*>drop_current*/(&self) {
         self.change(|state| state.taken = false);
     }
 
-    /// Drives the requests that run beside each other. Never returns.
-    pub(crate) async fn finish_running(&self) {
+    /// Awaits the concurrent requests in order, and queues their replies. Never returns.
+    pub(crate) async fn finish_running/*>finish_loop*/(&self) {
         loop {
-            let first = self.until_given(|state| {
-                let first = state.running.pop_front();
-                state.first_runs = first.is_some();
-                first
+            let oldest = self.until_given(|state| {
+                let oldest = state.running.pop_front();
+                state.first_runs = oldest.is_some();
+                oldest
             });
-            let (bytes, task) = first.await;
+            let (bytes, task) = oldest.await;
             let reply = task.await;
             self.pass_on(|state| {
                 state.running_bytes -= bytes;
@@ -339,40 +384,43 @@ impl Lane {
         }
     }
 
-    /// A stream begins.
-    pub(crate) fn stream(&self, task: Task<()>) {
+    /// Hands a new stream's task to the connection's stream loop.
+    pub(crate) fn stream/*>add_stream*/(&self, task: Task<()>) {
         self.change(|state| state.begun.push(task));
     }
 
-    /// Takes the streams that have begun since the last call; the next one wakes the task.
-    pub(crate) fn begun(&self, cx: &Context<'_>, into: &mut Vec<Task<()>>) {
+    /// Moves the streams that were added since the last call into `streams`, and registers the
+    /// waker for the next one.
+    pub(crate) fn begun/*>take_new_streams*/(&self, cx: &Context<'_>, streams: &mut Vec<Task<()>>) {
         self.0.with(|state| {
-            into.append(&mut state.begun);
+            streams.append(&mut state.begun);
             state.keep(cx);
         });
     }
 
-    /// Drops the streams that were never driven. Each refers to this lane, so it would keep its memory for ever.
-    pub(crate) fn drop_begun(&self) {
+    /// Drops the streams that were never polled. Each refers to this pipeline, so the cycle would
+    /// leak its memory.
+    pub(crate) fn drop_begun/*>drop_new_streams*/(&self) {
         drop(self.0.with(|state| std::mem::take(&mut state.begun)));
     }
 
-    /// Waits until a stream may push more; for ever once the connection ends.
-    pub(crate) fn may_push(&self) -> impl Future<Output = ()> {
+    /// Waits until few enough bytes are unsent for a stream to push another response. Never
+    /// completes once the connection has ended.
+    pub(crate) fn may_push/*>wait_for_push_capacity*/(&self) -> impl Future<Output = ()> {
         self.until(|state| {
-            let has_room = state.finished_bytes < PUSHED_BYTES_MAX
+            let has_capacity = state.finished_bytes < PUSHED_BYTES_MAX
                 && state.own_finished_bytes < OWN_FINISHED_BYTES_MAX;
-            (has_room && state.end.is_none()).then_some(())
+            (has_capacity && state.end.is_none()).then_some(())
         })
     }
 
-    /// A reply that has no place among the requests.
-    pub(crate) fn finish_aside(&self, reply: Reply) {
+    /// Queues a reply for sending, without waiting for the requests that are still running.
+    pub(crate) fn finish_aside/*>push_out_of_band*/(&self, reply: Reply) {
         self.change(|state| state.finish(reply));
     }
 
-    /// All that is finished, in order; at least one.
-    pub(crate) fn outgoing(&self) -> impl Future<Output = Vec<Outgoing>> {
+    /// Waits for a finished response, and then takes all of them in order, for sending.
+    pub(crate) fn outgoing/*>take_finished*/(&self) -> impl Future<Output = Vec<Outgoing>> {
         self.until_given(|state| {
             if state.finished.is_empty() {
                 return None;
@@ -383,98 +431,110 @@ impl Lane {
         })
     }
 
-    /// What [`Lane::outgoing`] gave has left.
-    pub(crate) fn sent(&self) {
+    /// Records that the responses from [`Lane::outgoing`] were sent, which frees their capacity.
+    pub(crate) fn sent/*>mark_sent*/(&self) {
         self.pass_on(|state| {
             state.finished_bytes -= std::mem::take(&mut state.sending_bytes);
             state.own_finished_bytes -= std::mem::take(&mut state.own_sending_bytes);
         });
     }
 
-    // The end.
+    // Closing.
 
-    /// Ends the connection. The peer's going overrides a drain.
-    pub(crate) fn end(&self, why: End) {
+    /// Ends the connection. A disconnect overrides a drain.
+    pub(crate) fn end(&self, reason: End) {
         self.change(|state| {
-            state.is_dismissed |= why == End::Drained;
+            state.is_dismissed |= reason == End::Drained;
             if state.end != Some(End::Gone) {
-                state.end = Some(why);
+                state.end = Some(reason);
             }
         });
     }
 
-    /// Ends the connection, because another one gets its place.
-    pub(crate) fn displace(&self) {
-        self.change(|state| (state.end, state.is_dismissed) = (Some(End::Gone), true));
+    /// Ends the connection at once, because a new connection takes its slot.
+    pub(crate) fn displace/*>evict*/(&self) {
+                self.change(|state| {
+                    state.end = Some(End::Gone);
+                    state.is_dismissed = true;
+                });
     }
 
-    /// Waits until the node ends the connection, whether or not the peer has gone before.
-    pub(crate) fn dismissed(&self) -> impl Future<Output = ()> {
+    /// Waits until the node ends the connection, whether or not the client has disconnected before.
+    pub(crate) fn dismissed/*>closed_by_node*/(&self) -> impl Future<Output = ()> {
         self.until_given(|state| state.is_dismissed.then_some(()))
     }
 
-    /// Waits for the end.
+    /// Waits until the connection is ended, and returns the reason.
     pub(crate) fn ended(&self) -> impl Future<Output = End> {
         self.until_given(|state| state.end)
     }
 
-    /// Waits until everything has been answered and sent, or the peer has gone.
-    pub(crate) fn all_sent(&self) -> impl Future<Output = ()> {
+    /// Waits until all requests have finished and their responses are sent, or the client has
+    /// disconnected.
+    pub(crate) fn all_sent/*>wait_until_flushed*/(&self) -> impl Future<Output = ()> {
         self.until(|state| (state.in_flight() == 0 || state.end == Some(End::Gone)).then_some(()))
     }
 }
 
 impl Clock {
-    fn pass(&mut self, now: Monotonic) {
+    /// Sets the clock to `now`. A suspended frame's deadline moves by the elapsed time.
+    fn pass/*>advance_to*/(&mut self, now: Monotonic) {
         if self.frame_paused {
-            let passed = now.since(self.now);
-            self.frame_began = self.frame_began + passed;
-            self.frame_due = self.frame_due.map(|due| due + passed);
+            let elapsed = now.since(self.now);
+            self.frame_began = self.frame_began + elapsed;
+            self.frame_due = self.frame_due.map(|deadline| deadline + elapsed);
         }
         self.now = now;
     }
 
-    /// A frame that others wait for must also come at some pace.
-    fn is_frame_overdue(&self, pressed: bool) -> bool {
-        let Some(due) = self.frame_due else {
+    /// Returns whether the current frame has missed its deadline. Under memory pressure, it must
+    /// also arrive at a minimum rate.
+    fn is_frame_overdue(&self, is_under_pressure: bool) -> bool {
+        let Some(deadline) = self.frame_due else {
             return false;
         };
-        let took = self.now.since(self.frame_began);
-        let least = took.as_secs() * PRESSED_FRAME_BYTES_PER_SECOND;
-        let stalls = took >= PRESSED_FRAME_WAIT && self.frame_bytes < least;
-        due <= self.now || pressed && stalls
+        let elapsed = self.now.since(self.frame_began);
+        let bytes_min = elapsed.as_secs() * PRESSED_FRAME_BYTES_PER_SECOND;
+        let is_stalled = elapsed >= PRESSED_FRAME_WAIT && self.frame_bytes < bytes_min;
+        deadline <= self.now || is_under_pressure && is_stalled
     }
 
-    fn is_send_overdue(&self, pressed: bool) -> bool {
-        let wait = if pressed {
+    /// Returns whether the current write has taken too long. The limit is shorter under memory
+    /// pressure.
+    fn is_send_overdue(&self, is_under_pressure: bool) -> bool {
+        let wait = if is_under_pressure {
             self.send_wait.min(PRESSED_SEND_WAIT)
         } else {
             self.send_wait
         };
-        let began = self.send_began;
-        began.is_some_and(|began| self.now.since(began) >= wait)
+        let started_at = self.send_began;
+        started_at.is_some_and(|started_at| self.now.since(started_at) >= wait)
     }
 }
 
 impl State {
+    /// Returns the number of requests in all stages. The responses that are being sent count as
+    /// one.
     fn in_flight(&self) -> usize {
         let running = self.running.len() + usize::from(self.first_runs);
         let sending = usize::from(self.sending_bytes > 0);
         self.read.len() + usize::from(self.taken) + running + self.finished.len() + sending
     }
 
-    /// Remembers whom to wake.
-    fn keep(&mut self, cx: &Context<'_>) {
+    /// Stores the waker of the connection's task.
+    fn keep/*>register_waker*/(&mut self, cx: &Context<'_>) {
         if !self.waker.as_ref().is_some_and(|w| w.will_wake(cx.waker())) {
             self.waker = Some(cx.waker().clone());
         }
     }
 
-    fn has_room(&self) -> bool {
+    /// Returns whether another request may be read.
+    fn has_room/*>has_read_capacity*/(&self) -> bool {
         self.in_flight() < REQUESTS_IN_FLIGHT_MAX && self.finished_bytes < FINISHED_BYTES_MAX
     }
 
-    fn finish(&mut self, reply: Reply) {
+    /// Queues a reply for the write loop, and accounts for its size.
+    fn finish/*>queue_reply*/(&mut self, reply: Reply) {
         match reply {
             Reply::Send(response) => {
                 self.finished_bytes += response.bytes();
@@ -484,7 +544,7 @@ impl State {
             Reply::Silence => {}
             Reply::Close => {
                 self.finished.push_back(Outgoing::Close);
-                // What was read behind it is not answered.
+                // The requests after this one would never be answered.
                 self.read.clear();
             }
         }

@@ -1,4 +1,4 @@
-//! The limits for the connections of one address or principal to a node, and how a refusal is told.
+//! Limits the connections of one address or principal to a node, and reports refusals.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,72 +14,87 @@ use corelog_metrics::tallies::CONNECTIONS_LIMITED;
 use crate::quota::ConnectionRates;
 use crate::tls::Complaints;
 
-/// The connections of a node. The listeners of all its cores get clones of one.
+/// Counts a node's connections by address and principal, and tracks their creation rates. The
+/// listeners of all cores share one through clones.
 #[derive(Clone, Default, Debug)]
-pub struct Census(Arc<Inner>);
+pub struct Census/*>ConnectionRegistry*/(Arc<Inner>);
 
+/// The node-wide state behind a [`Census`].
 #[derive(Debug)]
-struct Inner {
-    /// No count is 0, so the open connections bound it.
+struct Inner/*>ConnectionCounts*/ {
+    /// The number of open connections per owner. An entry is removed at 0, so the open connections
+    /// bound the map.
     counts: Mutex<BTreeMap<Owner, u32>>,
     rates: ConnectionRates,
-    /// By [`Limit`].
-    complaints: [Complaints; Limit::ALL.len()],
+    /// Rate-limits the warnings about refused connections, indexed by [`Limit`].
+    complaints/*>log_limiters*/: [Complaints; Limit::ALL.len()],
 }
 
+/// An address or a principal whose connections are counted together.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Owner {
+enum Owner/*>ConnectionOwner*/ {
     Address(IpAddr),
     Principal(Principal),
 }
 
+/// A limit because of which a connection can be refused.
 #[derive(Clone, Copy)]
-enum Limit {
+enum Limit/*>ConnectionLimitKind*/ {
+    /// The number of connections per core.
     Core,
+    /// The number of connections per IP address.
     Address,
+    /// The number of connections per principal.
     Principal,
+    /// The rate of new connections per IP address.
     Rate,
 }
 
-/// Of one core. A changed limit holds for new connections, and closes no open one.
+/// Enforces the node's connection limits on one core. A changed limit applies to new connections,
+/// and closes no open one.
 #[derive(Clone)]
-pub(super) struct Limits {
+pub(super) struct Limits/*>ConnectionLimiter*/ {
     broker: Broker,
-    census: Census,
+    census/*>registry*/: Census,
 }
 
-/// One connection of an owner, until this is dropped.
-pub(super) struct Counted(Census, Owner);
+/// Counts one connection against its address or principal until it is dropped.
+pub(super) struct Counted/*>ConnectionCountGuard*/(Census, Owner);
 
 impl Limits {
-    pub(super) fn new(broker: &Broker, census: &Census) -> Self {
+    /// Creates a limiter that reads its limits from the broker's metadata.
+    pub(super) fn new(broker: &Broker, registry: &Census) -> Self {
+        // Export each series from the start, before any connection is refused.
         for limit in Limit::ALL {
             CONNECTIONS_LIMITED.add(limit.name(), 0.0);
         }
         Self {
             broker: broker.clone(),
-            census: census.clone(),
+            census: registry.clone(),
         }
     }
 
-    /// None if the connection is refused.
-    pub(super) fn count_address(&self, address: IpAddr) -> Option<Counted> {
+    /// Counts a new connection against its address. Returns `None` if the address has reached its
+    /// limit.
+    pub(super) fn count_address/*>admit_address*/(&self, address: IpAddr) -> Option<Counted> {
         let count_max = self
             .broker
             .image(|image| image.broker_settings().connections.of_address(address));
         self.count(Owner::Address(address), Limit::Address, count_max)
     }
 
-    /// None if the connection is refused.
-    pub(super) fn count_principal(&self, principal: Principal) -> Option<Counted> {
+    /// Counts a connection against its principal. Returns `None` if the principal has reached its
+    /// limit.
+    pub(super) fn count_principal/*>admit_principal*/(&self, principal: Principal) -> Option<Counted> {
         let count_max = self
             .broker
             .image(|image| image.broker_settings().connections.per_user);
         self.count(Owner::Principal(principal), Limit::Principal, count_max)
     }
 
-    /// How long a new connection waits for its address's quota. None if it is refused.
-    pub(super) fn pace(&self, address: IpAddr) -> Option<Duration> {
+    /// Charges a new connection to its address's rate quota. Returns how long the connection must
+    /// wait, or `None` if it is refused.
+    pub(super) fn pace/*>charge_connection_rate*/(&self, address: IpAddr) -> Option<Duration> {
         let Some(rate) = self
             .broker
             .image(|image| image.quotas().connection_rate(address))
@@ -97,11 +112,14 @@ impl Limits {
         delay
     }
 
-    pub(super) fn note_full_core(&self, closed: IpAddr, count_max: u32) {
-        self.tell(&Owner::Address(closed), Limit::Core, count_max.into());
+    /// Reports that a connection from `address` was closed, because the core has no free slot.
+    pub(super) fn note_full_core/*>report_full_core*/(&self, address: IpAddr, count_max: u32) {
+        self.tell(&Owner::Address(address), Limit::Core, count_max.into());
     }
 
-    fn count(&self, owner: Owner, limit: Limit, count_max: u32) -> Option<Counted> {
+    /// Counts a connection if its owner has fewer than `count_max`. Otherwise reports the refusal
+    /// and returns `None`.
+    fn count/*>admit*/(&self, owner: Owner, limit: Limit, count_max: u32) -> Option<Counted> {
         let mut counts = self.census.counts();
         let count = counts.get(&owner).copied().unwrap_or(0);
         if count < count_max {
@@ -113,29 +131,31 @@ impl Limits {
         None
     }
 
-    /// A client can't be told why it is refused, so the log says it.
-    fn tell(&self, owner: &Owner, limit: Limit, value: f64) {
+    /// Counts a refused connection in the metrics, and logs a rate-limited warning. The log is the
+    /// only place for the reason, which can't be sent to the client.
+    fn tell/*>report_refusal*/(&self, owner: &Owner, limit: Limit, value: f64) {
         let name = limit.name();
         let now = self.broker.runtime().wall();
         CONNECTIONS_LIMITED.add(name, 1.0);
         let Some(skipped) = self.census.0.complaints[limit as usize].admit(now) else {
             return;
         };
-        let (who, unit) = match limit {
+        let (subject, unit) = match limit {
             Limit::Core => ("this core", "connections"),
             Limit::Address | Limit::Principal => ("it", "connections"),
             Limit::Rate => ("it", "new connections per second"),
         };
         tracing::warn!(
             skipped,
-            "closed a connection from {owner}: {who} has reached its limit of {value} {unit}. Look for a client \
+            "closed a connection from {owner}: {subject} has reached its limit of {value} {unit}. Look for a client \
              that leaks connections, or raise {name}"
         );
     }
 }
 
 impl Census {
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<Owner, u32>> {
+    /// Locks the connection counts, even if the mutex is poisoned.
+    fn counts/*>lock_counts*/(&self) -> MutexGuard<'_, BTreeMap<Owner, u32>> {
         self.0.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -153,7 +173,7 @@ impl Default for Inner {
 impl Limit {
     const ALL: [Self; 4] = [Self::Core, Self::Address, Self::Principal, Self::Rate];
 
-    /// Of the setting or the quota.
+    /// Returns the name of the setting or quota that configures this limit.
     fn name(self) -> &'static str {
         match self {
             Self::Core => "kafka.connections_max",

@@ -1,4 +1,5 @@
-//! What the listeners of one core count: requests and errors by API, the times of some requests, and what each client costs.
+//! The request metrics of one core: requests and errors by API, sampled latencies, and the usage of
+//! each client.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -14,84 +15,105 @@ use corelog_rt::{Runtime, Shared};
 
 use super::sampler::Sampler;
 
-/// So many clients a core keeps apart. Further ones are counted together.
+/// The most clients that a core tracks separately. Further ones are counted together.
 const CLIENTS_MAX: usize = 4096;
-/// More times than the samplers of the busy APIs choose in an interval.
-const TIMES_MAX: usize = 32_768;
-/// Pairs of API and error code; there are far fewer in any one interval.
+/// The most request timings that are kept per interval. The samplers of the busy APIs choose fewer.
+const TIMES_MAX/*>TIMINGS_MAX*/: usize = 32_768;
+/// The most pairs of API and error code that are counted per interval. Far fewer occur in practice.
 const ERRORS_MAX: usize = 1024;
+/// The number of possible values of an [`ApiId`].
+const API_ID_COUNT: usize = 256;
 
-/// An API of either protocol.
+/// Identifies an API of Kafka's or the native protocol in one byte, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ApiId(u8);
 
-/// Of one core. Clones share it.
+/// Collects the request metrics of one core's listeners. Clones share the counts.
 #[derive(Clone)]
-pub struct Meter(Shared<Counts>);
+pub struct Meter/*>RequestMeter*/(Shared<Counts>);
 
-/// What the listeners of a core have counted since their last sample.
+/// The request metrics that a core's listeners have collected since the previous sample.
 #[derive(Debug, Default)]
 pub struct RequestsSample {
+    /// The number of requests for each API that had any.
     pub requests: Vec<(ApiId, u64)>,
-    /// Responses, by API and the code of their first error.
+    /// The number of failed responses, by API and the code of their first error.
     pub errors: BTreeMap<(ApiId, i16), u64>,
+    /// The latencies of the requests that were chosen for timing.
     pub times: Vec<RequestTime>,
-    /// The client without a name stands for those beyond the bound.
+    /// The usage per client. The entry without a name covers unidentified clients, and those beyond
+    /// the tracking limit.
     pub clients: Vec<(Option<Arc<ClientName>>, ClientCost)>,
 }
 
+/// The latency of one sampled request, divided into its phases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestTime {
     pub api: ApiId,
-    /// For how many requests it stands.
+    /// The number of requests that this one represents.
     pub weight: u64,
+    /// The time from reading the request until its start.
     pub queue: Duration,
+    /// The time from the request's start until its reply was ready.
     pub handle: Duration,
-    /// None without a response.
+    /// The time from the reply until the socket had accepted it, or `None` without a response.
     pub send: Option<Duration>,
 }
 
+/// Identifies a client in metrics, by its principal and client id.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ClientName {
     pub principal: Principal,
+    /// The client id.
     pub id: String,
 }
 
+/// The traffic and CPU time that one client has caused on a core since the previous sample.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ClientCost {
-    /// Of its latest connection.
+    /// The address of the client's latest connection.
     pub address: Option<IpAddr>,
-    /// Open at the time of the sample.
+    /// The number of connections that were open at the time of the sample.
     pub connections: u32,
+    /// The number of requests of all APIs.
     pub requests: u64,
     pub received_bytes: u64,
     pub sent_bytes: u64,
     pub produce_requests: u64,
+    /// The total size of the Produce requests.
     pub produce_bytes: u64,
-    /// For how long the core has worked on its requests.
+    /// The time that the core has spent on the client's requests, estimated from the timed ones.
     pub busy: Duration,
 }
 
-/// Where the connections of one client count, without looking for it.
-pub(super) type Account = Rc<Cell<ClientCost>>;
+/// The usage counters of one client, which its connections update without a lookup.
+pub(super) type Account/*>SharedClientCost*/ = Rc<Cell<ClientCost>>;
 
-struct Counts {
-    /// By [`ApiId`].
-    samplers: Box<[Sampler; 256]>,
+/// The request metrics of one core in the current interval.
+struct Counts/*>RequestCounts*/ {
+    /// Count the requests and choose those to time, indexed by [`ApiId`].
+    samplers: Box<[Sampler; API_ID_COUNT]>,
+    /// The number of failed responses, by API and the code of their first error.
     errors: BTreeMap<(ApiId, i16), u64>,
+    /// The latencies of the timed requests.
     times: Vec<RequestTime>,
+    /// The usage of each client that is tracked separately.
     clients: BTreeMap<Arc<ClientName>, Account>,
-    rest: Account,
+    /// The combined usage of unidentified clients, and of those beyond [`CLIENTS_MAX`].
+    rest/*>other_clients*/: Account,
 }
 
 impl ApiId {
-    /// Kafka's keys lie below. corelog's own keys, from 20,000 on, follow from here.
-    const OWN: i16 = 176;
-    const OWN_KEY: i16 = 20_000;
-    /// The numbers of the native protocol are added to it.
-    const NATIVE: u8 = 192;
+    /// The first id for corelog's extensions of Kafka's protocol. Lower ids equal Kafka's API keys.
+    const OWN/*>FIRST_EXTENSION_ID*/: i16 = 176;
+    /// The first API key of corelog's extensions of Kafka's protocol.
+    const OWN_KEY/*>FIRST_EXTENSION_KEY*/: i16 = 20_000;
+    /// The first id for the native protocol, to which its API numbers are added.
+    const NATIVE/*>FIRST_NATIVE_ID*/: u8 = 192;
+    /// The id of any API key or number that is out of range.
     const UNKNOWN: Self = Self(u8::MAX);
 
+    /// Returns the id for an API key of Kafka's protocol.
     pub fn kafka(key: i16) -> Self {
         let key = match key {
             ..Self::OWN => key,
@@ -102,12 +124,14 @@ impl ApiId {
         key.map_or(Self::UNKNOWN, Self)
     }
 
+    /// Returns the id for an API number of the native protocol.
     pub(crate) fn native(number: u16) -> Self {
         let number = u8::try_from(number).ok();
         let id = number.and_then(|number| number.checked_add(Self::NATIVE));
         id.map_or(Self::UNKNOWN, Self)
     }
 
+    /// Returns the API key, or `None` if this is not an API of Kafka's protocol.
     pub(crate) fn kafka_key(self) -> Option<i16> {
         let key = match i16::from(self.0) {
             id if id < Self::OWN => id,
@@ -116,6 +140,7 @@ impl ApiId {
         (self.0 < Self::NATIVE).then_some(key)
     }
 
+    /// Returns the native API number, or `None` for an API of Kafka's protocol.
     pub(crate) fn native_number(self) -> Option<u16> {
         self.0.checked_sub(Self::NATIVE).map(u16::from)
     }
@@ -124,7 +149,7 @@ impl ApiId {
 impl Meter {
     pub(super) fn new() -> Self {
         Self(Shared::new(Counts {
-            samplers: Box::new([Sampler::default(); 256]),
+            samplers: Box::new([Sampler::default(); API_ID_COUNT]),
             errors: BTreeMap::new(),
             times: Vec::new(),
             clients: BTreeMap::new(),
@@ -132,14 +157,15 @@ impl Meter {
         }))
     }
 
-    /// Counts a request. If it is to be timed, gives for how many it stands.
-    pub(super) fn request(&self, api: ApiId) -> Option<u64> {
+    /// Counts a request. If it is chosen for timing, returns the number of requests that it
+    /// represents.
+    pub(super) fn request/*>count_request*/(&self, api: ApiId) -> Option<u64> {
         self.0
             .with(|counts| counts.samplers[usize::from(api.0)].choose())
     }
 
-    /// The first error code of a response; 0 is none.
-    pub(crate) fn outcome(&self, api: ApiId, code: i16) {
+    /// Counts the first error code of a response. Does nothing for code 0.
+    pub(crate) fn outcome/*>count_error*/(&self, api: ApiId, code: i16) {
         if code != 0 {
             self.0.with(|counts| {
                 if counts.errors.len() < ERRORS_MAX {
@@ -149,7 +175,8 @@ impl Meter {
         }
     }
 
-    pub(super) fn time(&self, time: RequestTime) {
+    /// Records the latency of a timed request, unless the interval's limit is reached.
+    pub(super) fn time/*>record_time*/(&self, time: RequestTime) {
         self.0.with(|counts| {
             if counts.times.len() < TIMES_MAX {
                 counts.times.push(time);
@@ -157,13 +184,15 @@ impl Meter {
         });
     }
 
-    /// For a connection that has not said yet who it is.
-    pub(super) fn nameless(&self) -> Account {
+    /// Returns the shared usage counters for connections whose client is unidentified or not
+    /// tracked separately.
+    pub(super) fn nameless/*>other_clients_cost*/(&self) -> Account {
         self.0.with(|counts| Rc::clone(&counts.rest))
     }
 
-    /// None if too many clients are known.
-    pub(super) fn account(&self, name: &ClientName) -> Option<Account> {
+    /// Returns a client's usage counters, and creates them if necessary. Returns `None` if too many
+    /// clients are tracked.
+    pub(super) fn account/*>client_cost*/(&self, name: &ClientName) -> Option<Account> {
         self.0.with(|counts| {
             if counts.clients.len() < CLIENTS_MAX && !counts.clients.contains_key(name) {
                 let name = Arc::new(name.clone());
@@ -173,7 +202,8 @@ impl Meter {
         })
     }
 
-    /// Takes what was counted since the last call, and lets other tasks run meanwhile.
+    /// Returns and resets the metrics collected since the last call. Yields to other tasks while it
+    /// goes through the clients.
     pub async fn sample(&self, rt: &Runtime) -> RequestsSample {
         let mut sample = self.0.with(Counts::take);
         let mut slices = Slices::default();
@@ -188,7 +218,8 @@ impl Meter {
 }
 
 impl Counts {
-    fn take(&mut self) -> RequestsSample {
+    /// Returns and resets all metrics except the usage of named clients.
+    fn take/*>take_sample*/(&mut self) -> RequestsSample {
         let apis = (0..=u8::MAX).map(ApiId);
         let requests = apis.zip(self.samplers.iter_mut().map(Sampler::restart));
         let times = Vec::with_capacity(self.times.len());
@@ -200,17 +231,19 @@ impl Counts {
         }
     }
 
-    /// The client after this one. It is forgotten if it has no connection any more.
-    fn take_client(
+    /// Returns and resets the usage of the first client whose name follows `after`. A client
+    /// without connections is removed.
+    fn take_client/*>take_next_client*/(
         &mut self,
         after: Option<Arc<ClientName>>,
     ) -> Option<(Arc<ClientName>, ClientCost)> {
-        let rest = (after.map_or(Unbounded, Excluded), Unbounded);
-        let (name, account) = self.clients.range(rest).next()?;
+        let remaining = (after.map_or(Unbounded, Excluded), Unbounded);
+        let (name, shared_cost) = self.clients.range(remaining).next()?;
         let name = Arc::clone(name);
-        let mut cost = account.get();
-        cost.connections = u32::try_from(Rc::strong_count(account) - 1).unwrap_or(u32::MAX);
-        account.set(ClientCost {
+        let mut cost = shared_cost.get();
+        // Each connection holds one reference, and the map holds one more.
+        cost.connections = u32::try_from(Rc::strong_count(shared_cost) - 1).unwrap_or(u32::MAX);
+        shared_cost.set(ClientCost {
             address: cost.address,
             ..ClientCost::default()
         });

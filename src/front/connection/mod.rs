@@ -1,27 +1,27 @@
-//! What a connection is at every listener: frames out of a socket, their order, their deadlines, and
-//! the responses' way back.
+//! Connection handling that all listeners share: reading frames, ordering requests, enforcing
+//! deadlines, and sending responses.
 //!
-//! It lives on every core, once per listener. It owns sockets, and knows no protocol: a listener says how its
-//! frames are told apart ([`Framing`]) and what becomes of one ([`Service`]).
+//! It runs on every core, once per listener. It owns the sockets and knows no protocol: a listener
+//! supplies a [`Framing`] that delimits the frames, and a [`Service`] that handles them.
 
 mod budget;
 #[expect(clippy::module_inception, reason = "the main type of this folder")]
 mod connection;
-mod door;
-mod frames;
-mod hurry;
-mod lane;
+mod door/*>listener*/;
+mod frames/*>frame_reader*/;
+mod hurry/*>urgent_requests*/;
+mod lane/*>pipeline*/;
 mod limits;
 mod meter;
 mod options;
-mod pause;
-mod places;
-mod pushes;
+mod pause/*>quota_wait*/;
+mod places/*>slots*/;
+mod pushes/*>push_sender*/;
 mod sampler;
 mod service;
 mod session;
-mod stopwatch;
-mod ticket;
+mod stopwatch/*>request_timer*/;
+mod ticket/*>permit*/;
 
 #[cfg(test)]
 mod connection_test;

@@ -1,4 +1,4 @@
-//! What the listener is given at start, and the bounds that are no options.
+//! A listener's settings, and its fixed limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,95 +11,108 @@ use crate::quota::Ledger;
 use crate::sasl::Sasl;
 use crate::tls::ListenerTls;
 
-/// One connection's own memory for what it reads: half is the chunk into which small requests are
-/// received, half holds small frames, so that these need nothing from the pool.
-pub(crate) const CHUNK_BYTES: usize = 32 << 10;
-pub(crate) const OWN_FRAME_BYTES: u64 = 32 << 10;
+/// The size of each connection's read buffer, into which small requests are received.
+pub(crate) const CHUNK_BYTES/*>READ_BUFFER_BYTES*/: usize = 32 << 10;
+/// Each connection's private memory for small frames, so that these need nothing from the pool.
+pub(crate) const OWN_FRAME_BYTES/*>PRIVATE_FRAME_BYTES*/: u64 = 32 << 10;
 
-/// So much of a frame tells which quotas it uses.
-pub(crate) const HEAD_BYTES: usize = 5 << 10;
+/// The number of leading bytes of a frame that suffice to find the quotas that it uses.
+pub(crate) const HEAD_BYTES/*>FRAME_HEAD_BYTES*/: usize = 5 << 10;
 const _: () = assert!(HEAD_BYTES < CHUNK_BYTES);
 
-/// A frame before the login. It is the connection's own memory, in the place of what a poll may take later.
+/// The size limit of a frame before the login. Such a frame uses the connection's private memory
+/// that a long poll may use later.
 pub(crate) const LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
 
-/// Requests of one connection that were read and whose response has not left. librdkafka sends
-/// without a limit of its own; above this, reading stops.
+/// The most requests per connection that were read and not answered yet. Reading stops at this
+/// limit, because librdkafka has none of its own.
 pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 128;
 
-/// Bytes of one connection's finished responses. At this, nothing more is read or started, so at
-/// most one response follows that was started below it.
-pub(crate) const FINISHED_BYTES_MAX: u64 = 4 << 20;
+/// The size of unsent responses at which a connection stops reading and starting requests. At most
+/// one more response follows, which was started below the limit.
+pub(crate) const FINISHED_BYTES_MAX/*>UNSENT_BYTES_MAX*/: u64 = 4 << 20;
 
-/// Of those, bytes that no pool accounts for: the connection's own. At this, nothing more is
-/// started either; one response of a size that needs no pool may follow.
-pub(crate) const OWN_FINISHED_BYTES_MAX: u64 = 64 << 10;
+/// The size of unsent responses outside the memory pools at which a connection stops starting
+/// requests. One more response that is small enough to need no pool may follow.
+pub(crate) const OWN_FINISHED_BYTES_MAX/*>UNPOOLED_UNSENT_BYTES_MAX*/: u64 = 64 << 10;
 
-/// Bytes of one connection's finished responses at which its streams push no more: as much as keeps
-/// a socket busy. One frame of each stream may follow.
+/// The size of unsent responses at which a connection's streams stop pushing. It is enough to keep
+/// a socket busy. One more frame per stream may follow.
 pub(crate) const PUSHED_BYTES_MAX: u64 = 1 << 20;
 
-/// While others wait for the memory that a begun request holds: how long it may take at any pace,
-/// and the least pace after that. One that was announced and does not come is closed by this.
-pub(crate) const PRESSED_FRAME_WAIT: Duration = Duration::from_secs(2);
-pub(crate) const PRESSED_FRAME_BYTES_PER_SECOND: u64 = 64 << 10;
+/// How long a frame may arrive at any rate while other requests wait for frame memory.
+pub(crate) const PRESSED_FRAME_WAIT/*>PRESSURE_FRAME_GRACE*/: Duration = Duration::from_secs(2);
+/// The minimum rate at which a frame must arrive under memory pressure, after its grace period.
+/// This closes a connection that announces a frame and doesn't send it.
+pub(crate) const PRESSED_FRAME_BYTES_PER_SECOND/*>PRESSURE_FRAME_BYTES_PER_SECOND_MIN*/: u64 = 64 << 10;
 
-/// While others wait for any memory, which responses hold: how long a socket may take for a piece.
-pub(crate) const PRESSED_SEND_WAIT: Duration = Duration::from_secs(5);
+/// The time allowed for one write to the socket while other requests wait for memory, which unsent
+/// responses hold.
+pub(crate) const PRESSED_SEND_WAIT/*>PRESSURE_SEND_WAIT_MAX*/: Duration = Duration::from_secs(5);
 
-/// How much is handed to the socket at once, so that its progress can be told.
+/// The most bytes in one write to the socket, so that the progress of a large response is visible.
 pub(crate) const SEND_BYTES_MAX: u64 = 1 << 20;
 
-/// How often deadlines are looked at; they are late by at most this.
-pub(crate) const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// How often the deadlines of connections are checked. A missed one is noticed at most this much
+/// later.
+pub(crate) const SWEEP_EVERY/*>SWEEP_INTERVAL*/: Duration = Duration::from_secs(1);
 
-/// How long a connection may take to finish what it has started when the broker stops.
-pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// How long a connection may take to finish its started requests when the broker stops.
+pub(crate) const DRAIN_MAX/*>DRAIN_TIMEOUT*/: Duration = Duration::from_secs(10);
 
-/// How long a connection with TLS waits for its socket to take the announcement of its end.
-pub(crate) const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a TLS connection waits for its socket to accept the `close_notify` alert.
+pub(crate) const CLOSE_WAIT_MAX/*>CLOSE_NOTIFY_TIMEOUT*/: Duration = Duration::from_secs(1);
 
-/// Pauses of the accept loop while it fails (no descriptors left).
-pub(crate) const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(10);
-pub(crate) const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The first delay after `accept` has failed, such as for lack of file descriptors.
+pub(crate) const ACCEPT_PAUSE_MIN/*>ACCEPT_BACKOFF_MIN*/: Duration = Duration::from_millis(10);
+/// The longest delay between retries of a failing `accept`.
+pub(crate) const ACCEPT_PAUSE_MAX/*>ACCEPT_BACKOFF_MAX*/: Duration = Duration::from_secs(1);
 
-/// The listener's settings on one core.
+/// The settings of a listener on one core.
 ///
-/// Memory is a sum: 256 KiB a connection at most (64 KiB for what it sends, 64 KiB for a poll that
-/// waits, 128 KiB for answers that need no pool), `memory_bytes` for all else that the listener holds, and
-/// `request_bytes_max` once, while a batch is decompressed to be checked or recompressed. TLS adds about 50 KiB to
-/// an idle connection, and 300 KiB to one that receives and sends large frames.
+/// The listener's memory is the sum of three terms. Each connection uses at most 256 KiB: 64 KiB
+/// for its requests, 64 KiB for a waiting poll, and 128 KiB for responses that need no pool.
+/// Checking or recompressing a batch uses `request_bytes_max`, once. Everything else fits
+/// `memory_bytes`.
+///
+/// TLS adds about 50 KiB to an idle connection, and 300 KiB to one that receives and sends large
+/// frames.
 #[derive(Clone, Debug)]
-pub struct Options {
-    /// Whether ACLs are enforced, and the audit log.
+pub struct Options/*>ListenerOptions*/ {
+    /// The node's authorization settings and audit log.
     pub access: Access,
-    /// `socket.request.max.bytes`: a frame above it closes the connection.
+    /// The size of the largest request (`socket.request.max.bytes`). A larger frame closes the
+    /// connection.
     pub request_bytes_max: u32,
-    /// `connections.max.idle.ms`; none keeps idle connections.
+    /// The time after which an idle connection is closed (`connections.max.idle.ms`). `None` keeps
+    /// idle connections open.
     pub idle_max: Option<Duration>,
-    /// The core's pool: three quarters for frames; of the rest, three quarters for records that
-    /// are sent, and one for decoding and other responses.
+    /// The total size of the core's memory pools. Three quarters are for request frames. Of the
+    /// rest, three quarters are for outgoing records, and one for decoding and other responses.
     pub memory_bytes: u64,
-    /// Connections of this core. Those above it are closed at once, unless an address or a principal holds more than half.
+    /// The most connections on this core. A further one is closed at once, unless it can evict one
+    /// of an address or principal that holds more than half.
     pub connections_max: u32,
-    /// A frame must arrive whole within this and a second for each MiB of its length.
+    /// The time in which a frame must arrive completely. Each MiB of its length adds one second.
     pub frame_wait: Duration,
-    /// A socket that does not take a piece of a response (1 MiB at most) within this is closed:
-    /// responses pin memory.
+    /// The time in which the socket must accept one write of at most 1 MiB. Otherwise the
+    /// connection is closed, because unsent responses hold memory.
     pub send_wait: Duration,
-    /// None for a listener without TLS.
+    /// The TLS configuration, or `None` for a listener without TLS.
     pub tls: Option<ListenerTls>,
-    /// What clients have used of their quotas. The listeners of all cores of a node get clones of one.
+    /// The quota usage of all clients. The listeners of all cores of a node share it.
     pub ledger: Ledger,
-    /// The connections of the node, by address and principal.
-    pub census: Census,
-    /// None for a listener without logins.
+    /// The node's connection counts, by address and principal.
+    pub census/*>connection_registry*/: Census,
+    /// The SASL settings, or `None` for a listener without logins.
     pub sasl: Option<Arc<Sasl>>,
-    /// How a node's key logs in where certificates name the clients. It has no mechanism.
+    /// The settings for logins with a node's key, on a listener that authenticates clients by
+    /// certificate. They list no SASL mechanism.
     pub node_logins: Option<Arc<Sasl>>,
 }
 
 impl Options {
+    /// Returns the security protocol that follows from the TLS and SASL settings.
     pub(crate) fn protocol(&self) -> Protocol {
         match (&self.tls, &self.sasl) {
             (None, None) => Protocol::Plaintext,

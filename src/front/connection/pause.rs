@@ -1,4 +1,4 @@
-//! The wait of a request for its client's quotas.
+//! Delays a request until its client's quotas allow it.
 
 use std::time::Duration;
 
@@ -8,35 +8,38 @@ use corelog_rt::Runtime;
 use super::lane::Lane;
 use super::service::Service;
 
-/// Of one connection. A request that waits here holds only the connection's own memory.
+/// Delays the requests of one throttled connection. A waiting request holds only the connection's
+/// private memory.
 #[derive(Clone, Copy)]
-pub(super) struct Pause<'a> {
+pub(super) struct Pause/*>QuotaWait*/<'a> {
     pub(super) rt: &'a Runtime,
-    pub(super) lane: &'a Lane,
+    pub(super) lane/*>pipeline*/: &'a Lane,
     pub(super) service: &'a dyn Service,
 }
 
 impl Pause<'_> {
-    /// How long the request with these first bytes waits before it asks again.
-    pub(super) fn left(self, head: &[u8]) -> Duration {
-        let until = self.lane.muted_until();
-        let left = self.service.pause(head);
-        if until == Monotonic::default() {
-            left
+    /// Returns how long the request that begins with `head` must wait before its quotas are checked
+    /// again. Zero means that it may start.
+    pub(super) fn left/*>remaining*/(self, head: &[u8]) -> Duration {
+        let muted_until = self.lane.muted_until();
+        let delay = self.service.pause(head);
+        // A connection that was never muted doesn't have to read the clock.
+        if muted_until == Monotonic::default() {
+            delay
         } else {
-            left.max(until.since(self.rt.now()))
+            delay.max(muted_until.since(self.rt.now()))
         }
     }
 
-    /// Waits until that request may start. Cancel-safe.
-    pub(super) async fn over(self, head: &[u8]) {
+    /// Waits until the request that begins with `head` may start. Cancel-safe.
+    pub(super) async fn over/*>wait*/(self, head: &[u8]) {
         loop {
-            let left = self.left(head);
-            if left.is_zero() {
+            let delay = self.left(head);
+            if delay.is_zero() {
                 return;
             }
             self.lane.note_active();
-            self.rt.sleep(left).await;
+            self.rt.sleep(delay).await;
         }
     }
 }

@@ -1,20 +1,21 @@
-//! Chooses the events whose times are measured, so that a busy core seldom reads the clock.
+//! Chooses the events to time, so that a busy core seldom reads the clock.
 
-/// So many events of an interval are all measured. Of the next so many every second one is, then every third, and so on:
-/// about 5,000 of 200,000.
+/// The number of events after which the sampling stride grows by one. The first so many of an
+/// interval are all timed, then every second, then every third, and so on: about 5,000 of 200,000.
 const STRIDE_EVENTS: u64 = 1024;
 
-/// For events of one kind.
+/// Counts events of one kind, and chooses a decreasing fraction of them for timing.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Sampler {
-    /// In this interval.
-    seen: u64,
-    /// Since the last one that was chosen.
-    passed: u64,
+pub(super) struct Sampler/*>TimingSampler*/ {
+    /// The number of events in this interval.
+    seen/*>event_count*/: u64,
+    /// The number of events since the last one that was chosen.
+    passed/*>since_last_chosen*/: u64,
 }
 
 impl Sampler {
-    /// Counts an event. If it is to be measured, gives for how many events it stands.
+    /// Counts an event. If it is chosen for timing, returns the number of events that it
+    /// represents.
     #[inline]
     pub(super) fn choose(&mut self) -> Option<u64> {
         let stride = self.seen / STRIDE_EVENTS;
@@ -23,7 +24,7 @@ impl Sampler {
         (self.passed > stride).then(|| std::mem::take(&mut self.passed))
     }
 
-    /// Begins the next interval, and gives the count of the last one.
+    /// Starts the next interval, and returns the number of events in the previous one.
     pub(super) fn restart(&mut self) -> u64 {
         std::mem::take(&mut self.seen)
     }

@@ -1,4 +1,4 @@
-//! The boundary between a connection and what its requests mean.
+//! The interface between a connection and the protocol that handles its requests.
 
 use std::future::{Future, pending, ready};
 use std::pin::Pin;
@@ -11,64 +11,73 @@ use corelog_rt::Credit;
 use super::frames::Framing;
 use super::pushes::Pushes;
 
-/// A future of this core.
+/// A boxed future that stays on its core.
 pub type Task<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// A frame without its length, and the memory that was reserved for it.
-pub(crate) struct Frame {
+/// The bytes of one request, and the memory that was reserved for them.
+pub(crate) struct Frame/*>RequestFrame*/ {
+    /// The request. It includes the length prefix only if the protocol's [`Framing`] keeps that.
     pub(crate) bytes: BytesMut,
+    /// The memory reservation for the frame.
     pub(crate) credit: Credit,
-    /// The memory is not the connection's own. Such a frame has waited for its quota before it was read.
+    /// Whether the memory is from the shared pool. Such a frame has passed its quota check before
+    /// its body was read.
     pub(crate) is_pooled: bool,
-    /// It has waited for its quota before it was read, so its peer may have left unnoticed.
-    pub(crate) has_paused: bool,
-    /// Of a request that was chosen to be timed. Boxed, for few are.
+    /// Whether the quota delayed reading the frame, so that the client may have disconnected
+    /// unnoticed.
+    pub(crate) has_paused/*>was_throttled*/: bool,
+    /// The timestamps of a request that was chosen for timing. Boxed, because few are chosen.
     pub(crate) timed: Option<Box<Timed>>,
 }
 
-/// May a request start while earlier ones of its connection run?
+/// The rule for when a request may start, relative to the earlier requests of its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
-    /// Beside earlier requests that overlap too. Only appends: their order is that of submission.
-    Overlaps,
-    /// Once all earlier ones have finished.
-    Alone,
-    /// It has no place in the order: it is done when it is read, by [`Service::aside`].
-    Aside,
+pub(crate) enum Order/*>RequestOrdering*/ {
+    /// The request may start while earlier concurrent requests run. This is only for appends, whose
+    /// order is fixed when they are submitted.
+    Overlaps/*>Concurrent*/,
+    /// The request starts once all earlier ones have finished, and later ones wait for it.
+    Alone/*>Exclusive*/,
+    /// The request bypasses the queue: [`Service::aside`] handles it as soon as it is read.
+    Aside/*>OutOfBand*/,
 }
 
-/// A request that has been started.
+/// The result of starting a request: its reply, or a future for it.
 pub enum Started {
+    /// The request has already finished with this reply.
     Done(Reply),
-    /// It has its place in the order; the answer follows.
-    Later(Task<Reply>),
+    /// The request was submitted, which fixes its order. The future produces its reply.
+    Later/*>Pending*/(Task<Reply>),
 }
 
-/// What becomes of a request that has no place in the order.
-pub(crate) enum Aside {
-    /// It has no answer.
-    Nothing,
-    /// It pushes responses for as long as it runs.
+/// The result of handling a request that bypasses the connection's queue.
+pub(crate) enum Aside/*>OutOfBandReply*/ {
+    /// The request has no response.
+    Nothing/*>NoResponse*/,
+    /// The request has started a task that pushes responses for as long as it runs.
     Stream(Task<()>),
-    Reply(Reply),
-    /// Its one answer follows. The service bounds how many of these run.
-    Later(Task<Reply>),
+    /// The request has already finished with this reply.
+    Reply/*>Done*/(Reply),
+    /// The future produces the request's single reply. The service bounds how many of these run.
+    Later/*>Pending*/(Task<Reply>),
 }
 
-/// What becomes of a request.
+/// The action that a connection takes for a finished request.
 pub enum Reply {
+    /// Sends this response.
     Send(Response),
-    /// Nothing is sent: acks=0.
-    Silence,
-    /// The connection is closed after the earlier responses.
+    /// Sends nothing, as for a Produce with `acks=0`.
+    Silence/*>NoResponse*/,
+    /// Closes the connection after the earlier responses.
     Close,
 }
 
 impl Reply {
-    /// The memory goes back once the response is sent; what it does not need goes back now.
+    /// Attaches a memory reservation to the response, to be released once the response is sent. The
+    /// part that exceeds the response's size is released now.
     pub fn holding(self, mut credit: Credit) -> Reply {
         match self {
-            // A handler that took its memory itself holds it already.
+            // Keep a reservation that the handler has attached itself.
             Reply::Send(mut response) if response.credit.is_none() => {
                 credit.shrink_to(response.bytes());
                 response.credit = Some(credit);
@@ -79,22 +88,25 @@ impl Reply {
     }
 }
 
-pub struct Response {
-    /// The whole frame, its length first.
+/// An encoded response that is ready to be sent.
+pub struct Response/*>ResponseFrame*/ {
+    /// The buffers that make up the whole frame, beginning with its length prefix.
     pub(crate) parts: Vec<Bytes>,
-    /// Memory that the parts pin; given back once they are sent.
+    /// The pool memory reserved for the buffers, which is released once they are sent.
     pub(crate) credit: Option<Credit>,
-    /// The connection is not read for this long after the answer (KIP-219).
+    /// How long the connection is muted after this response is sent (KIP-219).
     pub(crate) throttle: Duration,
 }
 
 impl Response {
+    /// Returns the size of the whole frame.
     pub(crate) fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.len() as u64).sum()
     }
 
-    /// Bytes that are the connection's own memory and no pool's.
-    pub(crate) fn own_bytes(&self) -> u64 {
+    /// Returns the bytes that no memory pool accounts for: 0 with a reservation, and otherwise the
+    /// whole size.
+    pub(crate) fn own_bytes/*>unpooled_bytes*/(&self) -> u64 {
         match self.credit {
             Some(_) => 0,
             None => self.bytes(),
@@ -102,55 +114,60 @@ impl Response {
     }
 }
 
-/// What a connection's requests are given to. One a connection.
-pub(crate) trait Service: 'static {
-    /// From a frame's first bytes.
-    fn order(&self, frame: &[u8]) -> Order;
+/// Handles the requests of one connection in a particular protocol.
+pub(crate) trait Service/*>RequestService*/: 'static {
+    /// Returns when the request may start relative to earlier ones, judging by its first bytes.
+    fn order/*>ordering*/(&self, frame: &[u8]) -> Order;
 
-    /// A request has been read. Earlier ones may still run.
-    fn note_read(&self, _frame: &[u8]) {}
+    /// Called when a request has been read. Earlier requests may still be running.
+    fn note_read/*>on_request_read*/(&self, _frame: &[u8]) {}
 
-    /// False if [`Service::pause`] is zero for any request.
+    /// Returns whether any quota may apply. If not, [`Service::pause`] is zero for every request.
     fn has_quotas(&self) -> bool {
         false
     }
 
-    /// The next request waits for this long, and then asks again. `head` is its frame, or at least
-    /// [`HEAD_BYTES`](super::HEAD_BYTES) of it.
-    fn pause(&self, _head: &[u8]) -> Duration {
+    /// Returns how long the next request must wait before its quotas are checked again, or zero if
+    /// it may start. `head` is its frame, or at least the first [`HEAD_BYTES`](super::HEAD_BYTES).
+    fn pause/*>throttle_delay*/(&self, _head: &[u8]) -> Duration {
         Duration::ZERO
     }
 
-    /// Whether the client waits for an answer to this request, which [`Order::Overlaps`].
-    fn is_answered(&self, _frame: &[u8]) -> bool {
+    /// Returns whether the client waits for a response to this request. Called only for
+    /// [`Order::Overlaps`].
+    fn is_answered/*>expects_response*/(&self, _frame: &[u8]) -> bool {
         true
     }
 
-    /// Charges a request that starts to its client's quotas.
-    fn charge(&self, _frame: &[u8]) {}
+    /// Charges a starting request to its client's quotas.
+    fn charge/*>charge_quotas*/(&self, _frame: &[u8]) {}
 
-    /// Starts a request. The future may be dropped when the peer has gone, unless the request
-    /// [`Order::Overlaps`]: those go on whatever becomes of the peer.
+    /// Starts a request. The future may be dropped when the client disconnects, except that a
+    /// request with [`Order::Overlaps`] continues regardless.
     fn start(&self, frame: Frame) -> Task<Started>;
 
-    /// Does a request of [`Order::Aside`], at once. A protocol without streams has none.
-    fn aside(&self, _frame: Frame, _pushes: Pushes) -> Aside {
+    /// Handles a request with [`Order::Aside`] immediately. A protocol without streams has no such
+    /// requests.
+    fn aside/*>handle_out_of_band*/(&self, _frame: Frame, _sender: Pushes) -> Aside {
         Aside::Reply(Reply::Close)
     }
 
-    /// How the next frame is told apart, as long as the client has to log in. Such frames are small, and each is answered
-    /// before the next is read. After the first None, nobody asks again.
+    /// Returns the framing of the next frame while the client still has to log in. Such frames are
+    /// small, and each is answered before the next is read. Not called again after it has returned
+    /// `None`.
     fn login_framing(&self) -> Task<Option<Framing>> {
         Box::pin(ready(None))
     }
 
-    /// Ends when the client may not stay. What is finished by then is sent, and the connection is closed.
+    /// Completes when the client must be disconnected, such as after a failed login. The finished
+    /// responses are sent, and then the connection is closed.
     fn expelled(&self) -> Task<()> {
         Box::pin(pending())
     }
 
-    /// The connection has ended: gives back what it held elsewhere. May be cut short.
-    fn end(&self) -> Task<()> {
+    /// Releases the resources that a closed connection still holds elsewhere. The future may be
+    /// dropped before it completes.
+    fn end/*>on_close*/(&self) -> Task<()> {
         Box::pin(ready(()))
     }
 }

@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection.
+//! The identity and state of the client on one connection.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
@@ -13,26 +13,37 @@ use super::hurry::Hurry;
 use crate::access::{Grants, Password, Viewer};
 use crate::quota::Account;
 
-/// One a connection. Clones share it.
+/// The client of one connection: its identity, quota account, cached grants and memory pools.
+/// Clones share the state.
 #[derive(Clone)]
-pub struct Session(Rc<Inner>);
+pub struct Session/*>ClientSession*/(Rc<Inner>);
 
-struct Inner {
+/// The state that the clones of a [`Session`] share.
+struct Inner/*>ClientSessionState*/ {
+    /// The client's address.
     peer: SocketAddr,
+    /// The memory pools of the whole core.
     core_pools: Rc<Pools>,
-    share: OnceCell<Rc<Pools>>,
+    /// The principal's share of the core's pools. Set after the login if ACLs are enforced.
+    share/*>principal_pools*/: OnceCell<Rc<Pools>>,
+    /// The client's certificate chain, which may be empty. Unset without TLS.
     certificates: OnceCell<Vec<CertificateDer<'static>>>,
     account: Account,
+    /// The authenticated principal, or `User:ANONYMOUS` until there is one.
     principal: RefCell<Principal>,
+    /// Whether the client has authenticated with the key of a node of this cluster.
     is_node: Cell<bool>,
-    password: Password,
+    password/*>credential*/: Password,
     grants: RefCell<Grants>,
-    hurry: Hurry,
-    is_at_end: Cell<bool>,
+    hurry/*>urgent_requests*/: Hurry,
+    /// Whether the last fetch returned few records and left none unread.
+    is_at_end/*>is_caught_up*/: Cell<bool>,
+    /// The target of the weak references by which other cores see that the session has ended.
     liveness: OnceCell<Arc<()>>,
 }
 
 impl Session {
+    /// Creates the session of a new, still anonymous connection.
     pub(crate) fn new(peer: SocketAddr, core_pools: Rc<Pools>) -> Self {
         Self(Rc::new(Inner {
             peer,
@@ -50,76 +61,90 @@ impl Session {
         }))
     }
 
+    /// Returns the client's address.
     pub(crate) fn peer(&self) -> SocketAddr {
         self.0.peer
     }
 
-    /// The chain that the client has shown, and whose key it has. A listener with logins may not have checked who has
-    /// signed it.
+    /// Returns the certificate chain that the client has presented, and whose key it has. A
+    /// listener with logins may not have verified the issuer.
     pub(crate) fn certificates(&self) -> &[CertificateDer<'static>] {
         self.0.certificates.get().map_or(&[], Vec::as_slice)
     }
 
+    /// Returns whether the connection uses TLS.
     pub(crate) fn is_tls(&self) -> bool {
         self.0.certificates.get().is_some()
     }
 
-    /// After each TLS handshake, also with an empty chain.
-    pub(super) fn has_shown(&self, chain: &[CertificateDer<'static>]) {
+    /// Stores the client's certificate chain, and marks the connection as using TLS. Call it after
+    /// each TLS handshake, even if the chain is empty.
+    pub(super) fn has_shown/*>set_certificates*/(&self, chain: &[CertificateDer<'static>]) {
         self.0.certificates.get_or_init(|| chain.to_vec());
     }
 
-    /// All shared memory is taken from here: the principal's share if it has one, or else the core's.
+    /// Returns the pools from which the connection takes all shared memory: its principal's share
+    /// if it has one, or else the core's pools.
     pub fn pools(&self) -> &Pools {
         self.0.share.get().unwrap_or(&self.0.core_pools)
     }
 
-    /// A connection's principal doesn't change after its first login.
-    pub(super) fn confine_to(&self, share: Rc<Pools>) {
+    /// Restricts the connection to its principal's share of the memory. Only the first call counts,
+    /// because the principal doesn't change after the first login.
+    pub(super) fn confine_to/*>set_principal_pools*/(&self, share: Rc<Pools>) {
         self.0.share.get_or_init(|| share);
     }
 
+    /// Returns the connection's quota account.
     pub fn account(&self) -> &Account {
         &self.0.account
     }
 
-    /// Lets other cores see when the connection and its requests have ended.
+    /// Returns a weak reference that expires when the connection and its requests have ended. Other
+    /// cores can check it.
     pub(crate) fn liveness(&self) -> Weak<()> {
         Arc::downgrade(self.0.liveness.get_or_init(Arc::default))
     }
 
-    pub(crate) fn hurry(&self) -> &Hurry {
+    /// Returns the count of the queued requests that must not wait for a long poll.
+    pub(crate) fn hurry/*>urgent_requests*/(&self) -> &Hurry {
         &self.0.hurry
     }
 
-    /// Its last fetch has found few records, and left none.
-    pub(crate) fn is_at_end(&self) -> &Cell<bool> {
+    /// Returns the flag that is set if the connection's last fetch returned few records and left
+    /// none unread.
+    pub(crate) fn is_at_end/*>is_caught_up*/(&self) -> &Cell<bool> {
         &self.0.is_at_end
     }
 
+    /// Returns the authenticated principal, or `User:ANONYMOUS` if there is none.
     pub(crate) fn principal(&self) -> Principal {
         self.0.principal.borrow().clone()
     }
 
-    /// Only a certificate or a login names the principal, never a field of a request.
-    pub(crate) fn authenticated_as(&self, principal: Principal) {
+    /// Sets the authenticated principal, and clears the cached grants if the identity has changed.
+    /// The principal must come from a certificate or a login, never from a field of a request.
+    pub(crate) fn authenticated_as/*>set_principal*/(&self, principal: Principal) {
         let was_node = self.0.is_node.replace(false);
         if self.0.principal.replace(principal.clone()) != principal || was_node {
             self.0.grants.take();
         }
     }
 
-    /// The client has shown the key of a node of this cluster, so it needs no ACL.
-    pub(crate) fn authenticated_as_node(&self, principal: Principal) {
+    /// Sets the principal of a client that has authenticated with the key of a node of this
+    /// cluster, and so needs no ACL.
+    pub(crate) fn authenticated_as_node/*>set_node_principal*/(&self, principal: Principal) {
         self.authenticated_as(principal);
         self.0.is_node.set(true);
     }
 
-    pub(crate) fn password(&self) -> &Password {
+    /// Returns the stored credential with which the client has logged in.
+    pub(crate) fn password/*>credential*/(&self) -> &Password {
         &self.0.password
     }
 
-    pub fn viewer(&self) -> Viewer {
+    /// Returns the client's identity, for authorization.
+    pub fn viewer/*>identity*/(&self) -> Viewer {
         Viewer {
             principal: self.principal(),
             address: self.0.peer,
@@ -127,7 +152,8 @@ impl Session {
         }
     }
 
-    pub(crate) fn grants<O>(&self, visit: impl FnOnce(&mut Grants) -> O) -> O {
+    /// Calls `visit` with the connection's cache of allowed actions.
+    pub(crate) fn grants/*>with_grants*/<O>(&self, visit: impl FnOnce(&mut Grants) -> O) -> O {
         visit(&mut self.0.grants.borrow_mut())
     }
 }

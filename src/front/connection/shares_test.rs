@@ -1,4 +1,4 @@
-//! No client takes all of what the connections of a core share.
+//! Tests that no client can take all of a core's memory or connection slots.
 
 use super::Options;
 use super::connection_test::{Setup, send};
@@ -26,7 +26,7 @@ fn a_producer_that_waits_leaves_most_of_the_pool_to_others() {
 }
 
 #[test]
-fn an_address_that_holds_all_places_gives_up_to_half_of_them_to_others() {
+fn an_address_that_holds_all_places_gives_up_to_half_of_them_to_others/*>an_address_that_holds_all_slots_gives_up_to_half_of_them_to_others*/() {
     let setup = Setup::with(Options {
         connections_max: 4,
         ..Options::default()

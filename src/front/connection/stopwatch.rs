@@ -13,42 +13,53 @@ use super::meter::{Account, ApiId, ClientCost, ClientName, Meter, RequestTime};
 use super::service::{Frame, Reply, Service, Started, Task};
 use super::session::Session;
 
-/// The first so many requests of a connection are asked who sends them: a login and a greeting are over by then. Of the
-/// later ones only those are asked that are timed.
-const FIRST_REQUESTS: u64 = 8;
-/// A longer client id is cut.
+/// The number of initial requests at which a connection's client is identified. The login and the
+/// greeting are over by then. Later, only timed requests update the identity.
+const FIRST_REQUESTS/*>IDENTIFYING_REQUESTS*/: u64 = 8;
+/// The length to which client ids are truncated in metrics.
 const CLIENT_ID_BYTES_MAX: usize = 128;
 
-/// What metrics read from a protocol's frames, which may be malformed.
+/// Functions that extract the labels of request metrics from a protocol's frames. They must accept
+/// malformed frames.
 #[derive(Clone, Copy)]
-pub(crate) struct Labels {
+pub(crate) struct Labels/*>FrameLabels*/ {
+    /// Returns the API of a frame.
     pub(crate) api: fn(&[u8]) -> ApiId,
-    pub(crate) produce: fn() -> ApiId,
-    /// None if this frame doesn't say.
+    /// Returns the id of the protocol's Produce API.
+    pub(crate) produce/*>produce_api*/: fn() -> ApiId,
+    /// Returns the client id in a frame, or `None` if the frame has none.
     pub(crate) client_id: fn(&[u8]) -> Option<String>,
 }
 
-/// Clones share it.
+/// Records the request metrics of one connection: counts all requests, and times a sample of them.
+/// Clones share the state.
 #[derive(Clone)]
-pub(super) struct Stopwatch {
+pub(super) struct Stopwatch/*>RequestTimer*/ {
     rt: Runtime,
     meter: Meter,
     state: Shared<State>,
 }
 
-struct State {
+/// The client for which a connection's requests are counted, and the timings in progress.
+struct State/*>RequestTimerState*/ {
     labels: Labels,
-    produce: ApiId,
+    /// The id of the protocol's Produce API.
+    produce/*>produce_api*/: ApiId,
     session: Session,
-    requests: u64,
-    /// None while the connection counts with the rest.
-    name: Option<ClientName>,
-    id: String,
-    account: Account,
-    /// Timed requests whose responses have not left yet, with when each was ready. Bounded by the requests in flight.
+    /// The number of requests that the connection has read.
+    requests/*>request_count*/: u64,
+    /// The name under which the client is tracked, or `None` while it is counted with the other
+    /// clients.
+    name/*>client_name*/: Option<ClientName>,
+    /// The last client id that was seen in a request.
+    id/*>client_id*/: String,
+    /// The usage counters to which the connection adds.
+    account/*>cost*/: Account,
+    /// The timed requests whose responses are not sent yet, each with the time at which its
+    /// response was ready. Bounded by the requests in flight.
     unsent: Vec<(RequestTime, Monotonic)>,
-    /// The first so many of them are being sent.
-    sending: usize,
+    /// The number of leading entries of `unsent` whose responses are being sent.
+    sending/*>sending_count*/: usize,
 }
 
 impl Stopwatch {
@@ -67,8 +78,9 @@ impl Stopwatch {
         Self { rt, meter, state }
     }
 
-    /// A frame has arrived.
-    pub(super) fn read(&self, frame: &mut Frame) {
+    /// Counts a request that was just read, and attaches timestamps to it if it is chosen for
+    /// timing.
+    pub(super) fn read/*>on_request_read*/(&self, frame: &mut Frame) {
         self.state.with(|state| {
             let api = (state.labels.api)(&frame.bytes);
             frame.timed = self.meter.request(api).map(|weight| {
@@ -94,77 +106,82 @@ impl Stopwatch {
         });
     }
 
-    /// [`Service::start`].
-    pub(super) fn start(&self, service: &dyn Service, mut frame: Frame) -> Task<Started> {
+    /// Starts a request with [`Service::start`], and times it if it was chosen for timing.
+    pub(super) fn start/*>start_request*/(&self, service: &dyn Service, mut frame: Frame) -> Task<Started> {
         let Some((timed, api)) = self.begin(&mut frame) else {
             return service.start(frame);
         };
-        let watch = self.clone();
+        let timer = self.clone();
         let task = service.start(frame);
         Box::pin(async move {
-            match watch.work(timed, task).await {
-                Started::Done(reply) => Started::Done(watch.ready(timed, api, reply)),
-                Started::Later(task) => Started::Later(watch.finish(timed, api, task)),
+            match timer.work(timed, task).await {
+                Started::Done(reply) => Started::Done(timer.ready(timed, api, reply)),
+                Started::Later(task) => Started::Later(timer.finish(timed, api, task)),
             }
         })
     }
 
-    /// A request starts. None if it is not timed.
-    pub(super) fn begin(&self, frame: &mut Frame) -> Option<(Timed, ApiId)> {
+    /// Records the start time of a timed request, and returns its timestamps and API. Returns
+    /// `None` if the request is not timed.
+    pub(super) fn begin/*>mark_started*/(&self, frame: &mut Frame) -> Option<(Timed, ApiId)> {
         let timed = frame.timed.as_deref_mut()?;
         timed.began = self.rt.now();
         let api = self.state.with(|state| (state.labels.api)(&frame.bytes));
         Some((*timed, api))
     }
 
-    /// Times the rest of a request.
-    pub(super) fn finish(self, timed: Timed, api: ApiId, task: Task<Reply>) -> Task<Reply> {
+    /// Wraps the future of a started request, so that its CPU time and latency are recorded.
+    pub(super) fn finish/*>time_reply*/(self, timed: Timed, api: ApiId, task: Task<Reply>) -> Task<Reply> {
         Box::pin(async move {
             let reply = self.work(timed, task).await;
             self.ready(timed, api, reply)
         })
     }
 
-    /// All responses that are ready go to the socket now.
-    pub(super) fn send_begins(&self) {
+    /// Marks all responses that are ready as being sent.
+    pub(super) fn send_begins/*>on_send_started*/(&self) {
         self.state.with(|state| state.sending = state.unsent.len());
     }
 
+    /// Adds sent bytes to the client's usage.
     pub(super) fn count_sent(&self, bytes: u64) {
         self.state
             .with(|state| state.charge(|cost| cost.sent_bytes += bytes));
     }
 
-    /// The socket has taken them.
-    pub(super) fn send_ends(&self) {
+    /// Records the latencies of the timed requests whose responses the socket has just accepted.
+    pub(super) fn send_ends/*>on_send_finished*/(&self) {
         self.state.with(|state| {
             if state.sending > 0 {
                 let now = self.rt.now();
-                for (time, ready) in state.unsent.drain(..std::mem::take(&mut state.sending)) {
-                    let send = Some(now.since(ready));
+                for (time, ready_at) in state.unsent.drain(..std::mem::take(&mut state.sending)) {
+                    let send = Some(now.since(ready_at));
                     self.meter.time(RequestTime { send, ..time });
                 }
             }
         });
     }
 
-    /// Drives a task, and charges the time of its polls to the client.
-    async fn work<T>(&self, timed: Timed, mut task: Task<T>) -> T {
+    /// Runs a task, and charges the time spent polling it to the client.
+    async fn work/*>measure_polls*/<T>(&self, timed: Timed, mut task: Task<T>) -> T {
         let mut busy = Duration::ZERO;
-        let done = poll_fn(|cx| {
-            let began = self.rt.now();
+        let output = poll_fn(|cx| {
+            let poll_start = self.rt.now();
             let polled = task.as_mut().poll(cx);
-            busy += self.rt.now().since(began);
+            busy += self.rt.now().since(poll_start);
             polled
         })
         .await;
+        // This request also stands for those that were not timed.
         let busy = busy.saturating_mul(u32::try_from(timed.weight).unwrap_or(u32::MAX));
         self.state
             .with(|state| state.charge(|cost| cost.busy += busy));
-        done
+        output
     }
 
-    fn ready(&self, timed: Timed, api: ApiId, reply: Reply) -> Reply {
+    /// Records the queue and handling times of a finished request, and passes its reply through.
+    /// With a response, the timing is completed after the send.
+    fn ready/*>on_reply_ready*/(&self, timed: Timed, api: ApiId, reply: Reply) -> Reply {
         let now = self.rt.now();
         let time = RequestTime {
             api,
@@ -182,27 +199,30 @@ impl Stopwatch {
 }
 
 impl State {
-    fn charge(&self, change: impl FnOnce(&mut ClientCost)) {
+    /// Applies `update` to the client's usage counters.
+    fn charge/*>update_cost*/(&self, update: impl FnOnce(&mut ClientCost)) {
         let mut cost = self.account.get();
-        change(&mut cost);
+        update(&mut cost);
         self.account.set(cost);
     }
 
-    fn identify(&mut self, frame: &[u8], meter: &Meter) {
+    /// Switches to the usage counters of the current principal and the frame's client id, if either
+    /// has changed.
+    fn identify/*>identify_client*/(&mut self, frame: &[u8], meter: &Meter) {
         if let Some(mut id) = (self.labels.client_id)(frame) {
             id.truncate(id.floor_char_boundary(CLIENT_ID_BYTES_MAX));
             id.shrink_to_fit();
             self.id = id;
         }
         let principal = self.session.principal();
-        let known = self.name.as_ref();
-        if known.is_some_and(|name| name.principal == principal && name.id == self.id) {
+        let current = self.name.as_ref();
+        if current.is_some_and(|name| name.principal == principal && name.id == self.id) {
             return;
         }
         let id = self.id.clone();
         let name = ClientName { principal, id };
         (self.name, self.account) = match meter.account(&name) {
-            Some(account) => (Some(name), account),
+            Some(shared_cost) => (Some(name), shared_cost),
             None => (None, meter.nameless()),
         };
         let address = self.session.peer().ip();

@@ -1,5 +1,5 @@
-//! A runtime for tests of connections: virtual time, sockets in memory, no files. Time moves only
-//! when nothing else can, so a test of a ten-minute timeout takes no time and is repeatable.
+//! A runtime for tests of connections, with virtual time, in-memory sockets and no files. Time
+//! advances only when no task can run, so a test of a ten-minute timeout is instant and repeatable.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -18,22 +18,29 @@ use corelog_base::{CoreId, Monotonic, TimestampMs};
 use corelog_rt::backend::{Boxed, FileBackend, ListenerBackend, RuntimeBackend};
 use corelog_rt::{AlignedBuf, DirEntry, Notify, OpenMode, Runtime, Shared, Space, Stream};
 
+/// The tasks, timers and incoming connections of the test runtime.
 #[derive(Default)]
-struct World {
+struct World/*>TestRuntimeState*/ {
+    /// The tasks by index. An entry is `None` while its task is polled, and after it has finished.
     tasks: Vec<Option<Boxed<()>>>,
+    /// The wakers of sleeping tasks, each with its due time.
     timers: Vec<(Monotonic, Waker)>,
-    /// What listens, if anything.
+    /// The results that the listener's next calls of `accept` return.
     accepts: VecDeque<io::Result<MemoryStream>>,
 }
 
+/// A single-threaded runtime that the test drives. Clones share it.
 #[derive(Clone)]
 pub(crate) struct TestRuntime {
-    world: Shared<World>,
+    world/*>state*/: Shared<World>,
+    /// The indexes of the tasks that are ready to be polled.
     woken: Arc<Mutex<VecDeque<usize>>>,
     now: Rc<Cell<Monotonic>>,
+    /// Notified when there is a new result for `accept`.
     accepted: Notify,
 }
 
+/// Queues one task for polling, at most once.
 struct TaskWaker {
     task: usize,
     queued: AtomicBool,
@@ -58,17 +65,18 @@ impl TestRuntime {
         }
     }
 
+    /// Returns this runtime as the [`Runtime`] that the code under test takes.
     pub(crate) fn handle(&self) -> Runtime {
         Runtime::new(self.clone())
     }
 
-    /// Runs every task until none can go on at this time.
-    pub(crate) fn settle(&self) {
+    /// Runs tasks until none can continue without time passing.
+    pub(crate) fn settle/*>run_until_idle*/(&self) {
         loop {
             let Some(task) = self.woken.lock().unwrap().pop_front() else {
                 return;
             };
-            let Some(mut future) = self.world.with(|world| world.tasks[task].take()) else {
+            let Some(mut future) = self.world.with(|state| state.tasks[task].take()) else {
                 continue;
             };
             let waker = Waker::from(Arc::new(TaskWaker {
@@ -81,14 +89,14 @@ impl TestRuntime {
                 .poll(&mut Context::from_waker(&waker))
                 .is_pending()
             {
-                self.world.with(|world| world.tasks[task] = Some(future));
+                self.world.with(|state| state.tasks[task] = Some(future));
             }
         }
     }
 
-    /// Lets time pass, running what is due on the way.
-    pub(crate) fn advance(&self, by: Duration) {
-        let end = self.now.get() + by;
+    /// Advances the virtual time, and runs the timers and tasks that become due.
+    pub(crate) fn advance(&self, duration: Duration) {
+        let end = self.now.get() + duration;
         loop {
             self.settle();
             let first = self.world.with(|w| w.timers.iter().map(|t| t.0).min());
@@ -96,11 +104,11 @@ impl TestRuntime {
                 break;
             };
             self.now.set(self.now.get().max(due));
-            let fired: Vec<Waker> = self.world.with(|world| {
-                let (fired, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut world.timers)
+            let fired: Vec<Waker> = self.world.with(|state| {
+                let (fired, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut state.timers)
                     .into_iter()
                     .partition(|t| t.0 <= due);
-                world.timers = rest;
+                state.timers = rest;
                 fired.into_iter().map(|t| t.1).collect()
             });
             fired.into_iter().for_each(Waker::wake);
@@ -108,12 +116,12 @@ impl TestRuntime {
         self.now.set(end);
     }
 
-    /// Connects to the listener; gives the client's side.
+    /// Connects to the listener, and returns the client's end.
     pub(crate) fn dial(&self) -> Client {
         self.dial_from(0)
     }
 
-    /// The same from one of several addresses.
+    /// Connects to the listener from the address `127.0.<host>.1`.
     pub(crate) fn dial_from(&self, host: u8) -> Client {
         let pipe = Shared::new(Pipe {
             host,
@@ -126,36 +134,39 @@ impl TestRuntime {
         }
     }
 
-    /// What the listener's next accept gives.
-    pub(crate) fn offer(&self, accepted: io::Result<MemoryStream>) {
-        self.world.with(|world| world.accepts.push_back(accepted));
+    /// Queues the result of the listener's next `accept`, and runs all tasks.
+    pub(crate) fn offer/*>queue_accept*/(&self, accepted: io::Result<MemoryStream>) {
+        self.world.with(|state| state.accepts.push_back(accepted));
         self.accepted.notify();
         self.settle();
     }
 }
 
-/// A socket in memory, from the server's side.
+/// The state of an in-memory socket, which both ends share.
 #[derive(Default)]
-struct Pipe {
+struct Pipe/*>MemoryPipe*/ {
+    /// The third byte of the client's IP address.
     host: u8,
     to_server: BytesMut,
     client_closed: bool,
     server_closed: bool,
     to_client: Vec<u8>,
-    /// How often the server sent.
-    sends: usize,
-    /// How many more bytes the client takes; none is without end.
-    client_room: Option<usize>,
+    /// The number of writes by the server.
+    sends/*>send_count*/: usize,
+    /// How many more bytes the client accepts, or `None` for no limit.
+    client_room/*>receive_window*/: Option<usize>,
     wakers: Vec<Waker>,
 }
 
 impl Pipe {
+    /// Wakes all tasks that wait on the socket.
     fn wake(&mut self) {
         self.wakers.drain(..).for_each(Waker::wake);
     }
 }
 
-pub(crate) struct Client {
+/// The client's end of an in-memory socket. Each action also runs the server's tasks.
+pub(crate) struct Client/*>MemoryClient*/ {
     pipe: Shared<Pipe>,
     rt: TestRuntime,
 }
@@ -169,7 +180,7 @@ impl Client {
         self.rt.settle();
     }
 
-    /// What has come since the last call.
+    /// Returns the bytes that have arrived since the last call.
     pub(crate) fn received(&self) -> Vec<u8> {
         self.pipe.with(|pipe| std::mem::take(&mut pipe.to_client))
     }
@@ -182,8 +193,8 @@ impl Client {
         self.rt.settle();
     }
 
-    /// Takes at most `bytes` more.
-    pub(crate) fn limit(&self, bytes: Option<usize>) {
+    /// Accepts at most `bytes` more from the server. `None` removes the limit.
+    pub(crate) fn limit/*>set_receive_window*/(&self, bytes: Option<usize>) {
         self.pipe.with(|pipe| {
             pipe.client_room = bytes;
             pipe.wake();
@@ -191,21 +202,23 @@ impl Client {
         self.rt.settle();
     }
 
+    /// Returns whether the server has closed the connection.
     pub(crate) fn is_closed(&self) -> bool {
         self.pipe.with(|pipe| pipe.server_closed)
     }
 
-    /// How often the server has sent, whatever the size.
-    pub(crate) fn sends(&self) -> usize {
+    /// Returns the number of writes by the server, whatever their size.
+    pub(crate) fn sends/*>send_count*/(&self) -> usize {
         self.pipe.with(|pipe| pipe.sends)
     }
 
-    /// What was sent and not yet read by the server.
-    pub(crate) fn unread(&self) -> usize {
+    /// Returns the number of sent bytes that the server has not read yet.
+    pub(crate) fn unread/*>unread_bytes*/(&self) -> usize {
         self.pipe.with(|pipe| pipe.to_server.len())
     }
 }
 
+/// The server's end of an in-memory socket.
 #[derive(Clone)]
 pub(crate) struct MemoryStream(Shared<Pipe>);
 
@@ -242,18 +255,18 @@ impl Stream for MemoryStream {
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
         let pipe = self.0.clone();
         pipe.with(|pipe| pipe.sends += 1);
-        let mut left: VecDeque<u8> = parts.concat().into();
+        let mut unsent: VecDeque<u8> = parts.concat().into();
         poll_fn(move |cx| {
             pipe.with(|pipe| {
                 if pipe.client_closed || pipe.server_closed {
                     return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
                 }
-                let room = pipe.client_room.unwrap_or(usize::MAX).min(left.len());
-                pipe.to_client.extend(left.drain(..room));
-                if let Some(rest) = &mut pipe.client_room {
-                    *rest -= room;
+                let writable = pipe.client_room.unwrap_or(usize::MAX).min(unsent.len());
+                pipe.to_client.extend(unsent.drain(..writable));
+                if let Some(window) = &mut pipe.client_room {
+                    *window -= writable;
                 }
-                if left.is_empty() {
+                if unsent.is_empty() {
                     return Poll::Ready(Ok(()));
                 }
                 pipe.wakers.push(cx.waker().clone());
@@ -270,6 +283,7 @@ impl Stream for MemoryStream {
     }
 }
 
+/// A listener that accepts the connections that the test queues.
 pub(crate) struct MemoryListener(TestRuntime);
 
 impl ListenerBackend for MemoryListener {
@@ -283,7 +297,7 @@ impl ListenerBackend for MemoryListener {
         let rt = self.0.clone();
         async move {
             loop {
-                if let Some(offered) = rt.world.with(|world| world.accepts.pop_front()) {
+                if let Some(offered) = rt.world.with(|state| state.accepts.pop_front()) {
                     return offered;
                 }
                 rt.accepted.notified().await;
@@ -292,11 +306,12 @@ impl ListenerBackend for MemoryListener {
     }
 }
 
-/// No test of the listener opens a file.
+/// A file type without values, because no test of the listener opens a file.
 #[derive(Clone)]
 pub(crate) enum NoFile {}
 
-fn no_files<T: 'static>() -> impl Future<Output = io::Result<T>> + 'static {
+/// Returns a future that fails with `Unsupported`.
+fn no_files/*>unsupported*/<T: 'static>() -> impl Future<Output = io::Result<T>> + 'static {
     std::future::ready(Err(io::ErrorKind::Unsupported.into()))
 }
 
@@ -319,9 +334,9 @@ impl RuntimeBackend for TestRuntime {
     }
 
     fn spawn(&self, task: Boxed<()>) {
-        let index = self.world.with(|world| {
-            world.tasks.push(Some(task));
-            world.tasks.len() - 1
+        let index = self.world.with(|state| {
+            state.tasks.push(Some(task));
+            state.tasks.len() - 1
         });
         self.woken.lock().unwrap().push_back(index);
     }
@@ -334,7 +349,7 @@ impl RuntimeBackend for TestRuntime {
                 return Poll::Ready(());
             }
             let timer = (due, cx.waker().clone());
-            rt.world.with(|world| world.timers.push(timer));
+            rt.world.with(|state| state.timers.push(timer));
             Poll::Pending
         })
     }

@@ -1,4 +1,5 @@
-//! What one connection counts against: its core, its address, and after the login its principal.
+//! Counts one connection against the limits of its core, its address and, after the login, its
+//! principal.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -11,60 +12,67 @@ use super::options::Options;
 use super::places::{Admission, Place};
 use super::session::Session;
 
-/// The connection counts until this is dropped.
-pub(super) struct Ticket {
-    /// The connection is served after this time, because its address connects too often.
+/// Counts an admitted connection against the limits of its core, address and principal until it is
+/// dropped.
+pub(super) struct Ticket/*>ConnectionPermit*/ {
+    /// How long the connection waits before it is served, because its address connects too often.
     pub(super) delay: Duration,
     budget: Budget,
     options: Rc<Options>,
     session: Session,
-    place: Place,
-    _of_address: Option<Counted>,
-    of_principal: OnceCell<Counted>,
+    place/*>slot*/: Place,
+    /// Counts the connection against its address.
+    _of_address/*>_address_guard*/: Option<Counted>,
+    /// Counts the connection against its principal, if that is limited.
+    of_principal/*>principal_guard*/: OnceCell<Counted>,
 }
 
 impl Ticket {
-    /// None if the connection is refused. It has displaced no other then.
-    pub(super) fn new(
+    /// Admits a new connection, or returns `None` if a limit refuses it. A refused connection
+    /// evicts no other.
+    pub(super) fn new/*>acquire*/(
         budget: &Budget,
         options: &Rc<Options>,
         session: &Session,
-        lane: &Lane,
+        pipeline: &Lane,
     ) -> Option<Self> {
         let address = session.peer().ip().to_canonical();
-        let (counted, delay) = match &budget.limits {
-            Some(limits) => (Some(limits.count_address(address)?), limits.pace(address)?),
+        // Check the limits of the address first, because taking a slot may evict a connection.
+        let (guard, delay) = match &budget.limits {
+            Some(limiter) => (Some(limiter.count_address(address)?), limiter.pace(address)?),
             None => (None, Duration::ZERO),
         };
-        let (place, closed) = match budget.connections.take(address, lane) {
-            Admission::Free(place) => (Some(place), None),
-            Admission::Displaced(place, other) => (Some(place), Some(other)),
+        let (slot, closed_address) = match budget.connections.take(address, pipeline) {
+            Admission::Free(slot) => (Some(slot), None),
+            Admission::Displaced(slot, evicted) => (Some(slot), Some(evicted)),
             Admission::Refused => (None, Some(address)),
         };
-        if let Some((limits, closed)) = budget.limits.as_ref().zip(closed) {
-            limits.note_full_core(closed, options.connections_max);
+        if let Some((limiter, closed_address)) = budget.limits.as_ref().zip(closed_address) {
+            limiter.note_full_core(closed_address, options.connections_max);
         }
         Some(Self {
-            place: place?,
+            place: slot?,
             delay,
             budget: budget.clone(),
             options: Rc::clone(options),
             session: session.clone(),
-            _of_address: counted,
+            _of_address: guard,
             of_principal: OnceCell::new(),
         })
     }
 
-    /// The principal is known now. Gives the connection's memory, or None if the principal has too many connections.
-    /// Without ACLs, all clients are one tenant, who may use all of a core.
+    /// Applies the principal's limits after the login. Returns the connection's memory pools, or
+    /// `None` if the principal has too many connections.
+    ///
+    /// Without ACLs, all clients count as one tenant, which may use all of a core's resources.
     pub(super) fn admit_principal(&self) -> Option<&Pools> {
         let access = &self.options.access;
         let principal = self.session.principal();
         if access.is_enforced() {
             let is_limited = access.privilege(&self.session.viewer()).is_none();
-            if let Some(limits) = self.budget.limits.as_ref().filter(|_| is_limited) {
-                let counted = limits.count_principal(principal.clone())?;
-                self.of_principal.get_or_init(|| counted);
+            if let Some(limiter) = self.budget.limits.as_ref().filter(|_| is_limited) {
+                let guard = limiter.count_principal(principal.clone())?;
+                self.of_principal.get_or_init(|| guard);
             }
             self.place.assign(principal.clone());
             self.session

@@ -1,4 +1,4 @@
-//! A listener with TLS, over sockets in memory and virtual time. Its service answers with the client's principal.
+//! Tests of a TLS listener, with in-memory sockets and virtual time.
 
 use std::io::{Read, Write};
 
@@ -18,7 +18,8 @@ use crate::tls::{ClientNames, ListenerTls};
 
 const REQUEST: &[u8] = b"\0\0\0\x0awho am i? ";
 
-struct Names(Session);
+/// A service that responds with the client's principal and its number of certificates.
+struct Names/*>WhoAmIService*/(Session);
 
 impl Service for Names {
     fn order(&self, _: &[u8]) -> Order {
@@ -36,9 +37,10 @@ impl Service for Names {
     }
 }
 
-struct Setup {
+/// A TLS listener on the test runtime, and the authority that it trusts.
+struct Setup/*>TlsFixture*/ {
     rt: TestRuntime,
-    door: Door,
+    door/*>listener*/: Door,
     authority: TestAuthority,
 }
 
@@ -70,7 +72,7 @@ impl Setup {
         let address = "127.0.0.1:0".parse().unwrap();
         let budget = Budget::new(&options);
         let services = Box::new(|session| Box::new(Names(session)) as Box<dyn Service>);
-        let door = Door::listen(
+        let listener = Door::listen(
             rt.handle(),
             address,
             options,
@@ -78,14 +80,16 @@ impl Setup {
             crate::kafka::FRAMING,
             services,
         );
-        let door = futures_lite::future::block_on(door).unwrap();
+        let listener = futures_lite::future::block_on(listener).unwrap();
         Self {
             rt,
-            door,
+            door: listener,
             authority,
         }
     }
 
+    /// Connects from `host`, and returns the socket and a TLS client that has not sent anything
+    /// yet.
     fn connect(&self, host: u8, identity: Option<Identity>) -> (Client, ClientConnection) {
         let options = ClientOptions {
             trust: Some(self.authority.trust()),
@@ -97,19 +101,23 @@ impl Setup {
         (self.rt.dial_from(host), tls.unwrap())
     }
 
+    /// Issues a client certificate with this common name.
     fn issue(&self, name: &str) -> Option<Identity> {
         Some(self.authority.issue(name, &[]).identity())
     }
 
+    /// Starts to drain the listener, and runs all tasks.
     fn drain(&self) {
-        let door = self.door.clone();
-        self.rt.handle().spawn(async move { door.drain().await });
+        let listener = self.door.clone();
+        self.rt.handle().spawn(async move { listener.drain().await });
         self.rt.settle();
     }
 }
 
-/// Carries records both ways until there are none. Gives the plain text, and whether its end was announced.
-fn exchange((client, tls): &mut (Client, ClientConnection)) -> (String, bool) {
+/// Passes TLS records both ways until there are none. Returns the received plaintext, and whether
+/// the server has sent `close_notify`.
+fn exchange(connection: &mut (Client, ClientConnection)) -> (String, bool) {
+    let (client, tls) = connection;
     loop {
         let mut records = Vec::new();
         while tls.write_tls(&mut records).unwrap() > 0 {}
@@ -128,8 +136,8 @@ fn exchange((client, tls): &mut (Client, ClientConnection)) -> (String, bool) {
     }
 }
 
-/// None if the connection is closed.
-fn ask(connection: &mut (Client, ClientConnection)) -> Option<String> {
+/// Sends a request and returns the response, or `None` if the server has closed the connection.
+fn ask/*>send_request*/(connection: &mut (Client, ClientConnection)) -> Option<String> {
     connection.1.writer().write_all(REQUEST).unwrap();
     let (text, _) = exchange(connection);
     assert_eq!(text.is_empty(), connection.0.is_closed(), "{text}");
@@ -171,9 +179,9 @@ fn only_a_verified_certificate_names_the_principal() {
             foreign.clone(),
             None,
         ];
-        let found = identities.map(|identity| ask(&mut setup.connect(0, identity)));
+        let responses = identities.map(|identity| ask(&mut setup.connect(0, identity)));
         assert_eq!(
-            found.each_ref().map(Option::as_deref),
+            responses.each_ref().map(Option::as_deref),
             expected,
             "{client_auth:?}"
         );
@@ -205,7 +213,7 @@ fn unfinished_handshakes_have_a_limit_per_address_and_a_deadline() {
     assert!(closed() == 1 && unfinished[512].is_closed());
     assert!(ask(&mut setup.connect(1, None)).is_some());
     setup.rt.advance(9 * SECOND);
-    // A first byte that comes late gains no time.
+    // A late first byte doesn't extend the deadline.
     unfinished[2].send(&[0x16]);
     assert_eq!(closed(), 1);
     setup.rt.advance(SECOND);

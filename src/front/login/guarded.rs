@@ -1,4 +1,5 @@
-//! The only way from a connection to its handlers, on a listener with SASL.
+//! Requires a valid login before a connection's requests reach their handlers, on a listener with
+//! SASL.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,33 +10,43 @@ use crate::connection::{
     Aside, Frame, Framing, Order, Pushes, Reply, Service, Session, Started, Task,
 };
 
-/// How a protocol carries a login. One per connection.
-pub(crate) trait Dialect: Default + 'static {
-    /// Whether the broker sends without being asked. Then it can't wait for a request to end an expired session.
+/// Recognizes and answers the login requests of one wire protocol. Each connection has its own
+/// instance.
+pub(crate) trait Dialect/*>LoginProtocol*/: Default + 'static {
+    /// Whether the protocol pushes responses without requests. If so, an expired session is closed
+    /// without waiting for its next request.
     const HAS_STREAMS: bool;
 
+    /// Decides whether a frame belongs to the login exchange, or goes to a handler.
     fn route(&self, login: &Rc<Login>, frame: Frame) -> Route;
 }
 
-pub(crate) enum Route {
-    /// To its handler, if the login is valid. Otherwise the connection is closed.
+/// The destination of a frame on a connection that requires a login.
+pub(crate) enum Route/*>LoginRoute*/ {
+    /// The frame goes to its handler if the login is valid. Otherwise the connection is closed.
     Handler(Frame),
-    /// To its handler, whatever the login: it tells nothing about the cluster.
+    /// The frame goes to its handler even without a login, because the response reveals nothing
+    /// about the cluster.
     Public(Frame),
-    Answer(Task<Reply>),
+    /// The login layer responds itself, with this future's reply.
+    Answer/*>Respond*/(Task<Reply>),
 }
 
-pub(crate) struct Guarded<D> {
+/// Wraps a connection's service: runs the login exchange, and passes other requests on only while
+/// the login is valid.
+pub(crate) struct Guarded/*>AuthenticatingService*/<D> {
     login: Rc<Login>,
-    dialect: D,
-    /// Of the frames before the first login.
+    dialect/*>protocol*/: D,
+    /// The framing of the requests before the first login.
     framing: Framing,
+    /// The wrapped service, which handles the authenticated requests.
     handlers: Box<dyn Service>,
 }
 
 impl<D: Dialect> Guarded<D> {
-    /// The handlers themselves if the connection needs no login.
-    pub(crate) fn around(
+    /// Wraps `handlers` so that they require a login. Returns them unchanged if the connection
+    /// needs none.
+    pub(crate) fn around/*>wrap*/(
         handlers: Box<dyn Service>,
         logins: Option<&Rc<Logins>>,
         session: Session,
@@ -96,13 +107,13 @@ impl<D: Dialect> Service for Guarded<D> {
                 self.login.turn_away();
                 Box::pin(async { Started::Done(Reply::Close) })
             }
-            Route::Answer(answer) => Box::pin(async { Started::Done(answer.await) }),
+            Route::Answer(reply) => Box::pin(async { Started::Done(reply.await) }),
         }
     }
 
-    fn aside(&self, frame: Frame, pushes: Pushes) -> Aside {
+    fn aside(&self, frame: Frame, sender: Pushes) -> Aside {
         if self.login.is_valid() {
-            return self.handlers.aside(frame, pushes);
+            return self.handlers.aside(frame, sender);
         }
         self.login.turn_away();
         Aside::Reply(Reply::Close)
@@ -112,6 +123,7 @@ impl<D: Dialect> Service for Guarded<D> {
         let login = Rc::clone(&self.login);
         let framing = self.framing;
         Box::pin(async move {
+            // A node's certificate replaces the SASL exchange.
             login.look_at_certificate().await;
             (!login.has_logged_in()).then_some(framing)
         })

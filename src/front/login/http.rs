@@ -1,4 +1,4 @@
-//! Logins at the HTTP listener, on the housekeeping thread: each request brings its `Authorization` header.
+//! Authenticates HTTP requests by their `Authorization` header, on the housekeeping thread.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -15,71 +15,86 @@ use tokio::time::Instant;
 use super::users::UsersSnapshot;
 use crate::audit::{self, Audit};
 
-/// Each check takes a place, and one that fails keeps it this long. So an address has 8 wrong guesses per second.
-const FAILURE_HOLDS: Duration = Duration::from_secs(1);
-pub(super) const PLACES_PER_ADDRESS_MAX: usize = 8;
-const PLACES_MAX: usize = 128;
-/// A page that polls sends the same header each time. It is checked again after this, for a key may have left the key set.
-const REMEMBER: Duration = Duration::from_secs(60);
-const REMEMBERED_MAX: usize = 256;
+/// How long a failed login counts against the limits on attempts. So an address gets 8 wrong
+/// guesses per second.
+const FAILURE_HOLDS/*>FAILED_ATTEMPT_WINDOW*/: Duration = Duration::from_secs(1);
+/// The most pending or recently failed login attempts of one address.
+pub(super) const PLACES_PER_ADDRESS_MAX/*>ATTEMPTS_PER_ADDRESS_MAX*/: usize = 8;
+/// The most pending or recently failed login attempts of all addresses together.
+const PLACES_MAX/*>ATTEMPTS_MAX*/: usize = 128;
+/// How long a verified header is cached, since a polling page sends the same one each time. It is
+/// then verified again, because a key may have left the key set.
+const REMEMBER/*>CACHE_TTL*/: Duration = Duration::from_secs(60);
+/// The most verified headers in the cache.
+const REMEMBERED_MAX/*>CACHED_HEADERS_MAX*/: usize = 256;
 
-/// Turns a header into a principal. Passwords and signatures are checked on the thread for handshakes.
-pub struct HttpLogins {
+/// Resolves an `Authorization` header to a principal. Passwords and signatures are verified on the
+/// crypto thread.
+pub struct HttpLogins/*>HttpAuthenticator*/ {
     verifiers: Verifiers,
-    takes_passwords: bool,
+    /// Whether Basic authentication is accepted.
+    takes_passwords/*>accepts_passwords*/: bool,
     audit: OnceLock<Audit>,
-    /// One check at a time. Requests that come together with the same header share one.
-    turn: tokio::sync::Mutex<()>,
+    /// Allows one verification at a time, so that concurrent requests with the same header share
+    /// its result.
+    turn/*>verify_lock*/: tokio::sync::Mutex<()>,
     state: Mutex<State>,
 }
 
+/// The reason why an HTTP request was not authenticated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HttpRefusal {
-    /// Status 401, with [`HttpLogins::CHALLENGE`].
+pub enum HttpRefusal/*>HttpAuthError*/ {
+    /// The credentials are missing or wrong: status 401, with [`HttpLogins::CHALLENGE`].
     Unauthorized,
-    /// Status 429: too many checks have failed just now.
-    Busy,
-    /// Status 503: the users or the key set are not known yet.
+    /// Too many login attempts are pending or have just failed: status 429.
+    Busy/*>TooManyAttempts*/,
+    /// The users or the key set are not known yet: status 503.
     Unavailable,
 }
 
+/// The users, the cache of verified headers, and the recent login attempts.
 #[derive(Default)]
-struct State {
+struct State/*>HttpAuthState*/ {
+    /// The latest users from the metadata, or `None` until a core has supplied them.
     users: Option<Arc<UsersSnapshot>>,
-    /// By the header's digest.
-    passed: BTreeMap<Vec<u8>, (Identity, Instant)>,
-    /// When each was taken. A check that passes gives its place back.
-    places: Vec<(IpAddr, Instant)>,
+    /// The identity and verification time of each cached header, by the header's digest.
+    passed/*>verified*/: BTreeMap<Vec<u8>, (Identity, Instant)>,
+    /// The address and start time of each pending or recently failed attempt. A successful one is
+    /// removed.
+    places/*>attempts*/: Vec<(IpAddr, Instant)>,
 }
 
 impl HttpLogins {
-    /// The value of `WWW-Authenticate`.
+    /// The value of the `WWW-Authenticate` header in a 401 response.
     pub const CHALLENGE: &str = "Basic realm=\"corelog\", charset=\"UTF-8\"";
 
-    /// Passwords are taken if one of the mechanisms has them.
+    /// Creates an authenticator. It accepts passwords if any of the mechanisms uses them.
     pub fn new(mechanisms: &[Mechanism], verifiers: Verifiers) -> Self {
         Self {
             verifiers,
-            takes_passwords: mechanisms.iter().any(|one| *one != Mechanism::OAuthBearer),
+            takes_passwords: mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer),
             audit: OnceLock::new(),
             turn: tokio::sync::Mutex::new(()),
             state: Mutex::default(),
         }
     }
 
-    /// Call it before [`HttpLogins::set_users`]. Until then no login is checked.
+    /// Sets the audit log for logins. Call this before [`HttpLogins::set_users`], which enables the
+    /// verification of logins.
     pub fn set_audit(&self, audit: Audit) {
         self.audit.get_or_init(|| audit);
     }
 
-    /// A core calls it whenever the users have changed.
+    /// Replaces the users with those in `image`. A core calls this whenever they have changed.
     pub fn set_users(&self, image: &Image) {
         let users = Arc::new(UsersSnapshot::of(image));
         self.with(|state| state.users = Some(users));
     }
 
+    /// Returns the principal for a request's `Authorization` header, from the cache if possible.
+    ///
     /// # Errors
-    /// The status to answer with.
+    /// If the request can't be authenticated. The error determines the HTTP status.
     pub async fn authenticate(
         &self,
         peer: SocketAddr,
@@ -93,9 +108,10 @@ impl HttpLogins {
         let users = self
             .with(|state| state.users.clone())
             .ok_or(HttpRefusal::Unavailable)?;
-        let place = (peer.ip().to_canonical(), Instant::now());
-        self.with(|state| state.take(place))?;
-        let _turn = self.turn.lock().await;
+        let attempt = (peer.ip().to_canonical(), Instant::now());
+        self.with(|state| state.take(attempt))?;
+        let _guard = self.turn.lock().await;
+        // Another request may have verified the same header while this one waited for the lock.
         let principal = match self.with(|state| state.remembered(&digest)) {
             Some(principal) => principal,
             None => {
@@ -109,11 +125,13 @@ impl HttpLogins {
                 self.with(|state| state.remember(digest, identity))
             }
         };
-        self.with(|state| state.places.retain(|taken| *taken != place));
+        // A failure has returned above, so that its attempt still counts.
+        self.with(|state| state.places.retain(|other| *other != attempt));
         Ok(principal)
     }
 
-    async fn check(
+    /// Verifies a header's password or token, and writes the result to the audit log.
+    async fn check/*>verify*/(
         &self,
         peer: SocketAddr,
         header: &[u8],
@@ -139,14 +157,14 @@ impl HttpLogins {
             Err(error) => ("none", None, Err(error)),
         };
         let now = corelog_tls::now();
-        let checked = on_crypto_thread(move || check?.run(now)).await;
-        let checked = checked.unwrap_or_else(|_| {
+        let result = on_crypto_thread(move || check?.run(now)).await;
+        let result = result.unwrap_or_else(|_| {
             Err(Error::new(
                 ErrorKind::Unavailable,
                 "too many logins at a time",
             ))
         });
-        let refusal = checked.as_ref().err().map(Error::to_string);
+        let refusal = result.as_ref().err().map(Error::to_string);
         if refusal.is_some() {
             LOGINS_FAILED.add(mechanism, 1.0);
         }
@@ -155,33 +173,38 @@ impl HttpLogins {
             address: peer,
             listener: "http",
             mechanism,
-            principal: checked
+            principal: result
                 .as_ref()
                 .map(|identity| &identity.principal)
                 .ok()
                 .or(claimed.as_ref()),
             refusal: refusal.as_deref(),
         });
-        checked
+        result
     }
 
-    fn with<O>(&self, look: impl FnOnce(&mut State) -> O) -> O {
-        look(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    /// Calls `visit` with the locked state.
+    fn with/*>with_state*/<O>(&self, visit: impl FnOnce(&mut State) -> O) -> O {
+        visit(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl State {
-    fn remembered(&self, digest: &[u8]) -> Option<Principal> {
-        let (identity, checked) = self.passed.get(digest)?;
-        let is_valid = checked.elapsed() < REMEMBER
-            && identity.expires.is_none_or(|at| corelog_tls::now() < at)
+    /// Returns the principal of a cached header, unless the entry or its token has expired, or the
+    /// credential was revoked.
+    fn remembered/*>cached_principal*/(&self, digest: &[u8]) -> Option<Principal> {
+        let (identity, verified_at) = self.passed.get(digest)?;
+        let is_valid = verified_at.elapsed() < REMEMBER
+            && identity.expires.is_none_or(|expiry| corelog_tls::now() < expiry)
             && !identity.is_revoked(&**self.users.as_ref()?);
         is_valid.then(|| identity.principal.clone())
     }
 
-    fn remember(&mut self, digest: Vec<u8>, identity: Identity) -> Principal {
+    /// Caches the identity of a verified header, and returns its principal. Evicts an entry if the
+    /// cache is full.
+    fn remember/*>cache_identity*/(&mut self, digest: Vec<u8>, identity: Identity) -> Principal {
         self.passed
-            .retain(|_, (_, checked)| checked.elapsed() < REMEMBER);
+            .retain(|_, (_, verified_at)| verified_at.elapsed() < REMEMBER);
         if self.passed.len() >= REMEMBERED_MAX {
             self.passed.pop_first();
         }
@@ -190,17 +213,19 @@ impl State {
         principal
     }
 
-    fn take(&mut self, place: (IpAddr, Instant)) -> Result<(), HttpRefusal> {
+    /// Counts a login attempt, or refuses it if its address or all addresses together have reached
+    /// their limit.
+    fn take/*>admit_attempt*/(&mut self, attempt: (IpAddr, Instant)) -> Result<(), HttpRefusal> {
         self.places
-            .retain(|(_, taken)| taken.elapsed() < FAILURE_HOLDS);
-        let own = self
+            .retain(|(_, started_at)| started_at.elapsed() < FAILURE_HOLDS);
+        let same_address = self
             .places
             .iter()
-            .filter(|(address, _)| *address == place.0);
-        if own.count() >= PLACES_PER_ADDRESS_MAX || self.places.len() >= PLACES_MAX {
+            .filter(|(address, _)| *address == attempt.0);
+        if same_address.count() >= PLACES_PER_ADDRESS_MAX || self.places.len() >= PLACES_MAX {
             return Err(HttpRefusal::Busy);
         }
-        self.places.push(place);
+        self.places.push(attempt);
         Ok(())
     }
 }

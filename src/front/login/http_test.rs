@@ -1,4 +1,4 @@
-//! Logins by HTTP's header.
+//! Tests of authentication by HTTP's `Authorization` header.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,11 +13,12 @@ use corelog_cluster::{
 use super::http::PLACES_PER_ADDRESS_MAX;
 use super::{HttpLogins, HttpRefusal, stored_credentials};
 
-/// `alice:secret` and `alice:wrong`.
-const RIGHT: &str = "Basic YWxpY2U6c2VjcmV0";
-const WRONG: &str = "Basic YWxpY2U6d3Jvbmc=";
+/// The header for `alice:secret`.
+const RIGHT/*>VALID_HEADER*/: &str = "Basic YWxpY2U6c2VjcmV0";
+/// The header for `alice:wrong`.
+const WRONG/*>INVALID_HEADER*/: &str = "Basic YWxpY2U6d3Jvbmc=";
 
-/// With the user alice, and after she has got another password.
+/// Returns the metadata with the user alice, before and after a change of her password.
 fn images() -> [Image; 2] {
     let mut image = Image::new(Arc::new(Local::new(NodeId(0))));
     let cluster = Record::Cluster(ClusterId::from_random([9; 16]));
@@ -39,11 +40,11 @@ fn images() -> [Image; 2] {
     })
 }
 
-fn logins() -> HttpLogins {
+fn logins/*>new_authenticator*/() -> HttpLogins {
     logins_by(&Mechanism::ALL)
 }
 
-fn logins_by(mechanisms: &[Mechanism]) -> HttpLogins {
+fn logins_by/*>authenticator_with*/(mechanisms: &[Mechanism]) -> HttpLogins {
     let tokens = Some(Arc::new(TestIssuer::new(1).verifier()));
     HttpLogins::new(
         mechanisms,
@@ -54,7 +55,8 @@ fn logins_by(mechanisms: &[Mechanism]) -> HttpLogins {
     )
 }
 
-async fn ask(logins: &HttpLogins, host: u8, header: &str) -> Result<String, HttpRefusal> {
+/// Authenticates `header` from the address `10.0.0.<host>`, and returns the user's name.
+async fn ask/*>log_in*/(logins: &HttpLogins, host: u8, header: &str) -> Result<String, HttpRefusal> {
     let peer = SocketAddr::from(([10, 0, 0, host], 1));
     let principal = logins.authenticate(peer, Some(header.as_bytes())).await?;
     Ok(principal.name().to_owned())
@@ -88,8 +90,8 @@ async fn no_password_passes_where_only_tokens_are_turned_on() {
     logins.set_users(&image);
     assert_eq!(ask(&logins, 1, RIGHT).await, Err(HttpRefusal::Unauthorized));
     let token = TestIssuer::new(1).token("dave", TimestampMs(1 << 50));
-    let found = ask(&logins, 1, &format!("Bearer {token}")).await;
-    assert_eq!(found, Ok("dave".into()));
+    let user = ask(&logins, 1, &format!("Bearer {token}")).await;
+    assert_eq!(user, Ok("dave".into()));
 }
 
 #[tokio::test]
@@ -97,7 +99,7 @@ async fn guesses_of_one_address_are_limited_and_hold_up_no_other() {
     let logins = Arc::new(logins());
     let [image, _] = images();
     logins.set_users(&image);
-    // All take their places before the first check ends.
+    // All attempts are counted before the first verification ends.
     let mut guesses = tokio::task::JoinSet::new();
     for _ in 0..=PLACES_PER_ADDRESS_MAX {
         let logins = Arc::clone(&logins);

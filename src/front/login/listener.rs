@@ -1,4 +1,4 @@
-//! What the logins of one listener share on one core.
+//! The state that the logins of one listener share on one core.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -17,59 +17,74 @@ use crate::connection::{Options, Session};
 use crate::sasl::Sasl;
 use crate::tls::ListenerTls;
 
-/// How often deadlines and revocations are looked at.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// Anybody can cause a refusal, so the log tells of one at most this often. The audit log counts them all.
-const TELL_EVERY: Duration = Duration::from_secs(1);
-/// One address may hold one of so many parts of a core's connections without having logged in, but at least the minimum.
-const WAITING_SHARES: u32 = 16;
-const WAITING_MIN: u32 = 16;
+/// How often logins are checked for timeout, expiry and revocation.
+const SWEEP_EVERY/*>SWEEP_INTERVAL*/: Duration = Duration::from_secs(1);
+/// The shortest time between two log lines about failed logins, which anybody can cause. The audit
+/// log counts all of them.
+const TELL_EVERY/*>FAILURE_LOG_INTERVAL*/: Duration = Duration::from_secs(1);
+/// Limits the unauthenticated connections of one address to the core's connection limit divided by
+/// this.
+const WAITING_SHARES/*>UNAUTHENTICATED_SHARE_DIVISOR*/: u32 = 16;
+/// The number of unauthenticated connections that an address may have however low the core's limit
+/// is.
+const WAITING_MIN/*>UNAUTHENTICATED_LIMIT_MIN*/: u32 = 16;
 
-pub(crate) struct Logins {
+/// Manages the logins of one listener on one core: their settings, per-address limits, periodic
+/// checks and auditing.
+pub(crate) struct Logins/*>ListenerLogins*/ {
     pub(super) broker: Broker,
     pub(super) sasl: Arc<Sasl>,
-    /// From the connection's start to the end of its first login.
-    pub(super) login_wait: Duration,
-    name: String,
+    /// The time allowed from the start of a connection to the end of its first login.
+    pub(super) login_wait/*>login_timeout*/: Duration,
+    name/*>listener_name*/: String,
     tls: Option<ListenerTls>,
     audit: Audit,
-    waiting_max: u32,
-    /// Bounded by the listener's connections, and by those that have ended since the last sweep.
-    open: Shared<Vec<Weak<dyn Reviewed>>>,
+    /// The most connections per address that have not logged in yet.
+    waiting_max/*>unauthenticated_max*/: u32,
+    /// The logins that the sweep checks. Bounded by the open connections, plus those that have
+    /// ended since the last sweep.
+    open/*>registered*/: Shared<Vec<Weak<dyn Reviewed>>>,
+    /// The login limits of each address that has a connection.
     addresses: Shared<BTreeMap<IpAddr, Weak<Address>>>,
-    told: Cell<Option<Monotonic>>,
+    /// The time at which a failed login was last written to the node's log.
+    told/*>last_failure_logged_at*/: Cell<Option<Monotonic>>,
 }
 
-/// A connection's login, as the sweep sees it.
-pub(super) trait Reviewed {
-    /// Ends the connection if it is late, expired or revoked.
-    fn review(&self, now: Monotonic);
+/// A connection's login, which the listener checks periodically.
+pub(super) trait Reviewed/*>Revalidate*/ {
+    /// Ends the connection if its login has timed out, has expired or was revoked.
+    fn review/*>revalidate*/(&self, now: Monotonic);
 }
 
-/// What the connections of one address share.
-pub(super) struct Address {
-    /// For those that have not logged in yet.
-    pub(super) waiting: Credits,
-    /// One password check at a time, so that no address can fill the queue of the thread that checks.
-    pub(super) checks: Credits,
+/// The login limits that the connections of one IP address share.
+pub(super) struct Address/*>AddressLoginLimits*/ {
+    /// The permits for connections that have not logged in yet.
+    pub(super) waiting/*>unauthenticated*/: Credits,
+    /// Allows one credential check at a time, so that no address can fill the crypto thread's
+    /// queue.
+    pub(super) checks/*>verifications*/: Credits,
 }
 
-/// A login, or a refusal.
-pub(super) struct Event<'a> {
+/// A successful or failed login, to be audited and logged.
+pub(super) struct Event/*>LoginEvent*/<'a> {
     pub(super) peer: SocketAddr,
+    /// The name of the SASL mechanism, `certificate` or `none`.
     pub(super) mechanism: &'static str,
+    /// The authenticated principal or, after a failure, the one that the client claimed to be.
     pub(super) principal: Option<&'a Principal>,
+    /// The reason why the login failed or ended, or `None` if it succeeded.
     pub(super) refusal: Option<&'a str>,
 }
 
 impl Logins {
-    /// None if the listener has no SASL, and doesn't pass a node's key.
+    /// Creates a listener's login state, and spawns its periodic sweep. Returns `None` if the
+    /// listener has no SASL and doesn't accept a node's key.
     pub(crate) fn start(broker: &Broker, name: &str, options: &Options) -> Option<Rc<Self>> {
         let sasl = if options.tls.as_ref().is_some_and(ListenerTls::passes_nodes) {
             options
                 .node_logins
                 .clone()
-                .expect("a listener that passes nodes can check them")
+                .expect("a listener that accepts node keys has login settings for them")
         } else {
             options.sasl.clone()?
         };
@@ -86,6 +101,7 @@ impl Logins {
             told: Cell::new(None),
         });
         let rt = broker.runtime().clone();
+        // With a weak reference, the task ends once the listener and its connections are gone.
         let weak = Rc::downgrade(&logins);
         broker.runtime().spawn(async move {
             while weak.upgrade().map(|logins| logins.sweep()).is_some() {
@@ -95,8 +111,8 @@ impl Logins {
         Some(logins)
     }
 
-    /// Whether this connection must log in.
-    pub(super) fn guards(&self, session: &Session) -> bool {
+    /// Returns whether this connection must log in before it is served.
+    pub(super) fn guards/*>requires_login*/(&self, session: &Session) -> bool {
         match &self.tls {
             Some(tls) if tls.passes_nodes() => tls.leaves_to_login(session.certificates()),
             Some(tls) if tls.takes_plaintext() => session.is_tls(),
@@ -104,27 +120,30 @@ impl Logins {
         }
     }
 
-    pub(super) fn address(&self, ip: IpAddr) -> Rc<Address> {
+    /// Returns the login limits of an IP address, and creates them for its first connection.
+    pub(super) fn address/*>limits_for*/(&self, ip: IpAddr) -> Rc<Address> {
         self.addresses.with(|addresses| {
-            let known = addresses.entry(ip.to_canonical()).or_default();
-            known.upgrade().unwrap_or_else(|| {
-                let address = Rc::new(Address {
+            let entry = addresses.entry(ip.to_canonical()).or_default();
+            entry.upgrade().unwrap_or_else(|| {
+                let limits = Rc::new(Address {
                     waiting: Credits::new(self.waiting_max.into()),
                     checks: Credits::new(1),
                 });
-                *known = Rc::downgrade(&address);
-                address
+                *entry = Rc::downgrade(&limits);
+                limits
             })
         })
     }
 
-    pub(super) fn watch(&self, login: Weak<dyn Reviewed>) {
+    /// Adds a connection's login to those that the sweep checks.
+    pub(super) fn watch/*>register*/(&self, login: Weak<dyn Reviewed>) {
         self.open.with(|open| open.push(login));
     }
 
+    /// Revalidates all logins, and removes the entries of closed connections.
     fn sweep(&self) {
         self.addresses
-            .with(|all| all.retain(|_, address| address.strong_count() > 0));
+            .with(|addresses| addresses.retain(|_, limits| limits.strong_count() > 0));
         let open: Vec<_> = self.open.with(|open| {
             open.retain(|login| login.strong_count() > 0);
             open.iter().filter_map(Weak::upgrade).collect()
@@ -135,6 +154,8 @@ impl Logins {
         }
     }
 
+    /// Writes a login to the audit log. A failure is also counted in the metrics and, at a limited
+    /// rate, logged.
     pub(super) fn record(&self, event: Event<'_>) {
         let Event {
             peer,
@@ -151,15 +172,15 @@ impl Logins {
             principal,
             refusal,
         });
-        let Some(why) = refusal else {
+        let Some(reason) = refusal else {
             return;
         };
         LOGINS_FAILED.add(mechanism, 1.0);
         let now = rt.now();
-        if self.told.get().is_none_or(|at| now.since(at) >= TELL_EVERY) {
+        if self.told.get().is_none_or(|logged_at| now.since(logged_at) >= TELL_EVERY) {
             self.told.set(Some(now));
             let user = principal.map(Principal::name);
-            tracing::info!(%peer, listener = self.name, mechanism, user, "authentication failed: {why}");
+            tracing::info!(%peer, listener = self.name, mechanism, user, "authentication failed: {reason}");
         }
     }
 }

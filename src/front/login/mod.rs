@@ -1,12 +1,13 @@
-//! Logins: who a client is, before any handler sees its requests.
+//! Authenticates clients before any handler sees their requests.
 //!
-//! On a listener with SASL, `Guarded` stands between each connection and its handlers. Where certificates name the
-//! clients, it does so only for a node's key. Other listeners have none of this.
+//! On a listener with SASL, an authenticating service wraps the handlers of each connection. On a
+//! listener that authenticates by certificate, it does so only for clients with a node's key. Other
+//! listeners don't use this module.
 //!
-//! The mechanisms are in `corelog-auth`, and each protocol carries their tokens in its own `login.rs`. Nothing
-//! here decides what a principal may do.
+//! The mechanisms are in `corelog-auth`, and each protocol carries their tokens in its own
+//! `login.rs`. This module does no authorization.
 
-mod guarded;
+mod guarded/*>service*/;
 mod http;
 mod listener;
 mod state;

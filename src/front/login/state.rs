@@ -1,4 +1,4 @@
-//! The login of one connection.
+//! The state machine for the login of one connection.
 //!
 //! ```text
 //! Waiting ──login──> LoggedIn ──expiry──> (only a new login is served)
@@ -22,71 +22,97 @@ use super::listener::{Address, Event, Logins, Reviewed};
 use super::users::ImageUsers;
 use crate::connection::{LOGIN_FRAME_BYTES_MAX, Session};
 
-/// As in Kafka, a connection may log in again only this often.
-const RENEW_EVERY: Duration = Duration::from_secs(1);
-/// In the place of a mechanism.
-const NONE: &str = "none";
-const CERTIFICATE: &str = "certificate";
+/// The shortest time between two re-authentications of a connection, as in Kafka.
+const RENEW_EVERY/*>REAUTH_INTERVAL_MIN*/: Duration = Duration::from_secs(1);
+/// The mechanism name that is reported if the client has not chosen one.
+const NONE/*>NO_MECHANISM*/: &str = "none";
+/// The mechanism name that is reported for a login with a node's certificate.
+const CERTIFICATE/*>CERTIFICATE_MECHANISM*/: &str = "certificate";
+/// The longest session lifetime that is reported to a client, about 35 years. A token may claim any
+/// expiry, but Java's client converts the lifetime to nanoseconds in 63 bits.
+const LIFETIME_MS_MAX: u128 = 1 << 40;
 
-pub(crate) struct Login {
+/// The authentication state of one connection: runs its SASL exchanges, and tracks expiry and
+/// revocation.
+pub(crate) struct Login/*>ConnectionLogin*/ {
+    /// The state shared with the other logins of the listener.
     logins: Rc<Logins>,
     session: Session,
-    address: Rc<Address>,
-    /// The connection ends with its session, because it may have streams. Otherwise its next request ends it.
+    address/*>address_limits*/: Rc<Address>,
+    /// Whether the connection is closed as soon as its session expires, because it may have
+    /// streams. Otherwise its next request closes it.
     ends_at_expiry: bool,
     status: RefCell<Status>,
-    /// The exchange that runs. It may be a second one.
-    attempt: RefCell<Option<(Mechanism, ServerLogin)>>,
+    /// The SASL exchange in progress, which may be a re-authentication.
+    attempt/*>exchange*/: RefCell<Option<(Mechanism, ServerLogin)>>,
+    /// Whether any login has succeeded on this connection, even if it is no longer valid.
     has_logged_in: Cell<bool>,
-    /// At the client's certificate.
-    has_looked: Cell<bool>,
+    /// Whether the client's certificate was already checked for being a node's.
+    has_looked/*>has_checked_certificate*/: Cell<bool>,
+    /// Notified when the connection must be closed.
     expelled: Notify,
 }
 
-enum Status {
+/// The stage that a connection's login has reached.
+enum Status/*>LoginStatus*/ {
+    /// The client has not logged in yet.
     Waiting {
-        due: Monotonic,
-        _place: Credit,
+        /// The time by which the login must be complete.
+        due/*>deadline*/: Monotonic,
+        /// Counts the connection among the unauthenticated ones of its address.
+        _place/*>_permit*/: Credit,
     },
+    /// The client has logged in with SASL. The session may have expired since.
     LoggedIn(Proof),
-    /// The client has the key of a node of this cluster.
+    /// The client has authenticated with the key of a node of this cluster.
     Node(Membership),
-    /// Nothing is served any more, and the next sweep closes the connection. So a user who has changed their own
-    /// password still gets the answer.
+    /// No more requests are served, and the next sweep closes the connection. The delay lets a user
+    /// who has changed their own password still get the response.
     Revoked,
+    /// The login has failed, and the connection is closing.
     Ended,
 }
 
-struct Proof {
+/// The result of a successful SASL login, and how long it is valid.
+struct Proof/*>AuthenticatedSession*/ {
     mechanism: Mechanism,
     identity: Identity,
-    expires: Option<Monotonic>,
-    renewed: Option<Monotonic>,
-    /// Of the users, when the identity was last found among them.
-    revision: u64,
+    /// The time at which the session expires, or `None` without a limit.
+    expires/*>expires_at*/: Option<Monotonic>,
+    /// The time at which the last re-authentication began, if any.
+    renewed/*>last_reauth_at*/: Option<Monotonic>,
+    /// The revision of the users at which the identity was last checked for revocation.
+    revision/*>users_revision*/: u64,
 }
 
-/// The answer to a token.
-pub(crate) struct Step {
+/// The server's response to one SASL token.
+pub(crate) struct Step/*>SaslStep*/ {
+    /// The challenge or final message for the client. May be empty.
     pub(crate) token: Vec<u8>,
-    /// Once the client is logged in: how long the session lasts. 0 for no limit, and before that.
+    /// The session's lifetime once the client is logged in. It is 0 for no limit, and during the
+    /// exchange.
     pub(crate) lifetime_ms: u64,
 }
 
-/// Unless it says otherwise, the connection closes behind the answer.
-pub(crate) enum Refusal {
-    /// The client is logged in and needs no login now. The connection goes on.
-    Needless,
-    /// Not one of the listener's mechanisms.
-    Mechanism,
-    /// Not the request that the exchange needs next.
-    OutOfTurn,
-    Credentials(String),
-    /// Nothing is known about the credentials. No error is sent, because clients take each for final.
+/// The reason why a login request was refused. Unless noted otherwise, the connection closes after
+/// the response.
+pub(crate) enum Refusal/*>LoginError*/ {
+    /// The client is logged in, and no login is expected now. The connection stays open.
+    Needless/*>AlreadyLoggedIn*/,
+    /// The mechanism is not enabled on the listener, or differs from that of the first login.
+    Mechanism/*>UnsupportedMechanism*/,
+    /// The request is not the one that the exchange needs next.
+    OutOfTurn/*>UnexpectedRequest*/,
+    /// Authentication has failed, with this message for the client.
+    Credentials/*>InvalidCredentials*/(String),
+    /// The credentials can't be checked now. No error is sent, because clients treat every
+    /// authentication error as final.
     Unavailable,
 }
 
 impl Login {
+    /// Creates the login state of a new connection, and registers it for the sweep. Expels the
+    /// client if its address has too many unauthenticated connections.
     pub(super) fn new(logins: &Rc<Logins>, session: Session, ends_at_expiry: bool) -> Rc<Self> {
         let login = Rc::new(Self {
             logins: Rc::clone(logins),
@@ -99,9 +125,9 @@ impl Login {
             has_looked: Cell::new(false),
             expelled: Notify::new(),
         });
-        if let Some(place) = login.address.waiting.try_take(1) {
-            let due = login.rt().now() + logins.login_wait;
-            login.status.replace(Status::Waiting { due, _place: place });
+        if let Some(permit) = login.address.waiting.try_take(1) {
+            let deadline = login.rt().now() + logins.login_wait;
+            login.status.replace(Status::Waiting { due: deadline, _place: permit });
         } else {
             login.record(
                 NONE,
@@ -114,6 +140,7 @@ impl Login {
         login
     }
 
+    /// Returns the names of the SASL mechanisms that the listener accepts.
     pub(crate) fn mechanisms(&self) -> impl Iterator<Item = &'static str> {
         self.logins
             .sasl
@@ -122,34 +149,38 @@ impl Login {
             .map(|mechanism| mechanism.name())
     }
 
-    /// Once true, it stays so.
+    /// Returns whether any login has succeeded on this connection. This stays true after an expiry
+    /// or a revocation.
     pub(crate) fn has_logged_in(&self) -> bool {
         self.has_logged_in.get()
     }
 
-    /// The mechanism of the exchange that has begun and not ended.
-    pub(crate) fn running(&self) -> Option<Mechanism> {
+    /// Returns the mechanism of the SASL exchange in progress, if there is one.
+    pub(crate) fn running/*>mechanism_in_progress*/(&self) -> Option<Mechanism> {
         self.attempt
             .borrow()
             .as_ref()
             .map(|(mechanism, _)| *mechanism)
     }
 
-    /// Whether a handler may see a request now.
+    /// Returns whether the client is logged in and its session has not ended, so that its requests
+    /// may be handled.
     pub(crate) fn is_valid(&self) -> bool {
         match &*self.status.borrow() {
-            Status::LoggedIn(proof) => proof.expires.is_none_or(|at| self.rt().now() < at),
+            Status::LoggedIn(sasl_session) => sasl_session.expires.is_none_or(|expiry| self.rt().now() < expiry),
             Status::Node(_) => true,
             Status::Waiting { .. } | Status::Revoked | Status::Ended => false,
         }
     }
 
+    /// Waits until the connection must be closed because of its login.
     pub(super) fn expelled(&self) -> impl Future<Output = ()> + 'static {
         self.expelled.notified()
     }
 
-    /// Logs the client in if it has shown the certificate of one of the cluster's nodes. Only the first call looks.
-    pub(super) async fn look_at_certificate(&self) {
+    /// Logs the client in if it has presented the certificate of one of the cluster's nodes. Only
+    /// the first call checks.
+    pub(super) async fn look_at_certificate/*>try_node_certificate*/(&self) {
         let chain = self.session.certificates();
         let anchor = self
             .logins
@@ -162,11 +193,12 @@ impl Login {
         };
         let anchor = anchor.clone();
         let chain = chain.to_vec();
-        let _turn = self.address.checks.take(1).await;
+        let _permit = self.address.checks.take(1).await;
         let Ok(Holder::Member(member)) = self.rt().crypto(move || anchor.holder(&chain)).await
         else {
             return;
         };
+        // The login may have timed out while the certificate was verified.
         let is_waiting = matches!(*self.status.borrow(), Status::Waiting { .. });
         if is_waiting && self.logins.broker.image(|image| is_member(image, member)) {
             let principal = Principal::user(&format!("node-{}", member.node));
@@ -177,27 +209,27 @@ impl Login {
         }
     }
 
-    /// Begins an exchange.
-    pub(crate) async fn begin(&self, name: &str) -> Result<(), Refusal> {
+    /// Begins a SASL exchange with the named mechanism, for a first login or a re-authentication.
+    pub(crate) async fn begin/*>begin_exchange*/(&self, name: &str) -> Result<(), Refusal> {
         if self.running().is_some() {
             return Err(self.out_of_turn().await);
         }
         let now = self.rt().now();
-        let earlier = match &mut *self.status.borrow_mut() {
+        let first_mechanism = match &mut *self.status.borrow_mut() {
             Status::Waiting { .. } => None,
-            Status::LoggedIn(proof) if proof.may_renew(now) => {
-                proof.renewed = Some(now);
-                Some(proof.mechanism)
+            Status::LoggedIn(sasl_session) if sasl_session.may_renew(now) => {
+                sasl_session.renewed = Some(now);
+                Some(sasl_session.mechanism)
             }
             Status::LoggedIn(_) | Status::Node(_) => return Err(Refusal::Needless),
             Status::Revoked | Status::Ended => return Err(Refusal::Unavailable),
         };
         let enabled = &self.logins.sasl.mechanisms;
-        let Some(mechanism) = enabled.iter().copied().find(|known| known.name() == name) else {
+        let Some(mechanism) = enabled.iter().copied().find(|candidate| candidate.name() == name) else {
             self.fail("the mechanism is not enabled").await;
             return Err(Refusal::Mechanism);
         };
-        if earlier.is_some_and(|earlier| earlier != mechanism) {
+        if first_mechanism.is_some_and(|first_mechanism| first_mechanism != mechanism) {
             self.fail("the mechanism differs from that of the first login")
                 .await;
             return Err(Refusal::Mechanism);
@@ -209,8 +241,9 @@ impl Login {
         Ok(())
     }
 
-    /// Takes the client's next token.
-    pub(crate) async fn step(&self, token: &[u8]) -> Result<Step, Refusal> {
+    /// Processes the client's next SASL token, and returns the server's response. Logs the client
+    /// in if the token completes the exchange.
+    pub(crate) async fn step/*>handle_token*/(&self, token: &[u8]) -> Result<Step, Refusal> {
         let Some(mechanism) = self.running() else {
             return Err(Refusal::Needless);
         };
@@ -243,14 +276,15 @@ impl Login {
         })
     }
 
-    /// Another request has come than the exchange needs.
-    pub(crate) async fn out_of_turn(&self) -> Refusal {
+    /// Fails the login, because the client has sent a request that the exchange doesn't expect.
+    pub(crate) async fn out_of_turn/*>fail_unexpected_request*/(&self) -> Refusal {
         self.fail("an unexpected request during the login").await;
         Refusal::OutOfTurn
     }
 
-    /// A request has come that needs a valid login.
-    pub(crate) fn turn_away(&self) {
+    /// Closes the connection, because it has sent a request before its login or after its session
+    /// expired.
+    pub(crate) fn turn_away/*>reject_unauthenticated*/(&self) {
         self.expel(if self.has_logged_in() {
             "the session has expired"
         } else {
@@ -262,7 +296,8 @@ impl Login {
         self.logins.broker.runtime()
     }
 
-    fn advance(&self, token: &[u8]) -> Result<ServerStep, Error> {
+    /// Passes a token to the mechanism's state machine, unless the token is too large.
+    fn advance/*>advance_exchange*/(&self, token: &[u8]) -> Result<ServerStep, Error> {
         let mut attempt = self.attempt.borrow_mut();
         let (Some((_, exchange)), ..=LOGIN_FRAME_BYTES_MAX) = (&mut *attempt, token.len()) else {
             return Err(Error::new(
@@ -274,23 +309,25 @@ impl Login {
         broker.image(|image| exchange.step(token, &ImageUsers(image), &sasl.verifiers))
     }
 
-    async fn check(&self, check: Check) -> Result<Identity, Error> {
-        let _turn = self.address.checks.take(1).await;
+    /// Verifies a password or a token on the crypto thread, one at a time per address.
+    async fn check/*>verify*/(&self, check: Check) -> Result<Identity, Error> {
+        let _permit = self.address.checks.take(1).await;
         let now = self.rt().wall();
         let checked = self.rt().crypto(move || check.run(now)).await;
         checked.map_err(|_| Error::new(ErrorKind::Unavailable, "too many logins at a time"))?
     }
 
-    /// The session's lifetime in milliseconds.
-    fn accept(&self, mechanism: Mechanism, identity: Identity) -> Result<u64, Error> {
-        let refuse = |why| Err(Error::new(ErrorKind::Refused, why));
+    /// Starts or renews the session of a verified identity. Returns its lifetime in milliseconds,
+    /// or 0 for no limit.
+    fn accept/*>complete_login*/(&self, mechanism: Mechanism, identity: Identity) -> Result<u64, Error> {
+        let refuse = |reason| Err(Error::new(ErrorKind::Refused, reason));
         let renewed = match &*self.status.borrow() {
             Status::Waiting { .. } => None,
-            Status::LoggedIn(proof) if proof.identity.principal == identity.principal => {
-                proof.renewed
+            Status::LoggedIn(sasl_session) if sasl_session.identity.principal == identity.principal => {
+                sasl_session.renewed
             }
             Status::LoggedIn(_) => return refuse("the user differs from that of the first login"),
-            // It has ended while the password was checked.
+            // The login has ended while the password was verified.
             _ => {
                 return Err(Error::new(
                     ErrorKind::Unavailable,
@@ -299,15 +336,16 @@ impl Login {
             }
         };
         let broker = &self.logins.broker;
-        // SCRAM reads the credential at its first step, which may be long ago.
+        // SCRAM reads the credential at its first step, and it may have changed since.
         if broker.image(|image| identity.is_revoked(&ImageUsers(image))) {
             return refuse("invalid username or password");
         }
-        let left = identity
+        let token_lifetime = identity
             .expires
-            .map(|at| at.0.saturating_sub(self.rt().wall().0));
-        let left = left.map(|ms| Duration::from_millis(ms.max(1).unsigned_abs()));
-        let lifetime = left.into_iter().chain(self.logins.sasl.session_max).min();
+            .map(|expiry| expiry.0.saturating_sub(self.rt().wall().0));
+        // At least 1 ms, because 0 would mean no limit.
+        let token_lifetime = token_lifetime.map(|ms| Duration::from_millis(ms.max(1).unsigned_abs()));
+        let lifetime = token_lifetime.into_iter().chain(self.logins.sasl.session_max).min();
         self.record(mechanism.name(), Some(&identity.principal), None);
         self.session.authenticated_as(identity.principal.clone());
         let stored = broker.image(|image| ImageUsers(image).login(&identity));
@@ -321,42 +359,47 @@ impl Login {
             renewed,
             revision: broker.image(|image| image.users().revision()),
         }));
-        // Java's client counts nanoseconds in 63 bits, and a token may claim any expiry.
-        Ok(lifetime.map_or(0, |lifetime| lifetime.as_millis().min(1 << 40) as u64))
+                Ok(lifetime.map_or(0, |lifetime| lifetime.as_millis().min(LIFETIME_MS_MAX) as u64))
     }
 
-    /// The caller answers without another await: the connection then sends what is finished, and closes.
-    async fn fail(&self, why: &str) {
-        // Until the answer, the connection still counts for its address.
-        let earlier = self.end(why);
+    /// Ends the login, waits for the failure delay, and then signals the connection to close. The
+    /// caller must reply without another await, because the connection sends only finished
+    /// responses before it closes.
+    async fn fail(&self, reason: &str) {
+        // Keep the old status during the delay, so that the connection still counts for its
+        // address.
+        let previous = self.end(reason);
         self.rt().sleep(self.logins.sasl.failure_delay).await;
-        drop(earlier);
+        drop(previous);
         self.expelled.notify();
     }
 
-    fn expel(&self, why: &str) {
-        self.end(why);
+    /// Ends the login, and signals the connection to close without a delay.
+    fn expel(&self, reason: &str) {
+        self.end(reason);
         self.expelled.notify();
     }
 
-    /// No request is served from now on.
-    fn end(&self, why: &str) -> Status {
-        let earlier = self.status.replace(Status::Ended);
+    /// Ends the login so that no more requests are served, and audits the reason. Returns the
+    /// previous status.
+    fn end(&self, reason: &str) -> Status {
+        let previous = self.status.replace(Status::Ended);
         let attempt = self.attempt.take();
-        let (mechanism, principal) = match (&earlier, &attempt) {
-            (Status::Revoked | Status::Ended, _) => return earlier,
-            (Status::LoggedIn(proof), _) => (
-                proof.mechanism.name(),
-                Some(proof.identity.principal.clone()),
+        let (mechanism, principal) = match (&previous, &attempt) {
+            (Status::Revoked | Status::Ended, _) => return previous,
+            (Status::LoggedIn(sasl_session), _) => (
+                sasl_session.mechanism.name(),
+                Some(sasl_session.identity.principal.clone()),
             ),
             (Status::Node(_), _) => (CERTIFICATE, Some(self.session.principal())),
             (_, Some((mechanism, exchange))) => (mechanism.name(), exchange.claimed().cloned()),
             (_, None) => (NONE, None),
         };
-        self.record(mechanism, principal.as_ref(), Some(why));
-        earlier
+        self.record(mechanism, principal.as_ref(), Some(reason));
+        previous
     }
 
+    /// Audits a login of this connection, which has failed if there is a `refusal`.
     fn record(
         &self,
         mechanism: &'static str,
@@ -376,20 +419,21 @@ impl Login {
 impl Reviewed for Login {
     fn review(&self, now: Monotonic) {
         let broker = &self.logins.broker;
-        let why = match &mut *self.status.borrow_mut() {
-            Status::Waiting { due, .. } if *due <= now => "no login in time",
-            Status::LoggedIn(proof)
-                if self.ends_at_expiry && proof.expires.is_some_and(|at| at <= now) =>
+        let reason = match &mut *self.status.borrow_mut() {
+            Status::Waiting { due: deadline, .. } if *deadline <= now => "no login in time",
+            Status::LoggedIn(sasl_session)
+                if self.ends_at_expiry && sasl_session.expires.is_some_and(|expiry| expiry <= now) =>
             {
                 "the session has expired"
             }
+            // A client that has just changed its own password is spared for one sweep, because
+            // tools send one request per mechanism.
             Status::LoggedIn(_) if self.session.password().take_own_change() => return,
-            Status::LoggedIn(proof) => {
-                if broker.image(|image| proof.is_revoked(image)) {
-                    "the user was deleted, or has a new password"
-                } else {
+            Status::LoggedIn(sasl_session) => {
+                if !broker.image(|image| sasl_session.is_revoked(image)) {
                     return;
                 }
+                "the user was deleted, or has a new password"
             }
             Status::Node(member) if !broker.image(|image| is_member(image, *member)) => {
                 "the certificate's node has left the cluster"
@@ -397,16 +441,20 @@ impl Reviewed for Login {
             Status::Revoked => return self.expelled.notify(),
             _ => return,
         };
-        self.end(why);
+        self.end(reason);
         self.status.replace(Status::Revoked);
     }
 }
 
 impl Proof {
-    fn may_renew(&self, now: Monotonic) -> bool {
-        self.expires.is_some() && self.renewed.is_none_or(|at| now.since(at) >= RENEW_EVERY)
+    /// Returns whether the client may log in again now: the session must have an expiry, and the
+    /// last re-authentication must not be too recent.
+    fn may_renew/*>may_reauthenticate*/(&self, now: Monotonic) -> bool {
+        self.expires.is_some() && self.renewed.is_none_or(|last| now.since(last) >= RENEW_EVERY)
     }
 
+    /// Returns whether the user was deleted or has a new password. Checks only if the users have
+    /// changed since the last call.
     fn is_revoked(&mut self, image: &Image) -> bool {
         let revision = image.users().revision();
         std::mem::replace(&mut self.revision, revision) != revision
@@ -414,7 +462,8 @@ impl Proof {
     }
 }
 
-/// A node that was removed or replaced has a valid certificate until it expires.
+/// Returns whether a certificate's node is still in the cluster, with the same incarnation. The
+/// certificate of a removed or replaced node stays valid until it expires.
 fn is_member(image: &Image, member: Membership) -> bool {
     image
         .node(member.node)

@@ -1,4 +1,4 @@
-//! The users of the metadata, as the mechanisms see them.
+//! Gives the SASL mechanisms access to the users in the metadata.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,23 @@ use corelog_cluster::{Credential as Stored, Image, ScramMechanism, StoredLogin, 
 
 const _: () = assert!(SALT_BYTES == TWIN_SALT_BYTES);
 
-/// For a core, which has the image.
+/// Looks up users directly in the metadata image, for logins on a core.
 pub(super) struct ImageUsers<'i>(pub(super) &'i Image);
 
-/// For the housekeeping thread. The keys themselves are shared with the image.
+/// A copy of the metadata's users, for logins on the housekeeping thread. The keys themselves are
+/// shared with the image.
 pub(super) struct UsersSnapshot {
+    /// The credentials of each user, newest first.
     by_name: BTreeMap<String, Vec<Stored>>,
+    /// The secret from which the fake salt of an unknown user is derived.
     decoy_key: [u8; 16],
+    /// Whether the users are known. False while the cluster's first user may still be on its way.
     are_known: bool,
 }
 
-/// What is stored of a password, for each mechanism. It takes milliseconds.
-pub fn stored_credentials(password: &SecretString, salt: &[u8]) -> Vec<Stored> {
+/// Derives the credentials to store for a password, one per SCRAM mechanism. This takes
+/// milliseconds.
+pub fn stored_credentials/*>derive_stored_credentials*/(password: &SecretString, salt: &[u8]) -> Vec<Stored> {
     let stored = |hash| {
         let keys = Credential::derive(hash, password, salt, ITERATIONS_MIN);
         Stored::new(
@@ -36,8 +41,9 @@ pub fn stored_credentials(password: &SecretString, salt: &[u8]) -> Vec<Stored> {
 }
 
 impl ImageUsers<'_> {
-    /// For an identity that is not revoked. None if it is no stored user's.
-    pub(super) fn login(&self, identity: &Identity) -> Option<StoredLogin> {
+    /// Returns the stored credential with which `identity` has logged in, or `None` if it is not a
+    /// stored user. The identity must not be revoked.
+    pub(super) fn login/*>stored_login*/(&self, identity: &Identity) -> Option<StoredLogin> {
         let name = identity.principal.name();
         let mechanism = mechanism(identity.hash()?);
         Some(StoredLogin {
@@ -65,17 +71,19 @@ impl Users for ImageUsers<'_> {
         users.find_map(|(_, stored)| find(stored, hash))
     }
 
-    /// The cluster's id, which no listener with SASL tells before the login.
+    /// Returns the cluster id, which no listener with SASL reveals before the login.
     fn decoy_key(&self) -> [u8; 16] {
         self.0.cluster_id().map_or([0; 16], |id| id.0)
     }
 }
 
-/// Users that are looked at for an example: it is needed at each login.
-const EXAMPLES_MAX: usize = 64;
+/// The most users that are searched for an example credential, which an unknown user's fake one
+/// imitates. The search runs at each login.
+const EXAMPLES_MAX/*>EXAMPLE_SEARCH_USERS_MAX*/: usize = 64;
 
 impl UsersSnapshot {
-    pub(super) fn of(image: &Image) -> Self {
+    /// Copies the users and their credentials from the metadata.
+    pub(super) fn of/*>from_image*/(image: &Image) -> Self {
         let users = image.users().iter();
         Self {
             by_name: users
@@ -112,25 +120,28 @@ impl Users for UsersSnapshot {
     }
 }
 
-fn mechanism(hash: Hash) -> ScramMechanism {
+/// Returns the SCRAM mechanism that uses `hash`.
+fn mechanism/*>scram_mechanism*/(hash: Hash) -> ScramMechanism {
     match hash {
         Hash::Sha256 => ScramMechanism::Sha256,
         Hash::Sha512 => ScramMechanism::Sha512,
     }
 }
 
-fn newest(stored: &[Stored]) -> Option<Hash> {
+/// Returns the hash function of the credential that was set last.
+fn newest/*>newest_hash*/(stored: &[Stored]) -> Option<Hash> {
     Hash::from_number(stored.first()?.mechanism().number())
 }
 
-fn find(stored: &[Stored], hash: Hash) -> Option<Credential> {
-    let found = stored
+/// Returns a copy of the user's credential for `hash`, if there is one.
+fn find/*>find_credential*/(stored: &[Stored], hash: Hash) -> Option<Credential> {
+    let credential = stored
         .iter()
-        .find(|one| one.mechanism() == mechanism(hash))?;
+        .find(|candidate| candidate.mechanism() == mechanism(hash))?;
     Some(Credential {
-        iterations: found.iterations(),
-        salt: found.salt().to_vec(),
-        stored_key: found.stored_key().expose_secret().to_vec(),
-        server_key: found.server_key().expose_secret().to_vec(),
+        iterations: credential.iterations(),
+        salt: credential.salt().to_vec(),
+        stored_key: credential.stored_key().expose_secret().to_vec(),
+        server_key: credential.server_key().expose_secret().to_vec(),
     })
 }

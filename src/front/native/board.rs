@@ -1,8 +1,9 @@
-//! The routes of the topics that clients of one core watch, with the moment at which each last changed.
+//! Caches the routes of the topics that the clients of one core watch, with the version at which
+//! each last changed.
 //!
-//! All watches of a topic share one entry. So the broker is asked once per change however many clients there are, and a
-//! watch remembers one number per topic however far behind its client is. Moments are counts of
-//! [`corelog_broker::RouteChanges`].
+//! All watches of a topic share one entry. So the broker is queried once per change, however many
+//! clients there are. A watch stores one version per topic, however far behind its client is. A
+//! version is a count of [`corelog_broker::RouteChanges`].
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,30 +17,41 @@ use corelog_wire::native::v2::Topic;
 
 use super::routes;
 
-/// The rest after a look at a topic. While thousands of partitions elect, news comes at every turn of the core, and the
-/// elections must have most of its time. A look takes about a tenth of the rest that follows it.
-const REST_MIN: Duration = Duration::from_millis(1);
-const REST_PER_PARTITION: Duration = Duration::from_micros(1);
+/// The shortest time between two refreshes of a topic's routes.
+///
+/// While thousands of partitions elect leaders, routes change at every turn of the core, and the
+/// elections need most of its time.
+const REST_MIN/*>REFRESH_INTERVAL_MIN*/: Duration = Duration::from_millis(1);
+/// The time between two refreshes of a large topic, per partition. A refresh takes about a tenth of
+/// this.
+const REST_PER_PARTITION/*>REFRESH_INTERVAL_PER_PARTITION*/: Duration = Duration::from_micros(1);
 
-/// Has an entry only while a watch holds it. Clones share it.
+/// The partition leaders of the watched topics on one core, by topic name. An entry exists only
+/// while a watch has a handle to it. Clones share the cache.
 #[derive(Clone)]
-pub(super) struct Board(Shared<BTreeMap<Rc<str>, Entry>>);
+pub(super) struct Board/*>RouteCache*/(Shared<BTreeMap<Rc<str>, Entry>>);
 
-/// A watch's hold on the entry of a topic's name. There may be no such topic.
-pub(super) struct Hold {
-    board: Board,
+/// Keeps a topic's entry in the route cache, and reads its changes. The topic need not exist.
+pub(super) struct Hold/*>RouteHandle*/ {
+    board/*>cache*/: Board,
+    /// The topic's name.
     name: Rc<str>,
 }
 
-struct Entry {
-    holds: usize,
+/// The cached routes of one topic, and the versions at which they changed.
+struct Entry/*>CachedRoutes*/ {
+    /// The number of handles to this entry.
+    holds/*>handle_count*/: usize,
+    /// The topic's routes as of the last refresh.
     topic: Topic,
-    /// By partition.
-    changed: Vec<u64>,
-    /// When the topic was created or deleted, as far as this entry has seen.
-    replaced: u64,
-    looked: Option<u64>,
-    rests_until: Monotonic,
+    /// The version at which each partition's route last changed, by partition index.
+    changed/*>changed_versions*/: Vec<u64>,
+    /// The version at which this entry last saw the topic being created or deleted.
+    replaced/*>replaced_version*/: u64,
+    /// The version of the last refresh, or `None` before the first.
+    looked/*>refreshed_version*/: Option<u64>,
+    /// The earliest time for the next refresh.
+    rests_until/*>next_refresh_at*/: Monotonic,
 }
 
 impl Default for Board {
@@ -49,14 +61,15 @@ impl Default for Board {
 }
 
 impl Board {
-    pub(super) fn hold(&self, name: &str) -> Hold {
+    /// Returns a handle to the named topic's entry, and creates the entry if necessary.
+    pub(super) fn hold/*>acquire*/(&self, name: &str) -> Hold {
         let name: Rc<str> = name.into();
         self.0.with(|entries| {
             let entry = entries.entry(Rc::clone(&name));
             entry.or_insert_with(|| Entry::new(&name)).holds += 1;
         });
-        let board = self.clone();
-        Hold { board, name }
+        let cache = self.clone();
+        Hold { board: cache, name }
     }
 
     #[cfg(test)]
@@ -66,48 +79,52 @@ impl Board {
 }
 
 impl Hold {
+    /// Returns the topic's name.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
 
-    /// [`Hold::news`] should not be called before this time.
-    pub(super) fn rests_until(&self) -> Monotonic {
+    /// Returns the earliest time at which [`Hold::news`] should refresh the topic's routes again.
+    pub(super) fn rests_until/*>next_refresh_at*/(&self) -> Monotonic {
         self.with(|entry| entry.rests_until)
     }
 
-    /// What has changed after the moment `since`, up to the present moment `now`; everything without a `since`.
-    pub(super) fn news(&self, broker: &Broker, since: Option<u64>, now: u64) -> Option<Topic> {
-        if self.with(|entry| entry.looked != Some(now)) {
+    /// Refreshes the entry to the current `version`, and returns the topic with the partitions that
+    /// have changed after `since`, if any. Without `since`, returns all partitions.
+    pub(super) fn news/*>changes_since*/(&self, broker: &Broker, since: Option<u64>, version: u64) -> Option<Topic> {
+        if self.with(|entry| entry.looked != Some(version)) {
             let id = broker.image(|image| image.topic_named(&self.name).map(|topic| topic.id));
-            let found = id.and_then(|id| routes::topic(broker, id));
-            let found = found.unwrap_or_else(|| unknown(&self.name));
+            let topic = id.and_then(|id| routes::topic(broker, id));
+            let topic = topic.unwrap_or_else(|| unknown(&self.name));
             let time = broker.runtime().now();
-            self.with(|entry| entry.take(found, now, time));
+            self.with(|entry| entry.take(topic, version, time));
         }
         self.with(|entry| entry.news(since))
     }
 
-    fn with<O>(&self, visit: impl FnOnce(&mut Entry) -> O) -> O {
+    /// Calls `visit` with the topic's cache entry.
+    fn with/*>with_entry*/<O>(&self, visit: impl FnOnce(&mut Entry) -> O) -> O {
         self.board.0.with(|entries| {
             let entry = entries.get_mut(&self.name);
-            visit(entry.expect("an entry stays while it is held"))
+            visit(entry.expect("a cache entry exists while it has a handle"))
         })
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        let holds = self.with(|entry| {
+        let remaining_handles = self.with(|entry| {
             entry.holds -= 1;
             entry.holds
         });
-        if holds == 0 {
+        if remaining_handles == 0 {
             self.board.0.with(|entries| entries.remove(&self.name));
         }
     }
 }
 
 impl Entry {
+    /// Creates an entry that reports the topic as unknown until its first refresh.
     fn new(name: &str) -> Self {
         Self {
             holds: 0,
@@ -119,29 +136,34 @@ impl Entry {
         }
     }
 
-    fn take(&mut self, topic: Topic, now: u64, time: Monotonic) {
+    /// Stores a topic's current routes, marks the changed partitions with `version`, and schedules
+    /// the next refresh.
+    fn take/*>update*/(&mut self, topic: Topic, version: u64, time: Monotonic) {
         if topic.id != self.topic.id {
-            self.replaced = now;
+            self.replaced = version;
             self.changed.clear();
         }
-        self.changed.resize(topic.partitions.len(), now);
-        let both = self.topic.partitions.iter().zip(&topic.partitions);
-        for (changed, (before, after)) in self.changed.iter_mut().zip(both) {
+        self.changed.resize(topic.partitions.len(), version);
+        let old_and_new = self.topic.partitions.iter().zip(&topic.partitions);
+        for (changed, (before, after)) in self.changed.iter_mut().zip(old_and_new) {
             if before != after {
-                *changed = now;
+                *changed = version;
             }
         }
         self.rests_until = time + REST_MIN.max(REST_PER_PARTITION * topic.partition_count);
-        self.looked = Some(now);
+        self.looked = Some(version);
         self.topic = topic;
     }
 
-    fn news(&self, since: Option<u64>) -> Option<Topic> {
+    /// Returns the topic with the partitions that have changed after the version `since`, or `None`
+    /// if none has. Returns the whole topic without `since`, or if it was created or deleted after
+    /// that.
+    fn news/*>changes_since*/(&self, since: Option<u64>) -> Option<Topic> {
         let Some(since) = since.filter(|since| *since >= self.replaced) else {
             return Some(self.topic.clone());
         };
-        let all = self.topic.partitions.iter().zip(&self.changed);
-        let changed = all.filter(|(_, changed)| **changed > since);
+        let versioned = self.topic.partitions.iter().zip(&self.changed);
+        let changed = versioned.filter(|(_, changed)| **changed > since);
         let partitions: Vec<_> = changed.map(|(partition, _)| partition.clone()).collect();
         (!partitions.is_empty()).then(|| Topic {
             name: self.topic.name.clone(),
@@ -151,7 +173,8 @@ impl Entry {
     }
 }
 
-fn unknown(name: &str) -> Topic {
+/// Returns the metadata entry for a topic that doesn't exist.
+fn unknown/*>unknown_topic*/(name: &str) -> Topic {
     routes::failed(name, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
@@ -161,7 +184,7 @@ mod tests {
 
     use super::*;
 
-    /// With one partition per leader.
+    /// Builds a topic with one partition per leader.
     fn topic(id: u8, leaders: &[i32]) -> Topic {
         let partitions = (0..).zip(leaders).map(|(index, leader)| Partition {
             index,
@@ -178,14 +201,14 @@ mod tests {
     }
 
     #[test]
-    fn each_watch_hears_what_has_changed_since_its_own_last_look() {
+    fn each_watch_hears_what_has_changed_since_its_own_last_look/*>each_watch_receives_the_changes_since_its_own_version*/() {
         let mut entry = Entry::new("t");
-        let mut check = |topic, now, expected: &[(Option<u64>, Option<&[i32]>)]| {
-            entry.take(topic, now, Monotonic::default());
+        let mut check = |topic, version, expected: &[(Option<u64>, Option<&[i32]>)]| {
+            entry.take(topic, version, Monotonic::default());
             for (since, indexes) in expected {
-                let news = entry.news(*since).map(|topic| topic.partitions);
-                let news: Option<Vec<i32>> = news.map(|all| all.iter().map(|p| p.index).collect());
-                assert_eq!(news.as_deref(), *indexes, "at {now} since {since:?}");
+                let changes = entry.news(*since).map(|topic| topic.partitions);
+                let changes: Option<Vec<i32>> = changes.map(|partitions| partitions.iter().map(|p| p.index).collect());
+                assert_eq!(changes.as_deref(), *indexes, "at {version} since {since:?}");
             }
         };
         check(
@@ -205,13 +228,13 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_goes_with_its_last_hold() {
-        let board = Board::default();
-        let one = board.hold("t");
-        let other = board.hold("t");
-        drop(one);
-        assert!(!board.is_empty());
-        drop(other);
-        assert!(board.is_empty());
+    fn an_entry_goes_with_its_last_hold/*>an_entry_is_removed_with_its_last_handle*/() {
+        let cache = Board::default();
+        let first = cache.hold("t");
+        let second = cache.hold("t");
+        drop(first);
+        assert!(!cache.is_empty());
+        drop(second);
+        assert!(cache.is_empty());
     }
 }

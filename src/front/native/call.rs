@@ -1,4 +1,4 @@
-//! One request on its way through a handler.
+//! One native request as its handler sees it, and the encoding of its response.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -16,19 +16,19 @@ use crate::access::Needs;
 use crate::connection::{Frame, Reply, Response, Session};
 use crate::operation::{Origin, Rights};
 
-/// The frame contradicts its format: the connection is closed.
+/// The error for a request that violates the native protocol. The connection is closed.
 #[derive(Debug)]
-pub(super) struct Malformed(pub(super) corelog_wire::Error);
+pub(super) struct Malformed/*>MalformedFrame*/(pub(super) corelog_wire::Error);
 
 impl Malformed {
-    /// More than an answer could say.
-    pub(super) const TOO_LONG: Malformed = Malformed(corelog_wire::Error {
+    /// The request has more partitions than a response could hold.
+    pub(super) const TOO_LONG/*>TOO_MANY_PARTS*/: Malformed = Malformed(corelog_wire::Error {
         kind: corelog_wire::ErrorKind::Length,
         message: "native frame",
         position: 0,
     });
-    /// An id that is in use.
-    pub(super) const REPEATED: Malformed = Malformed(corelog_wire::Error {
+    /// The id of a new subscription is already in use on the connection.
+    pub(super) const REPEATED/*>DUPLICATE_ID*/: Malformed = Malformed(corelog_wire::Error {
         kind: corelog_wire::ErrorKind::Tag,
         message: "subscription",
         position: 0,
@@ -41,18 +41,23 @@ impl From<corelog_wire::Error> for Malformed {
     }
 }
 
-pub(super) struct Call {
+/// One native request, with the session and the context that its handler needs.
+pub(super) struct Call/*>NativeCall*/ {
     pub(super) context: Rc<Context>,
+    /// The client's address.
     pub(super) peer: SocketAddr,
     pub(super) session: Session,
     pub(super) header: Header,
+    /// The timestamps of a request that was chosen for timing.
     pub(super) timed: Option<Box<Timed>>,
+    /// The whole frame: header, archive and payload.
     frame: BytesMut,
-    /// For the frame, as long as it is held.
+    /// The memory reservation for the frame.
     credit: Credit,
 }
 
 impl Call {
+    /// Parses the frame's header, and marks the start of a new request for the audit log.
     pub(super) fn new(
         context: Rc<Context>,
         session: Session,
@@ -73,62 +78,69 @@ impl Call {
         })
     }
 
-    /// What the client may do, by this API's row of the table.
-    pub(super) fn rights(&self) -> Rights<'_> {
+    /// Returns the authorizer that checks the client against the ACLs that this API requires.
+    pub(super) fn rights/*>authorizer*/(&self) -> Rights<'_> {
         rights(&self.context, &self.session, &self.header)
     }
 
-    /// The archive; it has not been validated yet.
+    /// Returns a view of the request's rkyv archive, which is not validated yet.
     pub(super) fn view(&self) -> Result<View<'_>, Malformed> {
         Ok(View::of(self.header, &self.frame)?)
     }
 
+    /// Returns the bytes after the archive, which hold the record batches.
     pub(super) fn payload(&self) -> &[u8] {
         self.frame
             .get(self.header.payload_at()..)
             .unwrap_or_default()
     }
 
+    /// Returns the size of the whole frame.
     pub(super) fn frame_bytes(&self) -> u64 {
         self.frame.len() as u64
     }
 
-    /// Waits for memory that the handler needs beyond the frame, at most for all that there is.
-    pub(super) async fn admit(&self, bytes: u64) -> Credit {
+    /// Reserves memory that the handler needs beyond the frame, and waits until it is free. `bytes`
+    /// is capped at the pool's size.
+    pub(super) async fn admit/*>reserve_memory*/(&self, bytes: u64) -> Credit {
         self.session.pools().take_work(bytes).await
     }
 
-    /// Takes the payload out, to be split without a copy, and the memory reserved for the frame.
-    pub(super) fn take_payload(self) -> (Caller, BytesMut, Credit) {
+    /// Splits the call into a handle for the reply, the payload, and the frame's memory
+    /// reservation. The payload is not copied.
+    pub(super) fn take_payload/*>into_parts*/(self) -> (Caller, BytesMut, Credit) {
         let mut payload = self.frame;
         payload.advance(self.header.payload_at().min(payload.len()));
-        let caller = Caller {
+        let responder = Caller {
             context: self.context,
             correlation: self.header.correlation,
         };
-        (caller, payload, self.credit)
+        (responder, payload, self.credit)
     }
 
+    /// Encodes a response without a payload, and counts its error code in the metrics.
     pub(super) fn reply(&self, message: &impl Outbound) -> Reply {
         self.reply_with(message, Vec::new())
     }
 
-    pub(super) fn reply_with(&self, message: &impl Outbound, payload: Vec<Bytes>) -> Reply {
-        self.context.count_outcome(message.outcome());
+    /// Encodes a response followed by `payload`, and counts its error code in the metrics.
+    pub(super) fn reply_with/*>reply_with_payload*/(&self, message: &impl Outbound, payload: Vec<Bytes>) -> Reply {
+        self.context.count_outcome(message);
         reply(self.header.correlation, message, payload)
     }
 
+    /// Logs a malformed request, and returns the reply that closes the connection.
     pub(super) fn refuse(&self, malformed: &Malformed) -> Reply {
         let Header { api, version, .. } = self.header;
         let peer = self.peer;
         let error = &malformed.0;
-        tracing::warn!(%peer, api, version, %error, "a malformed request: closed");
+        tracing::warn!(%peer, api, version, %error, "closing the connection after a malformed request");
         Reply::Close
     }
 }
 
-/// Of the call with this header.
-pub(super) fn rights<'a>(
+/// Returns the authorizer for the request with this header.
+pub(super) fn rights/*>authorizer_for*/<'a>(
     context: &'a Context,
     session: &'a Session,
     header: &'a Header,
@@ -138,7 +150,7 @@ pub(super) fn rights<'a>(
         access: &context.access,
         session,
         origin: header,
-        // No handler gets a call of any other number.
+        // A request with an unknown API number never reaches a handler.
         needs: Api::from_number(header.api).map_or(Needs::NOTHING, needs::of),
     }
 }
@@ -158,20 +170,24 @@ impl Origin for Header {
     }
 }
 
-/// What is left of a call whose payload was taken.
-pub(super) struct Caller {
+/// Replies to a request whose frame has been given away.
+pub(super) struct Caller/*>NativeResponder*/ {
     pub(super) context: Rc<Context>,
+    /// The request's correlation id.
     correlation: u64,
 }
 
 impl Caller {
+    /// Encodes a response without a payload, and counts its error code in the metrics.
     pub(super) fn reply(&self, message: &impl Outbound) -> Reply {
-        self.context.count_outcome(message.outcome());
+        self.context.count_outcome(message);
         reply(self.correlation, message, Vec::new())
     }
 }
 
-pub(super) fn reply(correlation: u64, message: &impl Outbound, payload: Vec<Bytes>) -> Reply {
+/// Encodes a response. If that fails, logs the error and returns the reply that closes the
+/// connection.
+pub(super) fn reply/*>encode_reply*/(correlation: u64, message: &impl Outbound, payload: Vec<Bytes>) -> Reply {
     match response(correlation, 0, message, payload) {
         Ok(response) => Reply::Send(response),
         Err(error) => {
@@ -181,8 +197,8 @@ pub(super) fn reply(correlation: u64, message: &impl Outbound, payload: Vec<Byte
     }
 }
 
-/// A frame to send.
-pub(super) fn response(
+/// Encodes a message and its payload as a frame, without a memory reservation or a throttle time.
+pub(super) fn response/*>encode_response*/(
     correlation: u64,
     flags: u8,
     message: &impl Outbound,

@@ -1,4 +1,4 @@
-//! The listener of one core.
+//! Opens the native listener on one core, and defines its framing.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use crate::connection::{ApiId, Budget, Door, Framing, Labels, Options, Prefix, S
 use crate::login::{Guarded, Logins};
 use crate::operation::RollCalls;
 
-/// A header that tells the lengths of all else.
+/// The framing of the native protocol: a fixed header holds the lengths of the rest of the frame.
 pub(super) const FRAMING: Framing = Framing {
     prefix_bytes: PREFIX_BYTES,
     prefix: Prefix::Kept,
@@ -28,7 +28,7 @@ pub(super) const FRAMING: Framing = Framing {
     },
 };
 
-/// Only the greeting names the client.
+/// Returns the client's name from a Hello request, or `None` for any other frame.
 fn client_id(frame: &[u8]) -> Option<String> {
     let header = Header::parse(frame, limits(u32::MAX)).ok()?;
     if (header.api, header.version) != (Api::Hello.number(), 1) {
@@ -38,31 +38,33 @@ fn client_id(frame: &[u8]) -> Option<String> {
     Some(view.read::<v1::HelloRequest>().ok()?.client.to_string())
 }
 
-/// What a request may hold.
-pub(super) fn limits(payload_bytes_max: u32) -> Limits {
+/// Returns the size limits for a request's archive and payload.
+pub(super) fn limits/*>request_limits*/(payload_bytes_max: u32) -> Limits {
     Limits {
         meta_bytes_max: META_BYTES_MAX,
         payload_bytes_max,
     }
 }
 
-fn measure(prefix: &[u8], payload_bytes_max: u32) -> Result<u32, String> {
+/// Returns the length of the whole frame from its header, or the reason why the header is invalid.
+fn measure/*>frame_length*/(prefix: &[u8], payload_bytes_max: u32) -> Result<u32, String> {
     let header = Header::parse(prefix, limits(payload_bytes_max));
     let header = header.map_err(|error| error.to_string())?;
-    u32::try_from(header.frame_bytes()).map_err(|_| "a frame above 4 GiB".into())
+    u32::try_from(header.frame_bytes()).map_err(|_| "the frame is larger than 4 GiB".into())
 }
 
-/// Listens and starts to serve the broker's core. `address` is this core's own.
+/// Starts the native listener on the broker's core. It binds `address`, which has this core's port,
+/// and gives clients the `advertised` address.
 ///
 /// # Errors
-/// What listening says.
+/// If the address can't be bound.
 ///
 /// # Panics
-/// If three quarters of the memory cannot hold one payload of the largest size.
+/// If three quarters of the memory can't hold one payload of the largest size.
 pub fn open(
     broker: Broker,
     address: SocketAddr,
-    told: Address,
+    advertised: Address,
     options: Options,
     budget: Budget,
 ) -> BoxFuture<'static, io::Result<Door>> {
@@ -75,16 +77,16 @@ pub fn open(
             board: Board::default(),
             broker,
             meter: budget.meter.clone(),
-            address: told,
+            address: advertised,
             ledger: options.ledger.clone(),
             roll_calls: RollCalls::default(),
             payload_bytes_max: options.request_bytes_max,
             silence_max: silence_max(options.idle_max),
         });
-        let services: Services = Box::new(move |session| {
+        let service_factory: Services = Box::new(move |session| {
             let handlers = Box::new(Requests::new(Rc::clone(&context), session.clone()));
             Guarded::<NativeLogin>::around(handlers, logins.as_ref(), session, FRAMING)
         });
-        Door::listen(rt, address, options, budget, FRAMING, services).await
+        Door::listen(rt, address, options, budget, FRAMING, service_factory).await
     })
 }

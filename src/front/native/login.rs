@@ -1,4 +1,4 @@
-//! The login in the native protocol: version 2 of Hello, one request per token.
+//! The login of the native protocol: version 2 of Hello, with one request per SASL token.
 
 use std::rc::Rc;
 
@@ -13,6 +13,7 @@ use super::handlers::hello::{login_response, no_login, ranges};
 use crate::connection::{Frame, Reply};
 use crate::login::{Dialect, Login, Refusal, Route, Step};
 
+/// Recognizes and answers the login requests of the native protocol.
 #[derive(Default)]
 pub(super) struct NativeLogin;
 
@@ -20,7 +21,7 @@ impl Dialect for NativeLogin {
     const HAS_STREAMS: bool = true;
 
     fn route(&self, login: &Rc<Login>, frame: Frame) -> Route {
-        // The frame's length has been checked when it was read.
+        // The frame's length was already checked when it was read.
         let Ok(header) = Header::parse(&frame.bytes, limits(u32::MAX)) else {
             return Route::Handler(frame);
         };
@@ -40,8 +41,9 @@ impl Dialect for NativeLogin {
     }
 }
 
-/// Every client can read a Hello of version 1. This one says nothing about the node or its cluster.
-fn login_required() -> HelloResponse {
+/// Builds the error response to a request before the login. It is a Hello of version 1, which every
+/// client can read, and reveals nothing about the node or its cluster.
+fn login_required/*>login_required_response*/() -> HelloResponse {
     HelloResponse {
         error: ErrorCode::SASL_AUTHENTICATION_FAILED.0,
         message: "this listener requires a login: give the client credentials (corelog-native has them since 0.2.0)"
@@ -57,7 +59,8 @@ fn login_required() -> HelloResponse {
     }
 }
 
-async fn answer(login: Rc<Login>, header: Header, frame: Frame) -> Reply {
+/// Handles one login request, and returns the next SASL token or the error.
+async fn answer/*>handle_login*/(login: Rc<Login>, header: Header, frame: Frame) -> Reply {
     let view = View::of(header, &frame.bytes).ok();
     let step = match view
         .as_ref()
@@ -80,15 +83,17 @@ async fn answer(login: Rc<Login>, header: Header, frame: Frame) -> Reply {
                 "this mechanism can't be used here",
             )
         },
-        Err(Refusal::Credentials(why)) => {
-            login_response(ErrorCode::SASL_AUTHENTICATION_FAILED, &why)
+        Err(Refusal::Credentials(message)) => {
+            login_response(ErrorCode::SASL_AUTHENTICATION_FAILED, &message)
         }
         Err(Refusal::OutOfTurn | Refusal::Unavailable) => return Reply::Close,
     };
     reply(header.correlation, &response, Vec::new())
 }
 
-async fn step(login: &Login, mechanism: &str, token: &[u8]) -> Result<Step, Refusal> {
+/// Passes a token to the SASL exchange. First begins an exchange, unless one with this mechanism is
+/// in progress.
+async fn step/*>process_token*/(login: &Login, mechanism: &str, token: &[u8]) -> Result<Step, Refusal> {
     if login
         .running()
         .is_none_or(|running| running.name() != mechanism)

@@ -1,19 +1,22 @@
-//! The listener for corelog's own protocol: sockets on one side, the broker's operations on the other.
+//! The listener for corelog's native protocol, which translates its requests into the broker's
+//! operations.
 //!
-//! It lives on every core, and each core has a port of its own, so that a client talks to the core
-//! that owns a partition: its batches go to the shard without a hop. It owns no connection's ways
-//! (those are every listener's), only the protocol: archives are validated and read where they lie, and
-//! batches leave their frame without a copy. It decides nothing about records.
+//! It runs on every core, and each core has its own port. So a client connects to the core that
+//! owns a partition, and its batches reach the shard without crossing cores.
+//!
+//! This module owns only the protocol, since all listeners share the handling of connections.
+//! Archives are validated and read in place, and batches are split from their frame without a copy.
+//! It makes no decisions about records.
 
-mod board;
+mod board/*>route_cache*/;
 mod call;
 mod context;
-mod door;
+mod door/*>listener*/;
 mod handlers;
 mod login;
-mod needs;
+mod needs/*>required_acls*/;
 mod recovering;
-mod requests;
+mod requests/*>service*/;
 mod routes;
 mod subscriptions;
 

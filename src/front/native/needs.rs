@@ -1,4 +1,5 @@
-//! The operations that each call needs. They are those of the same request in Kafka's protocol.
+//! The ACLs that each native API requires. They are the same as for the equivalent request in
+//! Kafka's protocol.
 
 use corelog_cluster::AclOperation::{
     Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
@@ -7,7 +8,8 @@ use corelog_wire::native::Api;
 
 use crate::access::Needs;
 
-pub(super) fn of(api: Api) -> Needs {
+/// Returns the ACL operations that `api` requires.
+pub(super) fn of/*>for_api*/(api: Api) -> Needs {
     match api {
         Api::Hello | Api::Metadata | Api::ListOffsets => Needs::on_topic(Describe),
         Api::CreateTopic => Needs::CREATE,
@@ -24,7 +26,7 @@ pub(super) fn of(api: Api) -> Needs {
         Api::TxnOffsetCommit => Needs::on_transactional_id(Write)
             .and_group(Read)
             .and_topic(Read),
-        // They name only a subscription of their own connection.
+        // These refer only to a subscription of their own connection.
         Api::Credit | Api::Unsubscribe => Needs::NOTHING,
     }
 }

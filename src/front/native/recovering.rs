@@ -1,5 +1,5 @@
-//! The listener while the node recovers: whatever is asked, the answer is a Hello of version 1 with an
-//! error that clients retry.
+//! The native listener while the node recovers. It answers every request with a Hello of version 1
+//! that has a retriable error.
 
 use std::time::Duration;
 
@@ -17,31 +17,35 @@ use super::handlers::hello::ranges;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
 use crate::tls::ListenerTls;
 
-/// Who answers.
+/// Answers native clients with a retriable error while the node recovers its logs.
 #[derive(Clone)]
-pub struct Recovering {
+pub struct Recovering/*>NativeRecoveryListener*/ {
     pub cluster: ClusterId,
     pub node: NodeId,
+    /// The number of cores, each of which has a port.
     pub cores: u16,
-    /// What clients are told.
+    /// The address that is advertised to clients.
     pub address: Address,
-    /// How long a client may take for the next frame, and to receive its answer.
+    /// How long a client may take to send its next frame, and to receive the response.
     pub wait: Duration,
     pub tls: Option<ListenerTls>,
 }
 
 impl Recovering {
-    /// Answers at the port of one core until it is dropped; every connection ends with it.
-    pub async fn answer(self, rt: &Runtime, core: u16, listener: Listener) {
+    /// Serves the port of one core until the future is dropped, which also closes all its
+    /// connections.
+    pub async fn answer/*>serve*/(self, rt: &Runtime, core: u16, listener: Listener) {
         let tls = self.tls.clone();
         let wait = self.wait;
         answer(rt, AtCore { of: self, core }, listener, tls, wait).await;
     }
 }
 
+/// Builds the responses for one core's port while the node recovers.
 #[derive(Clone)]
-struct AtCore {
-    of: Recovering,
+struct AtCore/*>CoreRecoveryResponder*/ {
+    of/*>listener*/: Recovering,
+    /// The number of the core whose port is served.
     core: u16,
 }
 
@@ -58,15 +62,15 @@ impl Answers for AtCore {
         if header.flags != 0 || View::of(header, frame).is_err() {
             return None;
         }
-        let me = &self.of;
+        let listener = &self.of;
         let response = HelloResponse {
             error: ErrorCode::LEADER_NOT_AVAILABLE.0,
-            message: "this node recovers".into(),
-            node: me.node.0,
-            cluster: me.cluster.0,
+            message: "this node is recovering".into(),
+            node: listener.node.0,
+            cluster: listener.cluster.0,
             ranges: ranges(),
-            host: me.address.host.clone(),
-            ports: me.address.ports(me.cores),
+            host: listener.address.host.clone(),
+            ports: listener.address.ports(listener.cores),
             core: self.core,
             payload_bytes_max: FRAME_BYTES_MAX as u32,
             topics: Vec::new(),
@@ -100,14 +104,14 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn whatever_is_asked_clients_are_told_to_come_again() {
+    async fn whatever_is_asked_clients_are_told_to_come_again/*>every_request_gets_a_retriable_error*/() {
         let rt = &Runtime::housekeeping();
         let listener = rt
             .listen(SocketAddr::from(([127, 0, 0, 1], 0)))
             .await
             .unwrap();
         let address = listener.local_addr().unwrap();
-        let _answering =
+        let _server =
             corelog_rt::Task::spawn(rt, async |rt| recovering().answer(rt, 1, listener).await);
         let mut stream = TcpStream::connect(address).await.unwrap();
         for correlation in [5, 6] {
@@ -127,11 +131,11 @@ mod tests {
             head.resize(header.frame_bytes(), 0);
             stream.read_exact(&mut head[PREFIX_BYTES..]).await.unwrap();
             let view = View::of(header, &head).unwrap();
-            let told = view.read::<HelloResponse>().unwrap();
-            assert_eq!((told.error.to_native(), told.core.to_native()), (5, 1));
-            assert_eq!(told.node, 4);
+            let response = view.read::<HelloResponse>().unwrap();
+            assert_eq!((response.error.to_native(), response.core.to_native()), (5, 1));
+            assert_eq!(response.node, 4);
         }
-        // What is no frame of ours ends the connection.
+        // An invalid frame closes the connection.
         stream.write_all(&[0; PREFIX_BYTES]).await.unwrap();
         assert_eq!(stream.read(&mut [0; 1]).await.unwrap(), 0);
     }

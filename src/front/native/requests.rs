@@ -1,4 +1,4 @@
-//! The way from a frame to its handler.
+//! Dispatches each native request to the handler for its API and version.
 
 use std::cell::OnceCell;
 use std::future::ready;
@@ -22,18 +22,21 @@ use super::subscriptions::Subscriptions;
 use crate::connection::{Aside, Frame, Order, Pushes, Reply, Service, Session, Started, Task};
 use crate::operation::{Lookups, Throttle};
 
-/// Where the header has the API's number.
-const API_AT: usize = 4;
+/// The byte position of the API number in a frame's header.
+const API_AT/*>API_NUMBER_POSITION*/: usize = 4;
 const _: () = assert!(API_AT + 2 <= HEADER_BYTES);
 
-/// What one connection's requests are given to.
-pub(super) struct Requests {
+/// Dispatches the requests of one native connection to their handlers, and applies its quotas.
+pub(super) struct Requests/*>NativeService*/ {
     context: Rc<Context>,
     peer: SocketAddr,
     session: Session,
-    /// From the first one on, because their memory depends on the login.
+    /// The connection's subscriptions. Created on first use, because their memory pool depends on
+    /// the login.
     subscriptions: OnceCell<Subscriptions>,
+    /// The connection's unanswered group heartbeats. Created on first use.
     heartbeats: OnceCell<Heartbeats>,
+    /// Tracks whether the client keeps looking for a coordinator while this node is cut off.
     lookups: Shared<Lookups>,
     throttle: Throttle,
 }
@@ -51,8 +54,9 @@ impl Requests {
         }
     }
 
-    /// Whether the client should ask another node: see `operation/stranded.rs`.
-    fn sends_away(&self, api: Option<Api>) -> bool {
+    /// Records a request, and returns whether to close the connection so that the client tries
+    /// another node. That happens if it keeps looking for a coordinator while this node is cut off.
+    fn sends_away/*>should_disconnect*/(&self, api: Option<Api>) -> bool {
         self.lookups.with(|lookups| match api {
             Some(Api::FindCoordinator) => lookups.sends_away(&self.context.broker),
             Some(Api::Produce | Api::Fetch) => {
@@ -63,23 +67,24 @@ impl Requests {
         })
     }
 
-    /// None for what is no request.
-    fn call(&self, frame: Frame) -> Option<Call> {
+    /// Parses a frame's header. Logs a warning and returns `None` if the frame is not a valid
+    /// request.
+    fn call/*>parse_call*/(&self, frame: Frame) -> Option<Call> {
         match Call::new(Rc::clone(&self.context), self.session.clone(), frame) {
             Ok(call) if call.header.flags == 0 => Some(call),
             Ok(_) => {
-                tracing::warn!(peer = %self.peer, "a response where requests are due: closed");
+                tracing::warn!(peer = %self.peer, "closing the connection: the client sent a response instead of a request");
                 None
             }
             Err(Malformed(error)) => {
-                tracing::warn!(peer = %self.peer, %error, "no frame of a request: closed");
+                tracing::warn!(peer = %self.peer, %error, "closing the connection after an invalid request frame");
                 None
             }
         }
     }
 }
 
-/// A handler that answers when it is done.
+/// Boxes a future that runs a handler to completion. A malformed request closes the connection.
 macro_rules! whole {
     ($call:ident, $handler:path) => {
         Box::pin(async move {
@@ -89,12 +94,14 @@ macro_rules! whole {
     };
 }
 
-pub(super) fn api_of(frame: &[u8]) -> Option<Api> {
+/// Returns the API in a frame's header, or `None` if it is unknown or the frame is too short.
+pub(super) fn api_of/*>peek_api*/(frame: &[u8]) -> Option<Api> {
     let number = frame.get(API_AT..)?.first_chunk()?;
     Api::from_number(u16::from_le_bytes(*number))
 }
 
-fn quota_of(frame: &[u8]) -> Option<QuotaKind> {
+/// Returns the byte-rate quota that applies to a request, if it is a Produce or a Fetch.
+fn quota_of/*>byte_quota_kind*/(frame: &[u8]) -> Option<QuotaKind> {
     match api_of(frame)? {
         Api::Produce => Some(QuotaKind::Produce),
         Api::Fetch => Some(QuotaKind::Fetch),
@@ -138,7 +145,7 @@ impl Service for Requests {
         };
         let api = Api::from_number(call.header.api);
         if self.sends_away(api) {
-            tracing::debug!(peer = %self.peer, "this node is cut off, and the client keeps asking: closed");
+            tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
             return Box::pin(ready(Started::Done(Reply::Close)));
         }
         let request = match (api, call.header.version) {
@@ -168,25 +175,25 @@ impl Service for Requests {
         self.throttle.timed(request)
     }
 
-    fn aside(&self, frame: Frame, pushes: Pushes) -> Aside {
+    fn aside(&self, frame: Frame, sender: Pushes) -> Aside {
         let Some(call) = self.call(frame) else {
             return Aside::Reply(Reply::Close);
         };
-        let known = self
+        let subscriptions = self
             .subscriptions
             .get_or_init(|| Subscriptions::new(self.session.pools().streams.clone()));
-        let done = match (Api::from_number(call.header.api), call.header.version) {
-            (Some(Api::Subscribe), 1) => subscribe::begin(&call, Version::V1, known, pushes),
-            (Some(Api::Subscribe), 2) => subscribe::begin(&call, Version::V2, known, pushes),
-            (Some(Api::Metadata), 2) => watch::begin(&call, known, pushes),
-            (Some(Api::Credit), 1) => subscribe::credit(&call, known),
-            (Some(Api::Unsubscribe), 1) => subscribe::end(&call, known),
+        let result = match (Api::from_number(call.header.api), call.header.version) {
+            (Some(Api::Subscribe), 1) => subscribe::begin(&call, Version::V1, subscriptions, sender),
+            (Some(Api::Subscribe), 2) => subscribe::begin(&call, Version::V2, subscriptions, sender),
+            (Some(Api::Metadata), 2) => watch::begin(&call, subscriptions, sender),
+            (Some(Api::Credit), 1) => subscribe::credit(&call, subscriptions),
+            (Some(Api::Unsubscribe), 1) => subscribe::end(&call, subscriptions),
             (Some(Api::GroupHeartbeat), 1) => {
                 let heartbeats = self.heartbeats.get_or_init(Heartbeats::new);
-                return self.throttle.timed_aside(heartbeats.begin(call, pushes));
+                return self.throttle.timed_aside(heartbeats.begin(call, sender));
             }
             _ => Ok(Aside::Reply(hello::unsupported(&call))),
         };
-        done.unwrap_or_else(|malformed| Aside::Reply(call.refuse(&malformed)))
+        result.unwrap_or_else(|malformed| Aside::Reply(call.refuse(&malformed)))
     }
 }

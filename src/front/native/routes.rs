@@ -1,4 +1,5 @@
-//! Where native clients are sent: the address of each node, and the node and core that lead each partition.
+//! The routes for native clients: the address of each node, and the node and core that lead each
+//! partition.
 
 use corelog_base::{ColdSort, TopicId};
 use corelog_broker::{Broker, Leadership, PartitionKey};
@@ -9,20 +10,22 @@ use corelog_wire::native::v2::{Node, Topic};
 
 use super::context::Address;
 
-/// All nodes, ascending. `own` is where this one listens, which the metadata may not say yet.
-pub(super) fn nodes(broker: &Broker, own: &Address) -> Vec<Node> {
+/// Returns all nodes with their native addresses, sorted by id. This node gets `local_address`,
+/// which may not be in the metadata yet.
+pub(super) fn nodes(broker: &Broker, local_address: &Address) -> Vec<Node> {
     let mut nodes: Vec<Node> = broker.image(|image| {
-        let others = image.nodes().filter(|node| node.id != broker.node());
-        let others = others.map(|node| Node {
+        let peers = image.nodes().filter(|node| node.id != broker.node());
+        let peers = peers.map(|node| Node {
             id: node.id.0,
-            host: node.native.as_ref().map_or("", |at| &at.host).to_owned(),
-            port: node.native.as_ref().map_or(0, |at| at.port),
+            host: node.native.as_ref().map_or("", |address| &address.host).to_owned(),
+            port: node.native.as_ref().map_or(0, |address| address.port),
             cores: node.cores,
             is_up: true,
         });
-        others.collect()
+        peers.collect()
     });
-    // A node that is cut off misses all others, and its clients would drop their connections to nodes that are well.
+    // A node that is cut off sees all others as down. If it reported that, its clients would drop
+    // their connections to healthy nodes.
     if !broker.is_cut_off() {
         for node in &mut nodes {
             node.is_up = broker.is_up(corelog_base::NodeId(node.id));
@@ -30,8 +33,8 @@ pub(super) fn nodes(broker: &Broker, own: &Address) -> Vec<Node> {
     }
     nodes.push(Node {
         id: broker.node().0,
-        host: own.host.clone(),
-        port: own.port,
+        host: local_address.host.clone(),
+        port: local_address.port,
         cores: broker.cores(),
         is_up: true,
     });
@@ -39,7 +42,8 @@ pub(super) fn nodes(broker: &Broker, own: &Address) -> Vec<Node> {
     nodes
 }
 
-/// A topic with all of its partitions. None if there is no such topic.
+/// Returns a topic with the leading node and core of each partition, or `None` if there is no such
+/// topic.
 pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
     let leaders = broker.leaders_of(id);
     broker.image(|image| {
@@ -55,7 +59,8 @@ pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
             name: topic.name.clone(),
             id: id.0,
             error: 0,
-            // The numbers of groups only rise, and a partition keeps its group.
+            // Raft group ids only increase, and a partition keeps its group. So a recreated topic
+            // has a higher generation.
             generation: topic.partitions().first().map_or(0, |first| first.group.0),
             partition_count: u32::try_from(topic.partitions().len()).unwrap_or(u32::MAX),
             partitions: partitions.collect(),
@@ -63,10 +68,10 @@ pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
     })
 }
 
-/// The node and the core that lead a partition. None unless that node is up.
-pub(super) fn leader(broker: &Broker, own: &Address, key: PartitionKey) -> Option<(Node, u16)> {
+/// Returns the node and the core that lead a partition, or `None` if it has no leader that is up.
+pub(super) fn leader(broker: &Broker, local_address: &Address, key: PartitionKey) -> Option<(Node, u16)> {
     let leader = broker.route(key).leadership.leader?;
-    let mut nodes = nodes(broker, own).into_iter();
+    let mut nodes = nodes(broker, local_address).into_iter();
     let node = nodes.find(|node| node.id == leader.0 && node.is_up)?;
     let group =
         broker.image(|image| Some(image.topic(key.topic)?.partition(key.partition)?.group))?;
@@ -74,8 +79,8 @@ pub(super) fn leader(broker: &Broker, own: &Address, key: PartitionKey) -> Optio
     Some((node, core.0))
 }
 
-/// It tells nothing but the name that was asked for.
-pub(super) fn failed(name: &str, code: ErrorCode) -> Topic {
+/// Builds a topic's error entry, which reveals nothing but the requested name.
+pub(super) fn failed/*>topic_error*/(name: &str, code: ErrorCode) -> Topic {
     Topic {
         name: name.to_owned(),
         id: TopicId::ZERO.0,
@@ -86,10 +91,10 @@ pub(super) fn failed(name: &str, code: ErrorCode) -> Topic {
     }
 }
 
-/// How many cores the leader has; this node's if there is no leader.
-fn cores(broker: &Broker, image: &Image, leadership: Leadership) -> u16 {
+/// Returns the number of cores of a partition's leader, or of this node if there is no leader.
+fn cores/*>leader_core_count*/(broker: &Broker, image: &Image, leadership: Leadership) -> u16 {
     match leadership.leader.filter(|node| *node != broker.node()) {
-        Some(other) => image.node(other).map_or(1, |node| node.cores.max(1)),
+        Some(peer) => image.node(peer).map_or(1, |node| node.cores.max(1)),
         None => broker.cores(),
     }
 }

@@ -1,4 +1,4 @@
-//! The quotas of one connection, and until when it is throttled.
+//! The quotas that apply to one connection, and the time until which they throttle it.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -11,56 +11,69 @@ use corelog_metrics::tallies::THROTTLED_SECONDS;
 use super::bucket::{BURST, Usage};
 use super::ledger::{Holder, Ledger};
 
-/// No quota names a longer client id, so the rest needn't be kept.
+/// The length to which a client id is truncated for quotas. No quota can name a longer one.
 pub(crate) const CLIENT_ID_BYTES_MAX: usize = 4096;
-/// As in Kafka. A longer pause would make consumers miss their heartbeats.
+/// The longest delay for exceeding the request-time quota, as in Kafka. A longer one would make
+/// consumers miss their heartbeats.
 const REQUEST_DEBT_MAX: Duration = Duration::from_secs(1);
-/// The metrics take a lock, so a connection adds its throttled time in steps of at least this.
-const REPORT_STEP: Duration = Duration::from_millis(100);
+/// The throttle time that a connection accumulates before it updates the metric, which takes a
+/// lock.
+const REPORT_STEP/*>METRIC_FLUSH_THRESHOLD*/: Duration = Duration::from_millis(100);
 
-/// One per connection.
+/// Charges one connection's usage to its quotas, and tracks how long the connection is throttled.
 #[derive(Default)]
-pub struct Account(RefCell<State>);
+pub struct Account/*>QuotaAccount*/(RefCell<State>);
 
+/// Whether a quota allows an operation.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Admission {
+pub(crate) enum Admission/*>QuotaAdmission*/ {
     Admitted,
     Refused,
 }
 
+/// A connection's client id, and the quotas that were resolved for it.
 #[derive(Default)]
-struct State {
+struct State/*>QuotaAccountState*/ {
     client_id: String,
-    /// The revision of the quotas, and the principal, for which the meters were found.
-    found_for: Option<(u64, Principal)>,
-    /// One for each kind of quota that applies.
+    /// The quota revision and the principal for which the meters were resolved. `None` forces a new
+    /// lookup.
+    found_for/*>resolved_for*/: Option<(u64, Principal)>,
+    /// One meter for each kind of quota that applies.
     meters: Vec<Meter>,
 }
 
-struct Meter {
+/// One quota as it applies to one connection: the rate, the shared buckets, and the connection's
+/// throttle.
+struct Meter/*>QuotaMeter*/ {
     kind: QuotaKind,
-    /// In bytes, in seconds of a core, or in partitions.
+    /// The allowed rate, in bytes, seconds of a core, or partitions.
     per_second: f64,
-    /// Of this principal alone. It keeps the whole debt.
-    own: Arc<Usage>,
-    /// Of all principals, for the quota of a client id. Anybody can use that id, so this debt is at most [`BURST`].
-    common: Option<Arc<Usage>>,
+    /// The usage of this principal alone, which keeps the whole debt.
+    own/*>principal_usage*/: Arc<Usage>,
+    /// The usage of all principals, for a quota on a client id. Anybody can use that id, so this
+    /// debt is capped at [`BURST`].
+    common/*>shared_usage*/: Option<Arc<Usage>>,
     stage: Stage,
+    /// The time until which this quota delays the connection's requests.
     throttled_until: Monotonic,
+    /// The throttle time that has not been added to the metric yet.
     unreported: Duration,
 }
 
-/// How far a connection has come with one quota.
+/// The progress of a connection's first request under one quota.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum Stage/*>FirstRequestStage*/ {
+    /// No request has used the quota yet.
     New,
-    /// Its first request knows how long to wait.
+    /// The first request has been given its delay, but has not been charged.
     Queued,
+    /// The first request has been charged.
     Charged,
 }
 
 impl Account {
+    /// Sets the client id. If it has changed, the next update resolves the quotas again.
     pub(crate) fn set_client_id(&self, client_id: &str) {
         let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
         let mut state = self.0.borrow_mut();
@@ -74,52 +87,58 @@ impl Account {
         self.0.borrow().client_id.clone()
     }
 
-    /// Finds the quotas that apply, if they or the client's names have changed.
+    /// Resolves the quotas that apply to the connection, if the quotas, the principal or the client
+    /// id have changed.
     pub fn update(&self, now: Monotonic, quotas: &Quotas, ledger: &Ledger, principal: Principal) {
         let state = &mut *self.0.borrow_mut();
         let current = (quotas.revision(), principal);
         if state.found_for.as_ref() == Some(&current) {
             return;
         }
-        let holder = Holder {
+        let entity = Holder {
             principal: &current.1,
             client_id: &state.client_id,
         };
-        let found = quotas.resolve(holder.principal.name(), holder.client_id);
-        let mut before = std::mem::take(&mut state.meters);
-        for (kind, quota) in QuotaKind::ALL.into_iter().zip(found) {
+        let resolved = quotas.resolve(entity.principal.name(), entity.client_id);
+        let mut old_meters = std::mem::take(&mut state.meters);
+        for (kind, quota) in QuotaKind::ALL.into_iter().zip(resolved) {
             let Some(quota) = quota else { continue };
             let per_user = Quota {
                 is_per_user: true,
                 ..quota
             };
-            let own = ledger.bucket(now, kind, per_user, holder);
-            let common = (!quota.is_per_user).then(|| ledger.bucket(now, kind, quota, holder));
-            // A full ledger may give the same spare bucket twice.
-            let common = common.filter(|common| !Arc::ptr_eq(common, &own));
-            let is_same = |meter: &mut Meter| meter.kind == kind && Arc::ptr_eq(&meter.own, &own);
-            let kept = before.extract_if(.., is_same).next();
-            let mut meter = kept.unwrap_or_else(|| Meter::new(kind, quota.limit, own));
-            meter.common = common;
+            let principal_usage = ledger.bucket(now, kind, per_user, entity);
+            let shared = (!quota.is_per_user).then(|| ledger.bucket(now, kind, quota, entity));
+            // A full ledger may return the same overflow bucket twice, which must be charged only
+            // once.
+            let shared = shared.filter(|shared| !Arc::ptr_eq(shared, &principal_usage));
+            // Keep the meter of an unchanged quota, so that its throttle continues.
+            let is_same = |meter: &mut Meter| meter.kind == kind && Arc::ptr_eq(&meter.own, &principal_usage);
+            let kept = old_meters.extract_if(.., is_same).next();
+            let mut meter = kept.unwrap_or_else(|| Meter::new(kind, quota.limit, principal_usage));
+            meter.common = shared;
             state.meters.push(meter);
         }
         state.found_for = Some(current);
     }
 
-    /// Whether any quota applied at the last update.
+    /// Returns whether any quota applied at the last update.
     pub(crate) fn is_limited(&self) -> bool {
         !self.0.borrow().meters.is_empty()
     }
 
-    pub(crate) fn has(&self, kind: QuotaKind) -> bool {
+    /// Returns whether a quota of this kind applied at the last update.
+    pub(crate) fn has/*>has_quota*/(&self, kind: QuotaKind) -> bool {
         self.with(kind, |_| ()).is_some()
     }
 
-    /// A request wants to use this quota. If it is the connection's first, it waits for the first requests of others.
+    /// Delays the connection's first request under this quota by the debt that other first requests
+    /// have left. Does nothing for later requests.
     ///
-    /// A connection pauses after each request, so a client that always connects again would never pause. But if a new
-    /// connection waited for the whole debt, its request could time out again and again beside busy connections.
-    pub(crate) fn queue_up(&self, now: Monotonic, kind: QuotaKind) {
+    /// A connection is throttled after each request, so a client that always reconnects would never
+    /// wait. But if a new connection waited for the whole debt, busy connections could make its
+    /// request time out again and again.
+    pub(crate) fn queue_up/*>throttle_first_request*/(&self, now: Monotonic, kind: QuotaKind) {
         self.with(kind, |meter| {
             if meter.stage == Stage::New {
                 meter.stage = Stage::Queued;
@@ -128,7 +147,8 @@ impl Account {
         });
     }
 
-    /// Counts bytes, seconds of a core, or partitions. The connection waits if they exceed the quota.
+    /// Charges bytes, seconds of a core, or partitions to a quota, and throttles the connection if
+    /// they exceed it.
     pub(crate) fn charge(&self, now: Monotonic, kind: QuotaKind, amount: f64) {
         self.with(kind, |meter| {
             let delay = meter.charge(now, amount);
@@ -138,65 +158,68 @@ impl Account {
 
     /// Charges the quota without throttling the connection. Returns the time until the amount is
     /// paid for.
-    pub fn charge_quietly(&self, now: Monotonic, kind: QuotaKind, amount: f64) -> Duration {
+    pub fn charge_quietly/*>charge_without_throttling*/(&self, now: Monotonic, kind: QuotaKind, amount: f64) -> Duration {
         let delay = self.with(kind, |meter| meter.charge(now, amount));
         delay.unwrap_or_default()
     }
 
-    /// Adds a wait that is not the whole connection's to the metrics.
-    pub fn note_wait(&self, kind: QuotaKind, wait: Duration) {
+    /// Adds a wait to the throttle metric, for a delay that doesn't affect the whole connection.
+    pub fn note_wait/*>record_throttle_time*/(&self, kind: QuotaKind, wait: Duration) {
         self.with(kind, |meter| meter.report(wait));
     }
 
-    /// The connection waits until the debt of all that share this quota is paid.
+    /// Throttles the connection until the debt of all clients that share this quota is paid.
     pub(crate) fn throttle_for_debt(&self, now: Monotonic, kind: QuotaKind) {
         self.with(kind, |meter| meter.throttle(now, meter.debt(now)));
     }
 
-    /// How long it takes until all that share this quota owe nothing.
+    /// Returns the time until the clients that share this quota are within it again.
     pub fn debt(&self, now: Monotonic, kind: QuotaKind) -> Duration {
         let debt = self.with(kind, |meter| meter.debt(now));
         debt.unwrap_or_default()
     }
 
-    /// How much may be used without a debt. It is negative while there is one, and infinite without a quota.
+    /// Returns the amount that may be used without throttling. It is negative while there is a
+    /// debt, and infinite without a quota.
     pub(crate) fn balance(&self, now: Monotonic, kind: QuotaKind) -> f64 {
         let balance = self.with(kind, |meter| {
-            let missing = meter.missing(now).as_secs_f64();
-            (BURST.as_secs_f64() - missing) * meter.per_second
+            let seconds_until_full = meter.missing(now).as_secs_f64();
+            (BURST.as_secs_f64() - seconds_until_full) * meter.per_second
         });
         balance.unwrap_or(f64::INFINITY)
     }
 
-    /// The most that one response carries: what the quota gives in a second, so that the pauses are short. The first
-    /// batch of a response comes even if it is larger.
+    /// Returns the size limit of one fetch response: one second's quota, which keeps the delays
+    /// short. A larger first batch is still returned.
     pub(crate) fn fetch_bytes_max(&self) -> u64 {
         let bytes = self.with(QuotaKind::Fetch, |meter| meter.per_second as u64);
         bytes.unwrap_or(u64::MAX)
     }
 
-    /// How long the connection still waits.
-    pub(crate) fn delay(&self, now: Monotonic) -> Duration {
+    /// Returns how much longer the connection is throttled by any of its quotas.
+    pub(crate) fn delay/*>remaining_throttle*/(&self, now: Monotonic) -> Duration {
         let state = self.0.borrow();
-        let until = state.meters.iter().map(|m| m.throttled_until).max();
+        let until = state.meters.iter().map(|meter| meter.throttled_until).max();
         until.map_or(Duration::ZERO, |until| until.since(now))
     }
 
-    fn with<O>(&self, kind: QuotaKind, visit: impl FnOnce(&mut Meter) -> O) -> Option<O> {
+    /// Calls `visit` with the meter of this kind. Returns `None` if no such quota applies.
+    fn with/*>with_meter*/<O>(&self, kind: QuotaKind, visit: impl FnOnce(&mut Meter) -> O) -> Option<O> {
         let mut state = self.0.borrow_mut();
-        state.meters.iter_mut().find(|m| m.kind == kind).map(visit)
+        state.meters.iter_mut().find(|meter| meter.kind == kind).map(visit)
     }
 }
 
 impl Meter {
-    fn new(kind: QuotaKind, limit: f64, own: Arc<Usage>) -> Self {
+    fn new(kind: QuotaKind, limit: f64, principal_usage: Arc<Usage>) -> Self {
         Self {
             kind,
             per_second: match kind {
+                // The request quota is a percentage of one core.
                 QuotaKind::Request => limit / 100.0,
                 _ => limit,
             },
-            own,
+            own: principal_usage,
             common: None,
             stage: Stage::New,
             throttled_until: Monotonic::default(),
@@ -204,6 +227,8 @@ impl Meter {
         }
     }
 
+    /// Charges `amount` to the buckets, and returns the delay that pays for the excess. Does not
+    /// throttle the connection.
     fn charge(&mut self, now: Monotonic, amount: f64) -> Duration {
         let cost = Duration::try_from_secs_f64(amount / self.per_second);
         let debt_max = match self.kind {
@@ -214,40 +239,46 @@ impl Meter {
         if std::mem::replace(&mut self.stage, Stage::Charged) != Stage::Charged {
             self.own.first_requests.charge(now, cost, debt_max);
         }
-        let common = self
+        let shared = self
             .common
             .as_ref()
-            .map(|common| common.all.charge(now, cost, debt_max.min(BURST)));
+            .map(|shared| shared.all.charge(now, cost, debt_max.min(BURST)));
         self.own
             .all
             .charge(now, cost, debt_max)
-            .max(common.unwrap_or_default())
+            .max(shared.unwrap_or_default())
     }
 
-    fn missing(&self, now: Monotonic) -> Duration {
-        let common = self.common.as_ref().map(|common| common.all.missing(now));
-        self.own.all.missing(now).max(common.unwrap_or_default())
+    /// Returns the time until both the principal's and the shared bucket are full again.
+    fn missing/*>time_until_full*/(&self, now: Monotonic) -> Duration {
+        let shared = self.common.as_ref().map(|shared| shared.all.missing(now));
+        self.own.all.missing(now).max(shared.unwrap_or_default())
     }
 
+    /// Returns the time until the usage is within the quota again.
     fn debt(&self, now: Monotonic) -> Duration {
         self.missing(now).saturating_sub(BURST)
     }
 
+    /// Throttles the connection for at least `delay` from now, and counts the added time for the
+    /// metric.
     fn throttle(&mut self, now: Monotonic, delay: Duration) {
-        let before = self.throttled_until.max(now);
-        let until = before.max(now + delay);
+        let previous_end = self.throttled_until.max(now);
+        let until = previous_end.max(now + delay);
         self.throttled_until = until;
-        self.report(until.since(before));
+        self.report(until.since(previous_end));
     }
 
-    fn report(&mut self, throttled: Duration) {
+    /// Accumulates throttle time, and adds it to the metric once there is enough.
+    fn report/*>record_throttle_time*/(&mut self, throttled: Duration) {
         self.unreported = self.unreported.saturating_add(throttled);
         if self.unreported >= REPORT_STEP {
             self.flush();
         }
     }
 
-    fn flush(&mut self) {
+    /// Adds the accumulated throttle time to the metric.
+    fn flush/*>flush_metric*/(&mut self) {
         let seconds = std::mem::take(&mut self.unreported).as_secs_f64();
         THROTTLED_SECONDS.add(self.kind.key(), seconds);
     }

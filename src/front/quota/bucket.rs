@@ -1,8 +1,8 @@
-//! A token bucket in one number, which all cores change (the generic cell rate algorithm).
+//! A token bucket in one atomic number that all cores update (the generic cell rate algorithm).
 //!
-//! The number is the time at which all that was used is paid for. At 1 MB/s, a request of 2 MB moves it by two seconds.
-//! If it is in the future then, the client waits until that time. It lags at most [`BURST`] behind the clock, so an idle
-//! client saves up no more than that.
+//! The number represents the time at which all past usage is paid for. At 1 MB/s, a request of 2 MB
+//! advances it by two seconds. If that time is in the future, the client waits until then. It lags
+//! at most [`BURST`] behind the clock, so an idle client saves up no more than that.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,50 +10,57 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-/// Kafka measures rates over this window, so it lets the same bursts pass.
-pub(super) const BURST: Duration = Duration::from_secs(10);
+/// The time for which a client can save up unused quota. Kafka measures rates over this window, so
+/// it allows the same bursts.
+pub(super) const BURST/*>BURST_WINDOW*/: Duration = Duration::from_secs(10);
 
-/// What the clients that share a quota have used. Each has a cache line of its own, because other cores write to its
-/// neighbours.
+/// The token buckets of the clients that share one quota. Aligned to a cache line, because other
+/// cores write to its neighbours.
 #[derive(Default, Debug)]
 #[repr(align(64))]
-pub(super) struct Usage {
-    pub(super) all: Bucket,
-    /// The first request of each connection counts here too. See [`super::Account::queue_up`].
+pub(super) struct Usage/*>QuotaUsage*/ {
+    /// The bucket to which every request is charged.
+    pub(super) all/*>all_requests*/: Bucket,
+    /// The bucket to which each connection's first request is also charged. See
+    /// [`super::Account::queue_up`].
     pub(super) first_requests: Bucket,
 }
 
+/// A lock-free token bucket, which measures usage as the time that the quota needs to pay for it.
 #[derive(Default, Debug)]
-pub(super) struct Bucket {
-    /// That time plus [`BURST`]. So 0 is a full bucket, however young the clock is.
+pub(super) struct Bucket/*>TokenBucket*/ {
+    /// The monotonic time at which the bucket is full again: [`BURST`] after all usage is paid for.
+    /// So 0 is a full bucket, however recently the clock has started.
     full_at: AtomicU64,
 }
 
 impl Bucket {
-    /// Takes what the quota gives in the time `cost`, and says how long the client waits for it. The charge raises the
-    /// debt to `debt_max` at most.
+    /// Charges the usage that the quota allows in the time `cost`, and returns how long the client
+    /// must wait. The charge raises the debt to `debt_max` at most.
     pub(super) fn charge(&self, now: Monotonic, cost: Duration, debt_max: Duration) -> Duration {
         let latest = now + BURST + debt_max;
-        let moved = |full_at: u64| {
+        let after_charge = |full_at: u64| {
+            // The cap limits this charge, but never forgives an earlier debt.
             (Monotonic(full_at).max(now) + cost)
                 .min(latest)
                 .max(Monotonic(full_at))
         };
-        let before = self
+        let previous = self
             .full_at
-            .fetch_update(Relaxed, Relaxed, |at| Some(moved(at).0));
-        moved(before.unwrap_or_else(|at| at))
+            .fetch_update(Relaxed, Relaxed, |full_at| Some(after_charge(full_at).0));
+        after_charge(previous.unwrap_or_else(|full_at| full_at))
             .since(now + BURST)
             .min(debt_max)
     }
 
-    /// How long it takes until nothing is owed.
+    /// Returns the time until the usage is within the quota again.
     pub(super) fn debt(&self, now: Monotonic) -> Duration {
         self.missing(now).saturating_sub(BURST)
     }
 
-    /// How long it takes until the bucket is full. If that is zero, forgetting the bucket changes nothing.
-    pub(super) fn missing(&self, now: Monotonic) -> Duration {
+    /// Returns the time until the bucket is full. A full bucket equals a new one, so it can be
+    /// discarded.
+    pub(super) fn missing/*>time_until_full*/(&self, now: Monotonic) -> Duration {
         Monotonic(self.full_at.load(Relaxed)).since(now)
     }
 }

@@ -1,4 +1,4 @@
-//! The quota of new connections per address (KIP-612).
+//! The quota on the rate of new connections per address (KIP-612).
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,32 +10,34 @@ use corelog_metrics::tallies::THROTTLED_SECONDS;
 use super::bucket::BURST;
 use super::ledger::{Holder, Ledger};
 
-/// A connection that would wait longer is closed.
+/// The longest delay for a new connection. One that would wait longer is closed.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// One per node. It has its own ledger, so a flood of addresses takes no bucket from a user.
+/// Limits the rate of new connections per IP address on one node. It has its own ledger, so a flood
+/// of addresses takes no bucket from a user.
 #[derive(Default, Debug)]
-pub(crate) struct ConnectionRates(Ledger);
+pub(crate) struct ConnectionRates/*>ConnectionRateLimiter*/(Ledger);
 
 impl ConnectionRates {
-    /// How long a new connection waits. None if it is refused, and then it doesn't count.
+    /// Charges a new connection to its address, and returns how long it must wait. Returns `None`,
+    /// and charges nothing, if the connection is refused.
     pub(crate) fn admit(
         &self,
         now: Monotonic,
         address: IpAddr,
         per_second: f64,
     ) -> Option<Duration> {
-        // Nobody has logged in yet, and the address takes the place of the client id.
+        // The client has not logged in yet, so its address serves as the client id.
         let quota = Quota {
             limit: per_second,
             is_per_user: false,
             is_per_client_id: true,
         };
-        let holder = Holder {
+        let entity = Holder {
             principal: &Principal::anonymous(),
             client_id: &address.to_string(),
         };
-        let usage = self.0.bucket(now, QuotaKind::Connection, quota, holder);
+        let usage = self.0.bucket(now, QuotaKind::Connection, quota, entity);
         let cost = Duration::try_from_secs_f64(per_second.recip()).ok()?;
         if usage.all.missing(now) + cost > BURST + DELAY_MAX {
             return None;

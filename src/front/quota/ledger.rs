@@ -1,4 +1,4 @@
-//! The buckets of a node, by who shares them.
+//! The token buckets of a node, keyed by the quota and the clients that share it.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -10,71 +10,82 @@ use corelog_cluster::{Quota, QuotaKind};
 
 use super::bucket::Usage;
 
-/// Each takes about 160 bytes, however long the names are.
+/// The most regular buckets in a ledger. Each takes about 160 bytes, however long the names are.
 const BUCKETS_MAX: usize = 32_768;
-/// Beyond that, the client ids of a user share one of so many buckets. So a flood of ids slows mostly its own user.
-const SPARE_BUCKETS: u64 = 1024;
-/// A full ledger is searched for unused buckets at most this often.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// The number of overflow buckets. In a full ledger, the new client ids of a user share one of
+/// them. So a flood of ids slows mostly its own user.
+const SPARE_BUCKETS/*>OVERFLOW_BUCKETS*/: u64 = 1024;
+/// The shortest time between two searches of a full ledger for unused buckets.
+const SWEEP_EVERY/*>SWEEP_INTERVAL*/: Duration = Duration::from_secs(1);
 
-/// One per node. Clones share it.
+/// The quota usage of all clients of a node, as a bounded table of token buckets. Clones share the
+/// table.
 #[derive(Clone, Default, Debug)]
-pub struct Ledger(Arc<Inner>);
+pub struct Ledger/*>QuotaLedger*/(Arc<Inner>);
 
+/// The state that the clones of a [`Ledger`] share.
 #[derive(Default, Debug)]
-struct Inner {
-    /// Its key is random, so no client can choose a name that gets another client's bucket.
+struct Inner/*>LedgerState*/ {
+    /// Hashes the keys of buckets. Its seed is random, so no client can choose a name that gets
+    /// another client's bucket.
     hasher: RandomState,
     buckets: Mutex<Buckets>,
 }
 
+/// The regular and the overflow buckets of a ledger.
 #[derive(Default, Debug)]
-struct Buckets {
+struct Buckets/*>BucketTable*/ {
+    /// The regular buckets, by the hash of their quota, user and client id.
     by_hash: BTreeMap<u64, Arc<Usage>>,
-    spare: BTreeMap<u64, Arc<Usage>>,
+    /// The buckets that clients share while the regular table is full.
+    spare/*>overflow*/: BTreeMap<u64, Arc<Usage>>,
+    /// The earliest time for the next search for unused buckets.
     next_sweep: Monotonic,
 }
 
-/// The client that a bucket is looked up for.
+/// The principal and client id for which a quota's bucket is looked up.
 #[derive(Clone, Copy)]
-pub(super) struct Holder<'a> {
+pub(super) struct Holder/*>QuotaClient*/<'a> {
     pub(super) principal: &'a Principal,
     pub(super) client_id: &'a str,
 }
 
 impl Ledger {
-    /// It takes a lock. A quota with another limit has another bucket, so a change of the limit forgives the debt.
+    /// Returns the buckets of a client under a quota, and creates them if necessary. Takes a lock.
+    ///
+    /// The limit is part of the key, so changing it forgives the debt.
     pub(super) fn bucket(
         &self,
         now: Monotonic,
         kind: QuotaKind,
         quota: Quota,
-        holder: Holder<'_>,
+        client: Holder<'_>,
     ) -> Arc<Usage> {
-        let user = quota.is_per_user.then_some(holder.principal);
-        let client_id = quota.is_per_client_id.then_some(holder.client_id);
+        let user = quota.is_per_user.then_some(client.principal);
+        let client_id = quota.is_per_client_id.then_some(client.client_id);
         let limit = (kind, quota.limit.to_bits());
         let hash = self.0.hasher.hash_one((limit, user, client_id));
-        let mut all = self
+        let mut buckets = self
             .0
             .buckets
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if all.by_hash.contains_key(&hash) || all.make_space(now) {
-            return Arc::clone(all.by_hash.entry(hash).or_default());
+        if buckets.by_hash.contains_key(&hash) || buckets.make_space(now) {
+            return Arc::clone(buckets.by_hash.entry(hash).or_default());
         }
-        let spare = self.0.hasher.hash_one((limit, holder.principal)) % SPARE_BUCKETS;
-        Arc::clone(all.spare.entry(spare).or_default())
+        let overflow_index = self.0.hasher.hash_one((limit, client.principal)) % SPARE_BUCKETS;
+        Arc::clone(buckets.spare.entry(overflow_index).or_default())
     }
 }
 
 impl Buckets {
-    /// Whether there may be one more.
+    /// Returns whether there is space for another bucket. A full table first drops its unused
+    /// buckets, if a sweep is due.
     fn make_space(&mut self, now: Monotonic) -> bool {
         if self.by_hash.len() >= BUCKETS_MAX && now >= self.next_sweep {
             self.next_sweep = now + SWEEP_EVERY;
             let is_used =
-                |b: &Arc<Usage>| Arc::strong_count(b) > 1 || !b.all.missing(now).is_zero();
+                |usage: &Arc<Usage>| Arc::strong_count(usage) > 1 || !usage.all.missing(now).is_zero();
             self.by_hash.retain(|_, bucket| is_used(bucket));
         }
         self.by_hash.len() < BUCKETS_MAX
@@ -97,11 +108,11 @@ mod tests {
         let bucket = |seconds: u64, client_id: &str| {
             let now = Monotonic(0) + Duration::from_secs(seconds);
             let principal = &principal;
-            let holder = Holder {
+            let client = Holder {
                 principal,
                 client_id,
             };
-            let bucket = ledger.bucket(now, QuotaKind::Produce, quota, holder);
+            let bucket = ledger.bucket(now, QuotaKind::Produce, quota, client);
             bucket.all.charge(now, SWEEP_EVERY, Duration::MAX);
             bucket
         };
@@ -110,7 +121,7 @@ mod tests {
         (0..BUCKETS_MAX + 100).for_each(|n| drop(bucket(0, &n.to_string())));
         assert_eq!(count(), BUCKETS_MAX);
         assert!(bucket(0, "one more").all.debt(Monotonic(0)) > 90 * SWEEP_EVERY);
-        // Buckets that are full again are forgotten, unless a connection has them.
+        // Buckets that are full again are removed, unless a connection holds them.
         drop(bucket(5, "later"));
         assert_eq!(count(), 2);
         assert!(Arc::ptr_eq(&connected, &bucket(5, "connected")));

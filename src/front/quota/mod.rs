@@ -1,11 +1,13 @@
-//! What clients have used of their quotas, and how long they wait for it. Nothing here knows a protocol or reads a clock.
+//! Tracks the quota usage of clients, and computes their throttle times. This module knows no
+//! protocol and reads no clock.
 //!
-//! A quota holds per node. The clients that share one share a *bucket*, which is one atomic number. A connection's
-//! [`Account`] finds its buckets in the node's [`Ledger`] once. From then on, it charges them without a lock.
+//! A quota applies per node. The clients that share a quota share a *bucket*, which is one atomic
+//! number. A connection's [`Account`] looks up its buckets in the node's [`Ledger`] once, and then
+//! charges them without a lock.
 
 mod account;
 mod bucket;
-mod connections;
+mod connections/*>connection_rate*/;
 mod ledger;
 
 pub use account::Account;

@@ -1,16 +1,21 @@
-//! Log lines that anybody who can connect can cause. Clients try again at once, so few of these lines are written.
+//! Rate-limits the log lines that any client can cause by connecting. Clients retry at once, and
+//! would flood the log.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use corelog_base::TimestampMs;
 
-const LINE_EVERY_MS: u64 = 10_000;
+/// The shortest time between two log lines of one kind.
+const LINE_EVERY_MS/*>LOG_INTERVAL_MS*/: u64 = 10_000;
 
-/// One kind of line, for all cores.
+/// Limits one kind of log line to one per interval across all cores, and counts the suppressed
+/// ones.
 #[derive(Debug)]
-pub(crate) struct Complaints {
-    written_ms: AtomicI64,
+pub(crate) struct Complaints/*>LogRateLimiter*/ {
+    /// The wall-clock time of the last line that was written.
+    written_ms/*>last_logged_ms*/: AtomicI64,
+    /// The number of lines suppressed since the last one that was written.
     skipped: AtomicU64,
 }
 
@@ -22,8 +27,10 @@ impl Complaints {
         }
     }
 
-    /// Some if a line is due, with the number of lines that were skipped since the last one.
+    /// Returns the number of suppressed lines if a line may be written now. Otherwise counts this
+    /// line as suppressed, and returns `None`.
     pub(crate) fn admit(&self, now: TimestampMs) -> Option<u64> {
+        // Use the absolute difference, because the wall clock may jump backwards.
         let due = |last: i64| (now.0.abs_diff(last) >= LINE_EVERY_MS).then_some(now.0);
         if self
             .written_ms
@@ -37,10 +44,10 @@ impl Complaints {
     }
 }
 
-/// A client has started a handshake on a listener without TLS.
-pub fn note_unexpected_tls(peer: SocketAddr, now: TimestampMs) {
-    static COMPLAINTS: Complaints = Complaints::new();
-    if let Some(skipped) = COMPLAINTS.admit(now) {
+/// Logs a rate-limited warning that a client has started a TLS handshake on a listener without TLS.
+pub fn note_unexpected_tls/*>warn_unexpected_tls*/(peer: SocketAddr, now: TimestampMs) {
+    static LIMITER: Complaints = Complaints::new();
+    if let Some(skipped) = LIMITER.admit(now) {
         tracing::warn!(
             %peer,
             skipped,
@@ -56,9 +63,9 @@ mod tests {
 
     #[test]
     fn one_line_per_interval_counts_the_others() {
-        let complaints = Complaints::new();
+        let limiter = Complaints::new();
         let admitted =
-            [50_000, 50_001, 59_999, 60_000, 0].map(|ms| complaints.admit(TimestampMs(ms)));
+            [50_000, 50_001, 59_999, 60_000, 0].map(|ms| limiter.admit(TimestampMs(ms)));
         assert_eq!(admitted, [Some(0), None, None, Some(2), Some(0)]);
     }
 }

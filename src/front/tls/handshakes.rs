@@ -1,4 +1,5 @@
-//! The unfinished handshakes of one listener on one core. No address can take all of the thread that computes them.
+//! Limits the TLS handshakes of one listener on one core, so that no address can monopolize the
+//! crypto thread.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,28 +13,35 @@ use corelog_tls_stream::Host;
 use super::listener::{Accepted, ListenerTls};
 use crate::audit::Audit;
 
-/// Unfinished handshakes of one address. All clients may be behind one proxy, and connect at once after a restart.
+/// The most unfinished TLS handshakes per address. It is high because all clients may be behind one
+/// proxy, and connect at once after a restart.
 const UNFINISHED_MAX: usize = 512;
-/// Of those, the ones that have a step in the thread's queue. The others wait here, so another address waits for no more
-/// than these. A client that is slow to send takes no turn meanwhile.
-const TURNS_MAX: u64 = 2;
+/// The most handshake steps of one address in the crypto thread's queue. Further ones wait on the
+/// core, so another address waits for no more than these. A client that is slow to send holds no
+/// permit meanwhile.
+const TURNS_MAX/*>QUEUED_STEPS_MAX*/: u64 = 2;
 
-pub(crate) struct Handshakes {
+/// Runs the TLS handshakes of one listener on one core, and limits them per address.
+pub(crate) struct Handshakes/*>HandshakeLimiter*/ {
     tls: ListenerTls,
     by_address: Shared<BTreeMap<IpAddr, Unfinished>>,
 }
 
-struct Unfinished {
+/// The unfinished TLS handshakes of one address.
+struct Unfinished/*>PendingHandshakes*/ {
     count: usize,
-    turns: Credits,
+    /// Limits the address's steps in the crypto thread's queue.
+    turns/*>crypto_permits*/: Credits,
 }
 
-/// One handshake. It is counted until this is dropped.
-struct Entry<'a> {
-    home: &'a Handshakes,
+/// Counts one handshake against its address until it is dropped, and runs its steps on the crypto
+/// thread.
+struct Entry/*>HandshakeGuard*/<'a> {
+    home/*>limiter*/: &'a Handshakes,
     rt: &'a Runtime,
     address: IpAddr,
-    turns: Credits,
+    /// Limits the address's steps in the crypto thread's queue.
+    turns/*>crypto_permits*/: Credits,
 }
 
 impl Handshakes {
@@ -42,7 +50,8 @@ impl Handshakes {
         Self { tls, by_address }
     }
 
-    /// As [`ListenerTls::accept`].
+    /// Runs the TLS handshake with [`ListenerTls::accept`]. Closes the socket and returns `None` if
+    /// that fails, or if the address has too many unfinished handshakes.
     pub(crate) async fn accept(
         &self,
         rt: &Runtime,
@@ -51,17 +60,18 @@ impl Handshakes {
         audit: &Audit,
     ) -> Option<Accepted<TcpStream>> {
         let peer = socket.peer_addr();
-        let Some(entry) = self.enter(rt, peer.ip()) else {
+        let Some(guard) = self.enter(rt, peer.ip()) else {
             self.tls.note_flood(peer, UNFINISHED_MAX, rt.wall());
             socket.close();
             return None;
         };
-        self.tls.accept(&entry, socket, wait, audit).await
+        self.tls.accept(&guard, socket, wait, audit).await
     }
 
-    fn enter<'a>(&'a self, rt: &'a Runtime, address: IpAddr) -> Option<Entry<'a>> {
-        let turns = self.by_address.with(|all| {
-            let unfinished = all.entry(address).or_insert_with(|| Unfinished {
+    /// Counts a new handshake, or returns `None` if its address has reached the limit.
+    fn enter/*>admit*/<'a>(&'a self, rt: &'a Runtime, address: IpAddr) -> Option<Entry<'a>> {
+        let crypto_permits = self.by_address.with(|by_address| {
+            let unfinished = by_address.entry(address).or_insert_with(|| Unfinished {
                 count: 0,
                 turns: Credits::new(TURNS_MAX),
             });
@@ -74,7 +84,7 @@ impl Handshakes {
             home: self,
             rt,
             address,
-            turns,
+            turns: crypto_permits,
         })
     }
 }
@@ -84,7 +94,7 @@ impl Host for Entry<'_> {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let _turn = self.turns.take(1).await;
+        let _permit = self.turns.take(1).await;
         self.rt.crypto(work).await
     }
 
@@ -99,11 +109,11 @@ impl Host for Entry<'_> {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        self.home.by_address.with(|all| {
-            let unfinished = all.get_mut(&self.address).expect("an entry is counted");
+        self.home.by_address.with(|by_address| {
+            let unfinished = by_address.get_mut(&self.address).expect("an address has an entry while it has a handshake");
             unfinished.count -= 1;
             if unfinished.count == 0 {
-                all.remove(&self.address);
+                by_address.remove(&self.address);
             }
         });
     }

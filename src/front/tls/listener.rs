@@ -1,4 +1,4 @@
-//! The TLS of one listener, on all cores.
+//! The TLS configuration and handshakes of one listener, which all cores share.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,49 +19,61 @@ use futures_lite::future::or;
 use super::complaints::Complaints;
 use crate::audit::{Audit, Login};
 
-/// From the connection to the end of its handshake, unless the listener's limit for a request is shorter.
+/// The time allowed from connecting to the end of the TLS handshake, unless the listener's request
+/// timeout is shorter.
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Clones share it.
+/// Runs the TLS handshakes of one listener, and maps client certificates to principals. Clones
+/// share the state.
 #[derive(Clone, Debug)]
 pub struct ListenerTls(Arc<Inner>);
 
-/// How client certificates name principals.
+/// The settings for authenticating clients by their certificates.
 #[derive(Clone, Debug)]
-pub struct ClientNames {
+pub struct ClientNames/*>CertificateAuth*/ {
+    /// Maps a certificate's subject to a principal.
     pub rules: PrincipalRules,
-    /// A client without a certificate gets nothing. HTTP lets it shake hands all the same, because probes have none.
+    /// Whether a client without a certificate is refused. HTTP still completes its handshake,
+    /// because health probes have none.
     pub is_required: bool,
-    /// A member's certificate gets no name here. The login checks it, and serves nothing unless it is of this cluster.
-    pub passes_nodes: bool,
+    /// Whether a node's certificate bypasses the mapping rules. The login then verifies it, and
+    /// serves nothing unless the node is a member of this cluster.
+    pub passes_nodes/*>accepts_node_keys*/: bool,
 }
 
+/// The state that the clones of a [`ListenerTls`] share. Each kind of warning has its own rate
+/// limit, so that a client with a wrong port doesn't hide one with a wrong certificate.
 #[derive(Debug)]
-struct Inner {
-    name: String,
+struct Inner/*>ListenerTlsState*/ {
+    name/*>listener_name*/: String,
     acceptor: Acceptor,
-    names: Option<ClientNames>,
-    takes_plaintext: bool,
-    /// One per kind, so that a client with a wrong port doesn't hide one with a wrong certificate.
-    plain_clients: Complaints,
-    refusals: Complaints,
-    floods: Complaints,
+    /// How certificates map to principals, or `None` if they don't authenticate clients.
+    names/*>certificate_auth*/: Option<ClientNames>,
+    /// Whether clients without TLS are served too.
+    takes_plaintext/*>accepts_plaintext*/: bool,
+    /// Rate-limits the warnings about clients that connect without TLS.
+    plain_clients/*>plaintext_warnings*/: Complaints,
+    /// Rate-limits the warnings about refused certificates and other TLS errors.
+    refusals/*>refusal_warnings*/: Complaints,
+    /// Rate-limits the warnings about handshakes that time out or exceed a limit.
+    floods/*>overload_warnings*/: Complaints,
 }
 
-/// A connection after its handshake.
-pub struct Accepted<S: Stream> {
+/// A connection that has completed its TLS handshake, or was accepted as plaintext.
+pub struct Accepted/*>AcceptedStream*/<S: Stream> {
     pub stream: MaybeTls<S>,
-    /// The name of its certificate.
+    /// The principal from the client's certificate, if the certificate authenticates it.
     pub principal: Option<Principal>,
 }
 
 impl ListenerTls {
-    /// `names` is None where no certificate names the principal. It is given only if `acceptor` verifies certificates.
-    pub fn new(name: &str, acceptor: Acceptor, names: Option<ClientNames>) -> Self {
+    /// Creates the TLS state of the listener `name`. `certificate_auth` is `None` if certificates
+    /// don't determine the principal. Pass it only if `acceptor` verifies certificates.
+    pub fn new(name: &str, acceptor: Acceptor, certificate_auth: Option<ClientNames>) -> Self {
         Self(Arc::new(Inner {
             name: name.to_owned(),
             acceptor,
-            names,
+            names: certificate_auth,
             takes_plaintext: false,
             plain_clients: Complaints::new(),
             refusals: Complaints::new(),
@@ -69,39 +81,46 @@ impl ListenerTls {
         }))
     }
 
-    /// Also serves clients without TLS. They don't log in, and are `User:ANONYMOUS`.
+    /// Makes the listener also serve clients without TLS. They don't log in, and are
+    /// `User:ANONYMOUS`.
     ///
     /// # Panics
-    /// If there is a clone already.
+    /// If this value has already been cloned.
     #[must_use]
     pub fn or_plaintext(mut self) -> Self {
-        let inner = Arc::get_mut(&mut self.0).expect("no listener has it yet");
+        let inner = Arc::get_mut(&mut self.0).expect("the TLS settings have not been cloned yet");
         inner.takes_plaintext = true;
         self
     }
 
-    pub fn takes_plaintext(&self) -> bool {
+    /// Returns whether clients without TLS are served too.
+    pub fn takes_plaintext/*>accepts_plaintext*/(&self) -> bool {
         self.0.takes_plaintext
     }
 
+    /// Returns whether clients must authenticate with a certificate.
     pub fn requires_certificate(&self) -> bool {
-        self.0.names.as_ref().is_some_and(|names| names.is_required)
+        self.0.names.as_ref().is_some_and(|auth| auth.is_required)
     }
 
-    pub(crate) fn passes_nodes(&self) -> bool {
+    /// Returns whether a node's certificate bypasses the mapping rules, to be verified by the
+    /// login.
+    pub(crate) fn passes_nodes/*>accepts_node_keys*/(&self) -> bool {
         self.0
             .names
             .as_ref()
-            .is_some_and(|names| names.passes_nodes)
+            .is_some_and(|auth| auth.passes_nodes)
     }
 
-    /// Whether the login must check this chain, because it claims to be a member's.
-    pub(crate) fn leaves_to_login(&self, chain: &[CertificateDer<'_>]) -> bool {
+    /// Returns whether the login must verify this certificate chain, because it claims to be a
+    /// cluster member's.
+    pub(crate) fn leaves_to_login/*>defers_to_login*/(&self, chain: &[CertificateDer<'_>]) -> bool {
         let leaf = chain.first().filter(|_| self.passes_nodes());
         leaf.is_some_and(|leaf| matches!(Holder::of(leaf), Holder::Member(_)))
     }
 
-    /// Shakes hands. None if that fails: then the socket is closed, and the log says why.
+    /// Runs the TLS handshake on a new socket within `wait`, or accepts it as plaintext if that is
+    /// allowed. On failure, closes the socket, logs the reason and returns `None`.
     pub(crate) async fn accept<S: Stream>(
         &self,
         host: &impl Host,
@@ -111,8 +130,9 @@ impl ListenerTls {
     ) -> Option<Accepted<S>> {
         let wait = wait.min(HANDSHAKE_WAIT_MAX);
         let has_begun = AtomicBool::new(false);
-        // A connection that ends or waits before its first byte is a check of the port, and no failed handshake.
-        let shaken = async {
+        // A connection that closes or stalls before its first byte is a port check, and is not
+        // logged as a failed handshake.
+        let handshake = async {
             let sniffed = sniff(socket.clone()).await.ok()?;
             if self.takes_plaintext() && !sniffed.is_tls() {
                 let stream = sniffed.plain();
@@ -122,25 +142,26 @@ impl ListenerTls {
             has_begun.store(true, Ordering::Relaxed);
             self.accept_sniffed(host, sniffed, wait, audit).await
         };
-        let late = async {
+        let timed_out = async {
             host.pause(wait).await;
             if has_begun.load(Ordering::Relaxed) {
                 let error = io::Error::new(
                     io::ErrorKind::TimedOut,
-                    format!("it has not ended within {wait:?}"),
+                    format!("it did not finish within {wait:?}"),
                 );
                 self.note_failure(socket.peer_addr(), &error, host.wall_clock());
             }
             None
         };
-        let accepted = or(shaken, late).await;
+        let accepted = or(handshake, timed_out).await;
         if accepted.is_none() {
             socket.close();
         }
         accepted
     }
 
-    /// Runs the TLS handshake on a stream whose first byte has been inspected.
+    /// Runs the TLS handshake on a stream whose first byte has been inspected, and audits a login
+    /// by certificate. On failure, logs the reason and returns `None`.
     pub async fn accept_sniffed<S: Stream>(
         &self,
         host: &impl Host,
@@ -150,8 +171,8 @@ impl ListenerTls {
     ) -> Option<Accepted<S>> {
         let peer = sniffed.peer_addr();
         let wait = wait.min(HANDSHAKE_WAIT_MAX);
-        let shaken = sniffed.accept(host, &self.0.acceptor, wait).await;
-        let accepted = shaken.and_then(|stream| {
+        let handshake = sniffed.accept(host, &self.0.acceptor, wait).await;
+        let accepted = handshake.and_then(|stream| {
             let principal = self.principal(&stream).inspect_err(|_| stream.close())?;
             Ok(Accepted { stream, principal })
         });
@@ -169,9 +190,9 @@ impl ListenerTls {
             }) => {}
             Ok(Accepted { principal, .. }) => audit.login(login(principal.as_ref(), None)),
             Err(error) if is_about_the_certificate(error) => {
-                let why = explain(error);
+                let reason = explain(error);
                 audit.login(Login {
-                    refusal: Some(&why),
+                    refusal: Some(&reason),
                     ..login(None, None)
                 });
             }
@@ -181,8 +202,9 @@ impl ListenerTls {
         accepted.inspect_err(failed).ok()
     }
 
-    /// The address has too many handshakes under way.
-    pub(super) fn note_flood(&self, peer: SocketAddr, count_max: usize, now: TimestampMs) {
+    /// Counts and logs a connection that was closed because its address has too many unfinished
+    /// handshakes.
+    pub(super) fn note_flood/*>report_too_many_handshakes*/(&self, peer: SocketAddr, count_max: usize, now: TimestampMs) {
         HANDSHAKES_FAILED.add(&self.0.name, 1.0);
         if let Some(skipped) = self.0.floods.admit(now) {
             tracing::warn!(
@@ -194,21 +216,24 @@ impl ListenerTls {
         }
     }
 
+    /// Maps the client's certificate to a principal. Returns `None` if no certificate authenticates
+    /// the client here, and `PermissionDenied` if the mapping fails.
     fn principal<S: Stream>(&self, stream: &MaybeTls<S>) -> io::Result<Option<Principal>> {
-        let (Some(names), Some(leaf)) = (&self.0.names, stream.peer_certificates().first()) else {
+        let (Some(auth), Some(leaf)) = (&self.0.names, stream.peer_certificates().first()) else {
             return Ok(None);
         };
         if self.leaves_to_login(stream.peer_certificates()) {
             return Ok(None);
         }
         let principal =
-            Certificate::parse(leaf).and_then(|leaf| names.rules.principal(&leaf.subject));
+            Certificate::parse(leaf).and_then(|leaf| auth.rules.principal(&leaf.subject));
         principal
             .map(Some)
-            .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))
+            .map_err(|reason| io::Error::new(io::ErrorKind::PermissionDenied, reason))
     }
 
-    fn note_failure(&self, peer: SocketAddr, error: &io::Error, now: TimestampMs) {
+    /// Counts a failed handshake in the metrics, and logs it at a limited rate.
+    fn note_failure/*>report_failure*/(&self, peer: SocketAddr, error: &io::Error, now: TimestampMs) {
         let listener = &self.0.name;
         HANDSHAKES_FAILED.add(listener, 1.0);
         if let Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) =
@@ -224,12 +249,12 @@ impl ListenerTls {
             }
             return;
         }
-        let complaints = match error.kind() {
+        let limiter = match error.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Some(&self.0.floods),
             io::ErrorKind::PermissionDenied => Some(&self.0.refusals),
             _ => is_tls_error(error).then_some(&self.0.refusals),
         };
-        match complaints.and_then(|complaints| complaints.admit(now)) {
+        match limiter.and_then(|limiter| limiter.admit(now)) {
             Some(skipped) => {
                 tracing::warn!(%peer, listener, skipped, "a TLS handshake failed: {}", explain(error))
             }
@@ -238,12 +263,13 @@ impl ListenerTls {
     }
 }
 
-fn cause(error: &io::Error) -> Option<&rustls::Error> {
+/// Returns the rustls error that an I/O error wraps, if any.
+fn cause/*>rustls_error*/(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Whether this side has refused the client's certificate, or the lack of one.
-fn is_about_the_certificate(error: &io::Error) -> bool {
+/// Returns whether the server has refused the client's certificate, or the lack of one.
+fn is_about_the_certificate/*>is_certificate_error*/(error: &io::Error) -> bool {
     use rustls::Error::{InvalidCertificate, NoCertificatesPresented};
     error.kind() == io::ErrorKind::PermissionDenied
         || matches!(

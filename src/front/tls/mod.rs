@@ -1,8 +1,8 @@
-//! TLS on the listeners: a listener's certificate, the limits of handshakes, and what the log says about those that fail.
+//! TLS on the listeners: certificates, the limits on handshakes, and the logging of failed ones.
 //!
-//! It serves the cores and the housekeeping thread, and knows no protocol above TLS.
+//! Both the cores and the housekeeping thread use this module. It knows no protocol above TLS.
 
-mod complaints;
+mod complaints/*>log_limiter*/;
 mod handshakes;
 mod listener;
 

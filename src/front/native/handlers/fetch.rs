@@ -1,4 +1,4 @@
-//! Fetch: what is there, or what comes while the client waits.
+//! Fetch: returns the available batches, or waits for new ones.
 
 use std::time::Duration;
 
@@ -13,11 +13,13 @@ use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 use crate::operation::{Patience, Read, code};
 
-/// How many times the frame a request takes, decoded.
-const WORK_TIMES: u64 = 4;
-/// As many as an answer of version 2 holds, at 56 bytes each and some for aborted transactions.
+/// The memory to reserve for a decoded request, as a multiple of its frame's size.
+const WORK_TIMES/*>DECODED_SIZE_FACTOR*/: u64 = 4;
+/// The most partitions in a Fetch of version 2. Each takes 56 bytes of the response, plus some for
+/// aborted transactions.
 const PARTS_MAX: usize = META_BYTES_MAX as usize / 64;
 
+/// Handles version 1 of Fetch, which always reads uncommitted records.
 pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
@@ -30,15 +32,16 @@ pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed>
         bytes_min: u64::from(request.bytes_min.to_native()),
         bytes_max: u64::from(request.bytes_max.to_native()),
     };
-    let (found, credit) = run(call, read, credit).await;
+    let (outcomes, credit) = run(call, read, credit).await;
     let mut payload = Payload::default();
-    let parts = found.into_iter();
+    let parts = outcomes.into_iter();
     let parts = parts.map(|outcome| older(payload.take(outcome)));
     let parts = parts.collect();
     let reply = call.reply_with(&v1::FetchResponse { parts }, payload.batches);
     Ok(hold(reply, credit))
 }
 
+/// Handles version 2 of Fetch, which adds the isolation level.
 pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
@@ -54,48 +57,53 @@ pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed>
         bytes_min: u64::from(request.bytes_min.to_native()),
         bytes_max: u64::from(request.bytes_max.to_native()),
     };
-    let (found, credit) = run(call, read, credit).await;
+    let (outcomes, credit) = run(call, read, credit).await;
     let mut payload = Payload::default();
-    let parts = found.into_iter().map(|outcome| payload.take(outcome));
+    let parts = outcomes.into_iter().map(|outcome| payload.take(outcome));
     let parts = parts.collect();
     let reply = call.reply_with(&v2::FetchResponse { parts }, payload.batches);
     Ok(hold(reply, credit))
 }
 
-async fn run(call: &Call, mut read: Read, work: Credit) -> (Outcomes<Fetched>, Option<Credit>) {
-    let patience = Patience::of(call.frame_bytes(), work);
+/// Reads the authorized partitions within the client's fetch quota, and charges the quota. Returns
+/// one outcome per partition, and the memory reserved for the records.
+async fn run/*>read_partitions*/(call: &Call, mut read: Read, work: Credit) -> (Outcomes<Fetched>, Option<Credit>) {
+    let wait_limit = Patience::of(call.frame_bytes(), work);
     let memory = call.context.memory(&call.session);
     let account = call.session.account();
     read.bytes_max = read.bytes_max.min(account.fetch_bytes_max());
-    let (found, credit) = read
-        .run_for(&call.rights(), &memory, patience.wait_max)
+    let (outcomes, credit) = read
+        .run_for(&call.rights(), &memory, wait_limit.wait_max)
         .await;
     if account.is_limited() {
-        let bytes: u64 = found.iter().flatten().map(Fetched::bytes).sum();
+        let bytes: u64 = outcomes.iter().flatten().map(Fetched::bytes).sum();
         account.charge(
             memory.broker.runtime().now(),
             QuotaKind::Fetch,
             bytes as f64,
         );
     }
-    (found, credit)
+    (outcomes, credit)
 }
 
-fn hold(reply: Reply, credit: Option<Credit>) -> Reply {
+/// Attaches the memory reservation, if there is one, to the reply until it is sent.
+fn hold/*>attach_credit*/(reply: Reply, credit: Option<Credit>) -> Reply {
     match credit {
         Some(credit) => reply.holding(credit),
         None => reply,
     }
 }
 
-pub(super) fn isolation(number: u8) -> Isolation {
+/// Decodes an isolation level. An unknown number means read-committed.
+pub(super) fn isolation/*>decode_isolation*/(number: u8) -> Isolation {
     match number {
         v2::UNCOMMITTED => Isolation::Uncommitted,
         _ => Isolation::Committed,
     }
 }
 
-pub(super) fn part(part: &v1::ArchivedFetchPart) -> FetchPart {
+/// Converts one partition of a request to the broker's form. A negative leader epoch means none.
+pub(super) fn part/*>decode_fetch_part*/(part: &v1::ArchivedFetchPart) -> FetchPart {
     let epoch = part.epoch.to_native();
     FetchPart {
         key: PartitionKey {
@@ -108,18 +116,19 @@ pub(super) fn part(part: &v1::ArchivedFetchPart) -> FetchPart {
     }
 }
 
-/// The batches of an answer, back to back.
+/// The record batches of a response, concatenated in the order of its partitions.
 #[derive(Default)]
-pub(in super::super) struct Payload {
+pub(in super::super) struct Payload/*>FetchPayload*/ {
     pub(in super::super) batches: Vec<Bytes>,
-    /// Within a response's bound, far below 4 GiB.
+    /// The total size of the batches. The limit on a response keeps it far below 4 GiB.
     pub(in super::super) bytes: u32,
 }
 
 impl Payload {
-    /// What is told of a part, whose batches go to the end.
-    pub(in super::super) fn take(&mut self, outcome: Result<Fetched, Error>) -> v2::Fetched {
-        let none = v2::Fetched {
+    /// Appends a partition's batches to the payload, and returns the response entry with their
+    /// position, or with the error.
+    pub(in super::super) fn take/*>append*/(&mut self, outcome: Result<Fetched, Error>) -> v2::Fetched {
+        let empty = v2::Fetched {
             error: 0,
             high_watermark: -1,
             last_stable: -1,
@@ -129,21 +138,21 @@ impl Payload {
             aborted: Vec::new(),
         };
         match outcome {
-            Ok(found) => {
-                let bytes = u32::try_from(found.bytes()).unwrap_or(u32::MAX);
+            Ok(fetched) => {
+                let bytes = u32::try_from(fetched.bytes()).unwrap_or(u32::MAX);
                 self.bytes = self.bytes.saturating_add(bytes);
-                self.batches.extend(found.batches);
-                let aborted = found.aborted.iter().map(|aborted| v2::Aborted {
+                self.batches.extend(fetched.batches);
+                let aborted = fetched.aborted.iter().map(|aborted| v2::Aborted {
                     producer: aborted.producer.0,
                     first: aborted.first.0,
                 });
                 v2::Fetched {
-                    high_watermark: found.high_watermark.0,
-                    last_stable: found.last_stable.0,
-                    log_start: found.log_start.0,
+                    high_watermark: fetched.high_watermark.0,
+                    last_stable: fetched.last_stable.0,
+                    log_start: fetched.log_start.0,
                     bytes,
                     aborted: aborted.collect(),
-                    ..none
+                    ..empty
                 }
             }
             Err(error) => {
@@ -155,15 +164,15 @@ impl Payload {
                     error: code(&error).0,
                     high_watermark,
                     log_start,
-                    ..none
+                    ..empty
                 }
             }
         }
     }
 }
 
-/// As version 1 tells it.
-pub(in super::super) fn older(fetched: v2::Fetched) -> v1::Fetched {
+/// Converts a partition's response entry to version 1, which has no transaction fields.
+pub(in super::super) fn older/*>fetched_to_v1*/(fetched: v2::Fetched) -> v1::Fetched {
     v1::Fetched {
         error: fetched.error,
         high_watermark: fetched.high_watermark,

@@ -13,37 +13,41 @@ use crate::connection::Reply;
 use crate::operation::groups::coordinator_partition;
 use crate::operation::{Fault, await_leaders};
 
+/// Handles a FindCoordinator request.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let view = call.view()?;
     let request = view.read::<FindCoordinatorRequest>()?;
-    let found = find(call, request.kind, &request.key).await;
-    let response = found.unwrap_or_else(|fault| FindCoordinatorResponse {
-        error: fault.code.0,
-        message: fault.message.unwrap_or_default(),
+    let result = find(call, request.kind, &request.key).await;
+    let response = result.unwrap_or_else(|error| FindCoordinatorResponse {
+        error: error.code.0,
+        message: error.message.unwrap_or_default(),
         node: -1,
         core: 0,
     });
     Ok(call.reply(&response))
 }
 
-async fn find(call: &Call, kind: u8, key: &str) -> Result<FindCoordinatorResponse, Fault> {
+/// Looks up the node and core that coordinate the group or transactional id `key`.
+async fn find/*>find_coordinator*/(call: &Call, kind: u8, key: &str) -> Result<FindCoordinatorResponse, Fault> {
     let kind = match kind {
         GROUP => Kind::Groups,
         TRANSACTION => Kind::Transactions,
         _ => {
-            let why = "the kind is 0 for a group, or 1 for a transactional id";
-            return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+            let message = "the kind must be 0 for a group, or 1 for a transactional id";
+            return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
         }
     };
     let partition = coordinator_partition(&call.rights(), kind, name(key)?).await?;
     let broker = &call.context.broker;
+    // Wait for a liveness check and for a running election, so that the response doesn't name a
+    // node that has just stopped.
     call.context.roll_calls.take(broker).await;
     await_leaders(broker, &[partition]).await;
     let leader = routes::leader(broker, &call.context.address, partition);
     let (node, core) = leader.ok_or(Error::Unavailable)?;
     if node.port == 0 {
-        let why = format!("the coordinator, node {}, has no native listener", node.id);
-        return Err(Fault::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, why));
+        let message = format!("the coordinator, node {}, has no native listener", node.id);
+        return Err(Fault::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, message));
     }
     Ok(FindCoordinatorResponse {
         error: 0,

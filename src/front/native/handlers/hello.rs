@@ -1,5 +1,5 @@
-//! Hello: who this is, what it speaks, and where each partition is. Also the answer to what is not
-//! spoken.
+//! Hello: returns the node's identity, its API versions and the leader of each partition. A Hello
+//! response also answers any unsupported request.
 
 use corelog_cluster::{ResourceType, is_internal};
 use corelog_wire::kafka::ErrorCode;
@@ -12,9 +12,11 @@ use super::super::context::Context;
 use super::map::Map;
 use crate::connection::Reply;
 
-/// What an answer with all topics may take, decoded and encoded.
-const WORK_BYTES: u64 = 2 << 20;
+/// The memory to reserve for building and encoding a response with all topics.
+const WORK_BYTES/*>RESPONSE_MEMORY_BYTES*/: u64 = 2 << 20;
 
+/// Handles version 1 of Hello: stores the client id, and responds with as many of the visible
+/// topics as fit.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(WORK_BYTES).await;
     let view = call.view()?;
@@ -27,37 +29,40 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         "hello"
     );
     let context = &call.context;
-    let rights = call.rights();
+    let authorizer = call.rights();
     let ids: Vec<_> = context.broker.image(|image| {
         let topics = image.topics().filter(|topic| !is_internal(&topic.name));
-        let topics = topics.filter(|topic| rights.sees(image, ResourceType::Topic, &topic.name));
+        let topics = topics.filter(|topic| authorizer.sees(image, ResourceType::Topic, &topic.name));
         topics.map(|topic| topic.id).collect()
     });
-    let mut map = Map::of_version_1();
+    let mut topic_list = Map::of_version_1();
     for id in ids {
-        if map.is_cut {
+        if topic_list.is_cut {
             break;
         }
-        map.add(&context.broker, id);
+        topic_list.add(&context.broker, id);
     }
     let response = HelloResponse {
-        topics: map.into_version_1(),
+        topics: topic_list.into_version_1(),
         ..answer(context)
     };
     Ok(call.reply(&response).holding(credit))
 }
 
-/// A login on a listener without SASL. Logins themselves are in `native/login.rs`.
-pub(in super::super) async fn needless_login(call: &Call) -> Result<Reply, Malformed> {
+/// Refuses a login request on a listener without SASL. Real logins are handled in
+/// `native/login.rs`.
+pub(in super::super) async fn needless_login/*>handle_unexpected_login*/(call: &Call) -> Result<Reply, Malformed> {
     call.view()?.read::<LoginRequest>()?;
     Ok(call.reply(&no_login()))
 }
 
-pub(in super::super) fn no_login() -> LoginResponse {
-    let why = "no login is due: this listener has no SASL, or the client has logged in already";
-    login_response(ErrorCode::ILLEGAL_SASL_STATE, why)
+/// Builds the ILLEGAL_SASL_STATE response to a login that is not expected.
+pub(in super::super) fn no_login/*>unexpected_login_response*/() -> LoginResponse {
+    let message = "no login is due: this listener has no SASL, or the client has logged in already";
+    login_response(ErrorCode::ILLEGAL_SASL_STATE, message)
 }
 
+/// Builds a login response with only an error code and a message.
 pub(in super::super) fn login_response(error: ErrorCode, message: &str) -> LoginResponse {
     LoginResponse {
         error: error.0,
@@ -68,8 +73,8 @@ pub(in super::super) fn login_response(error: ErrorCode, message: &str) -> Login
     }
 }
 
-/// Without topics.
-fn answer(context: &Context) -> HelloResponse {
+/// Builds a Hello response that describes this node, without any topics.
+fn answer/*>base_response*/(context: &Context) -> HelloResponse {
     let broker = &context.broker;
     HelloResponse {
         error: 0,
@@ -87,8 +92,8 @@ fn answer(context: &Context) -> HelloResponse {
     }
 }
 
-/// What this build speaks.
-pub(in super::super) fn ranges() -> Vec<Range> {
+/// Returns the range of versions that this build supports for each API.
+pub(in super::super) fn ranges/*>supported_versions*/() -> Vec<Range> {
     let range = |api: Api| {
         let ApiRange { api, min, max } = api.range();
         Range { api, min, max }
@@ -96,9 +101,9 @@ pub(in super::super) fn ranges() -> Vec<Range> {
     Api::ALL.into_iter().map(range).collect()
 }
 
-/// The answer to a request of an API or version that is not spoken: a Hello of version 1, which
-/// every client can read, with error 35 and all ranges.
-pub(in super::super) fn unsupported(call: &Call) -> Reply {
+/// Replies to a request with an unsupported API or version. The response is a Hello of version 1,
+/// which every client can read, with UNSUPPORTED_VERSION and all supported versions.
+pub(in super::super) fn unsupported/*>reply_unsupported*/(call: &Call) -> Reply {
     let api = call.header.api;
     let version = call.header.version;
     let message = match Api::from_number(api).map(Api::range) {
@@ -107,7 +112,7 @@ pub(in super::super) fn unsupported(call: &Call) -> Reply {
         }
         None => format!("there is no api {api}"),
     };
-    tracing::debug!(peer = %call.peer, message, "not spoken");
+    tracing::debug!(peer = %call.peer, message, "refused a request with an unsupported API or version");
     call.reply(&HelloResponse {
         error: ErrorCode::UNSUPPORTED_VERSION.0,
         message,

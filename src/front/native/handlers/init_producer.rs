@@ -1,4 +1,4 @@
-//! InitProducer: a fresh id for an idempotent producer.
+//! InitProducer: allocates a new id for an idempotent producer.
 
 use corelog_wire::native::v1::{InitProducerRequest, InitProducerResponse};
 
@@ -6,9 +6,10 @@ use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 use crate::operation::code;
 
+/// Handles an InitProducer request: responds with a new producer id and epoch.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     call.view()?.read::<InitProducerRequest>()?;
-    let given = match call.rights().producer_id() {
+    let allocated = match call.rights().producer_id() {
         Ok(()) => call
             .context
             .broker
@@ -17,7 +18,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             .map_err(|error| code(&error)),
         Err(denied) => Err(denied.code()),
     };
-    let response = match given {
+    let response = match allocated {
         Ok((id, epoch)) => InitProducerResponse {
             error: 0,
             id: id.0,

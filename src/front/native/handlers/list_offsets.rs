@@ -1,4 +1,4 @@
-//! ListOffsets: by position, or by time.
+//! ListOffsets: finds a partition's earliest or latest offset, or an offset by timestamp.
 
 use corelog_base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
 use corelog_broker::{Error, Isolation, OffsetFound, OffsetPart, OffsetQuery, PartitionKey};
@@ -11,9 +11,17 @@ use super::fetch::isolation;
 use crate::connection::Reply;
 use crate::operation::{ask_leaders, code};
 
-/// How many times the frame a request takes, decoded.
-const WORK_TIMES: u64 = 6;
+/// The memory to reserve for a decoded request, as a multiple of its frame's size.
+const WORK_TIMES/*>DECODED_SIZE_FACTOR*/: u64 = 6;
 
+/// The special timestamp that requests the latest offset, as in Kafka.
+const LATEST_TIMESTAMP: i64 = -1;
+/// The special timestamp that requests the earliest offset.
+const EARLIEST_TIMESTAMP: i64 = -2;
+/// The special timestamp that requests the offset of the record with the highest timestamp.
+const MAX_TIMESTAMP: i64 = -3;
+
+/// Handles version 1 of ListOffsets, which includes uncommitted records.
 pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
@@ -24,6 +32,7 @@ pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed>
         .holding(credit))
 }
 
+/// Handles version 2 of ListOffsets, which adds the isolation level.
 pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
@@ -34,31 +43,35 @@ pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed>
         .holding(credit))
 }
 
-async fn find(call: &Call, parts: &[ArchivedListPart], isolation: Isolation) -> Vec<Listed> {
-    let asked = parts.iter().map(|asked| {
-        call.rights().topic_id(TopicId(asked.topic))?;
-        part(asked, isolation).ok_or(ErrorCode::INVALID_REQUEST)
+/// Authorizes and looks up the requested offsets. Returns one response entry per partition, in the
+/// request's order.
+async fn find/*>look_up_offsets*/(call: &Call, parts: &[ArchivedListPart], isolation: Isolation) -> Vec<Listed> {
+    let requested = parts.iter().map(|requested| {
+        call.rights().topic_id(TopicId(requested.topic))?;
+        part(requested, isolation).ok_or(ErrorCode::INVALID_REQUEST)
     });
-    let asked: Vec<Result<OffsetPart, ErrorCode>> = asked.collect();
-    let good = asked.iter().flatten().copied().collect();
+    let requested: Vec<Result<OffsetPart, ErrorCode>> = requested.collect();
+    let valid = requested.iter().flatten().copied().collect();
     let broker = &call.context.broker;
-    let ask = async |parts| broker.list_offsets(parts).await;
-    let found = ask_leaders(broker, good, |part: &OffsetPart| part.key, ask).await;
-    let mut found = found.into_iter();
-    let parts = asked.iter().map(|part| match part {
-        Ok(_) => listed(found.next().unwrap_or(Err(Error::Stopping))),
+    let query = async |parts| broker.list_offsets(parts).await;
+    let outcomes = ask_leaders(broker, valid, |part: &OffsetPart| part.key, query).await;
+    let mut outcomes = outcomes.into_iter();
+    // The broker saw only the valid partitions, so merge its outcomes with the refusals.
+    let parts = requested.iter().map(|part| match part {
+        Ok(_) => listed(outcomes.next().unwrap_or(Err(Error::Stopping))),
         Err(code) => failed(*code),
     });
     parts.collect()
 }
 
-/// None for a time that means nothing.
-fn part(part: &ArchivedListPart, isolation: Isolation) -> Option<OffsetPart> {
+/// Converts one partition of a request to the broker's query. Returns `None` for a negative
+/// timestamp without a meaning.
+fn part/*>decode_part*/(part: &ArchivedListPart, isolation: Isolation) -> Option<OffsetPart> {
     let query = match part.time.to_native() {
         time @ 0.. => OffsetQuery::AtTime(TimestampMs(time)),
-        -1 => OffsetQuery::Latest,
-        -2 => OffsetQuery::Earliest,
-        -3 => OffsetQuery::MaxTimestamp,
+        LATEST_TIMESTAMP => OffsetQuery::Latest,
+        EARLIEST_TIMESTAMP => OffsetQuery::Earliest,
+        MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
         _ => return None,
     };
     let epoch = part.epoch.to_native();
@@ -73,19 +86,21 @@ fn part(part: &ArchivedListPart, isolation: Isolation) -> Option<OffsetPart> {
     })
 }
 
-fn listed(found: Result<OffsetFound, Error>) -> Listed {
-    match found {
-        Ok(found) => Listed {
+/// Converts the outcome of one offset lookup to its response entry.
+fn listed/*>response_entry*/(outcome: Result<OffsetFound, Error>) -> Listed {
+    match outcome {
+        Ok(located) => Listed {
             error: 0,
-            offset: found.offset.0,
-            time: found.timestamp.0,
-            epoch: found.epoch.0,
+            offset: located.offset.0,
+            time: located.timestamp.0,
+            epoch: located.epoch.0,
         },
         Err(error) => failed(code(&error)),
     }
 }
 
-fn failed(code: ErrorCode) -> Listed {
+/// Builds the response entry of a partition whose lookup has failed.
+fn failed/*>error_entry*/(code: ErrorCode) -> Listed {
     Listed {
         error: code.0,
         offset: -1,

@@ -1,4 +1,4 @@
-//! The topics of one answer: as many as fit its archive.
+//! Collects the topics of a Hello or Metadata response, as many as fit its archive.
 
 use corelog_base::TopicId;
 use corelog_broker::Broker;
@@ -9,14 +9,20 @@ use corelog_wire::native::{META_BYTES_MAX, v1};
 
 use super::super::routes;
 
-/// What the topics of an answer of version 1 may take. A Hello has more beside them.
+/// The space for topics in a response of version 1. It leaves space for the other fields of a
+/// Hello.
 const VERSION_1_BYTES_MAX: usize = 768 << 10;
-/// What the nodes and topics of version 2 may take. The rest is for the answer's other fields.
+/// The space for nodes and topics in a response of version 2. The rest is for its other fields.
 const VERSION_2_BYTES_MAX: usize = META_BYTES_MAX as usize - 1024;
-/// What each takes of an archive at most, with padding and without its text.
+/// The most archive bytes of a topic in version 1, with padding but without its name and
+/// partitions.
 const VERSION_1_TOPIC_BYTES: usize = 48;
+/// The most archive bytes of a topic in version 2, with padding but without its name and
+/// partitions.
 const TOPIC_BYTES: usize = 64;
+/// The archive bytes of one partition, with padding.
 const PARTITION_BYTES: usize = 16;
+/// The most archive bytes of a node, with padding but without its host name.
 const NODE_BYTES: usize = 24;
 /// The largest topic fits beside 500 nodes with the longest names.
 const _: () = assert!(
@@ -24,29 +30,34 @@ const _: () = assert!(
         <= VERSION_2_BYTES_MAX
 );
 
-pub(super) struct Map {
+/// The topics of a Hello or Metadata response, limited to those that fit the archive.
+pub(super) struct Map/*>BoundedTopicList*/ {
     pub(super) topics: Vec<Topic>,
+    /// The space that remains for further topics.
     bytes_left: usize,
-    topic_bytes: usize,
-    /// A topic did not fit.
-    pub(super) is_cut: bool,
+    /// The fixed size of a topic's entry in the response's version.
+    topic_bytes/*>topic_overhead_bytes*/: usize,
+    /// Whether a topic did not fit. No further topics are added then.
+    pub(super) is_cut/*>is_truncated*/: bool,
 }
 
 impl Map {
-    pub(super) fn of_version_1() -> Self {
+    /// Creates an empty list for a response of version 1.
+    pub(super) fn of_version_1/*>for_v1*/() -> Self {
         Self {
             topic_bytes: VERSION_1_TOPIC_BYTES,
             ..Self::within(VERSION_1_BYTES_MAX)
         }
     }
 
-    /// For an answer of version 2 that has these nodes.
-    pub(super) fn beside(nodes: &[Node]) -> Self {
-        let taken = nodes.iter().map(|node| NODE_BYTES + node.host.len());
-        Self::within(VERSION_2_BYTES_MAX.saturating_sub(taken.sum()))
+    /// Creates an empty list for a response of version 2 that also holds `nodes`.
+    pub(super) fn beside/*>for_v2*/(nodes: &[Node]) -> Self {
+        let node_sizes = nodes.iter().map(|node| NODE_BYTES + node.host.len());
+        Self::within(VERSION_2_BYTES_MAX.saturating_sub(node_sizes.sum()))
     }
 
-    fn within(bytes_left: usize) -> Self {
+    /// Creates an empty list that may grow to `bytes_left`.
+    fn within/*>with_space*/(bytes_left: usize) -> Self {
         Self {
             topics: Vec::new(),
             bytes_left,
@@ -55,19 +66,21 @@ impl Map {
         }
     }
 
-    /// Adds a topic that is there.
+    /// Adds the topic with this id and its partitions' leaders, if it fits.
     pub(super) fn add(&mut self, broker: &Broker, id: TopicId) {
         match routes::topic(broker, id) {
             Some(topic) => self.push(topic),
-            // It was deleted a moment ago.
+            // The topic was deleted after the caller looked it up.
             None => self.add_failed("", ErrorCode::UNKNOWN_TOPIC_ID),
         }
     }
 
-    pub(super) fn add_failed(&mut self, name: &str, code: ErrorCode) {
+    /// Adds an entry with only a topic's name and an error code, if it fits.
+    pub(super) fn add_failed/*>add_error*/(&mut self, name: &str, code: ErrorCode) {
         self.push(routes::failed(name, code));
     }
 
+    /// Adds a topic if it fits, and otherwise marks the list as truncated.
     pub(super) fn push(&mut self, topic: Topic) {
         let bytes = self.topic_bytes + topic.name.len() + topic.partitions.len() * PARTITION_BYTES;
         self.is_cut |= bytes > self.bytes_left;
@@ -77,13 +90,14 @@ impl Map {
         }
     }
 
-    pub(super) fn into_version_1(self) -> Vec<v1::Topic> {
-        let older = |topic: Topic| v1::Topic {
+    /// Converts the topics to the format of version 1.
+    pub(super) fn into_version_1/*>into_v1*/(self) -> Vec<v1::Topic> {
+        let to_v1 = |topic: Topic| v1::Topic {
             name: topic.name,
             id: topic.id,
             error: topic.error,
             partitions: topic.partitions,
         };
-        self.topics.into_iter().map(older).collect()
+        self.topics.into_iter().map(to_v1).collect()
     }
 }

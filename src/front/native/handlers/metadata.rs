@@ -1,4 +1,5 @@
-//! Metadata: topics and who owns their partitions; creates topics on the way.
+//! Metadata: returns topics and the leaders of their partitions, and creates missing topics on
+//! request.
 
 use std::collections::BTreeSet;
 
@@ -13,35 +14,37 @@ use super::map::Map;
 use crate::connection::Reply;
 use crate::operation;
 
-/// What an answer with all topics may take, decoded and encoded.
-pub(super) const WORK_BYTES: u64 = 2 << 20;
+/// The memory to reserve for building and encoding a response with all topics.
+pub(super) const WORK_BYTES/*>RESPONSE_MEMORY_BYTES*/: u64 = 2 << 20;
 
-/// A request of any version.
-struct Asked<'a> {
-    /// None: all.
+/// The fields of a Metadata request of any version.
+struct Asked/*>MetadataQuery*/<'a> {
+    /// The requested topics, or `None` for all topics.
     names: Option<Vec<&'a str>>,
+    /// Whether to create the named topics that don't exist.
     create: bool,
 }
 
+/// Handles version 1 of Metadata, whose response lists no nodes.
 pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(WORK_BYTES + call.frame_bytes()).await;
     let view = call.view()?;
     let request = view.read::<v1::MetadataRequest>()?;
     let names = request.topics.as_ref().map(|names| names.iter());
     let names = names.map(|names| names.map(|name| name.as_str()).collect());
-    let mut map = Map::of_version_1();
+    let mut topic_list = Map::of_version_1();
     let create = request.create;
-    fill(call, Asked { names, create }, &mut map).await;
-    let (error, message) = outcome(&map);
+    fill(call, Asked { names, create }, &mut topic_list).await;
+    let (error, message) = outcome(&topic_list);
     let response = v1::MetadataResponse {
         error,
         message,
-        topics: map.into_version_1(),
+        topics: topic_list.into_version_1(),
     };
     Ok(call.reply(&response).holding(credit))
 }
 
-/// Without `watch`: see `watch.rs` for the other kind.
+/// Handles version 2 of Metadata without the `watch` flag. `watch.rs` handles requests that set it.
 pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(WORK_BYTES + call.frame_bytes()).await;
     let view = call.view()?;
@@ -49,69 +52,74 @@ pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed>
     let names = request.topics.as_ref().map(|names| names.iter());
     let names = names.map(|names| names.map(|name| name.as_str()).collect());
     let nodes = nodes(&call.context.broker, &call.context.address);
-    let mut map = Map::beside(&nodes);
+    let mut topic_list = Map::beside(&nodes);
     let create = request.create;
-    fill(call, Asked { names, create }, &mut map).await;
-    let (error, message) = outcome(&map);
+    fill(call, Asked { names, create }, &mut topic_list).await;
+    let (error, message) = outcome(&topic_list);
     let response = v2::MetadataResponse {
         error,
         message,
         nodes,
-        topics: map.topics,
+        topics: topic_list.topics,
     };
     Ok(call.reply(&response).holding(credit))
 }
 
-async fn fill(call: &Call, asked: Asked<'_>, map: &mut Map) {
+/// Adds the requested topics to the list, and first creates missing ones if requested. A named
+/// topic that is forbidden or unknown gets an error entry.
+async fn fill/*>collect_topics*/(call: &Call, query: Asked<'_>, topic_list: &mut Map) {
     let broker = &call.context.broker;
-    let rights = call.rights();
-    match asked.names {
+    let authorizer = call.rights();
+    match query.names {
         None => {
             let ids: Vec<TopicId> = broker.image(|image| {
                 let topics = image.topics();
-                let topics = topics.filter(|t| rights.sees(image, ResourceType::Topic, &t.name));
+                let topics = topics.filter(|t| authorizer.sees(image, ResourceType::Topic, &t.name));
                 topics.map(|topic| topic.id).collect()
             });
-            ids.into_iter().for_each(|id| map.add(broker, id));
+            ids.into_iter().for_each(|id| topic_list.add(broker, id));
         }
         Some(names) => {
-            // A topic that is named many times is told once: answers are bounded by what is there.
+            // Deduplicate the names, so that repeating one can't inflate the response.
             let mut seen = BTreeSet::new();
             let names: Vec<(&str, bool)> = names
                 .into_iter()
                 .filter(|name| seen.insert(*name))
-                .map(|name| (name, rights.topic(name).is_ok()))
+                .map(|name| (name, authorizer.topic(name).is_ok()))
                 .collect();
             let find = |name: &str| broker.image(|image| image.topic_named(name).map(|t| t.id));
             let allowed = names
                 .iter()
                 .filter_map(|(name, is_allowed)| is_allowed.then_some(*name));
             let missing = allowed.filter(|name| find(name).is_none());
-            // Another node may have acknowledged its creation a moment ago.
+            // Another node may have just acknowledged the creation of a missing topic.
             if missing.clone().next().is_some() {
                 broker.catch_up_metadata().await;
             }
-            let refused = if asked.create {
-                operation::create_missing(&rights, missing).await
+            // `missing` is lazy, so it now skips the topics that the catch-up has brought.
+            let refused = if query.create {
+                operation::create_missing(&authorizer, missing).await
             } else {
                 Default::default()
             };
             for (name, is_allowed) in names {
                 let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
                 match find(name) {
-                    _ if !is_allowed => map.add_failed(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
-                    Some(id) => map.add(broker, id),
-                    None => map.add_failed(name, *refused.get(name).unwrap_or(&unknown)),
+                    _ if !is_allowed => topic_list.add_failed(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+                    Some(id) => topic_list.add(broker, id),
+                    None => topic_list.add_failed(name, *refused.get(name).unwrap_or(&unknown)),
                 }
             }
         }
     }
 }
 
-fn outcome(map: &Map) -> (i16, String) {
-    let why = "the metadata of all topics doesn't fit one response: ask for fewer topics, by name";
-    if map.is_cut {
-        (ErrorCode::MESSAGE_TOO_LARGE.0, why.to_owned())
+/// Returns the response's error code and message: MESSAGE_TOO_LARGE if the list is truncated, and
+/// otherwise none.
+fn outcome/*>response_error*/(topic_list: &Map) -> (i16, String) {
+    let message = "the metadata of all topics doesn't fit one response: request fewer topics, by name";
+    if topic_list.is_cut {
+        (ErrorCode::MESSAGE_TOO_LARGE.0, message.to_owned())
     } else {
         (ErrorCode::NONE.0, String::new())
     }

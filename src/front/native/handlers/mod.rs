@@ -1,4 +1,5 @@
-//! One file an API: read, ask the broker, write.
+//! The handlers of the native APIs. Each decodes its request, calls the broker, and encodes the
+//! response.
 
 pub(super) mod fetch;
 pub(super) mod find_coordinator;
@@ -6,7 +7,7 @@ pub(super) mod heartbeat;
 pub(super) mod hello;
 pub(super) mod init_producer;
 pub(super) mod list_offsets;
-mod map;
+mod map/*>topic_list*/;
 pub(super) mod metadata;
 mod names;
 pub(super) mod offsets;

@@ -1,7 +1,7 @@
-//! The names in requests for coordinators.
+//! Validates the names and ids in requests to coordinators.
 //!
-//! Coordinators store them in Kafka's formats and show them to Kafka's clients. An archive can hold longer strings than
-//! those formats, so each name passes here first.
+//! Coordinators store them in Kafka's formats, and return them to Kafka's clients. An archive can
+//! hold longer strings than those formats, so each name is checked here first.
 
 use corelog_coordinator::groups::Membership;
 use corelog_coordinator::transactions::Protocol;
@@ -12,16 +12,19 @@ use corelog_wire::native::transactions::ArchivedProducer;
 use crate::operation::Fault;
 use crate::operation::transactions::{Transaction, producer};
 
-pub(super) struct TooLong;
+/// The error for a name or an id that exceeds the length limit of Kafka's strings.
+pub(super) struct TooLong/*>NameTooLong*/;
 
-pub(super) fn name(text: &str) -> Result<&str, TooLong> {
+/// Returns `text` if it is short enough for a string of Kafka's protocol.
+pub(super) fn name/*>validate_name*/(text: &str) -> Result<&str, TooLong> {
     (text.len() <= STRING_BYTES_MAX)
         .then_some(text)
         .ok_or(TooLong)
 }
 
-/// Its group, and who it is there.
-pub(super) fn member(member: &ArchivedMember) -> Result<(&str, Membership), TooLong> {
+/// Returns a member's group id and its identity in that group, after checking the lengths of the
+/// names.
+pub(super) fn member/*>decode_member*/(member: &ArchivedMember) -> Result<(&str, Membership), TooLong> {
     let instance = member.instance.as_ref().map(|id| name(id.as_str()));
     let membership = Membership {
         generation: member.epoch.to_native(),
@@ -31,13 +34,15 @@ pub(super) fn member(member: &ArchivedMember) -> Result<(&str, Membership), TooL
     Ok((name(&member.group)?, membership))
 }
 
-pub(super) fn transaction<'a>(
+/// Builds the reference to a producer's transaction, after checking the length of the transactional
+/// id.
+pub(super) fn transaction/*>decode_transaction*/<'a>(
     id: &'a str,
-    of: &ArchivedProducer,
+    archived: &ArchivedProducer,
 ) -> Result<Transaction<'a>, TooLong> {
     Ok(Transaction {
         id: name(id)?,
-        producer: producer(of.id.to_native(), of.epoch.to_native()),
+        producer: producer(archived.id.to_native(), archived.epoch.to_native()),
         protocol: Protocol::Epochs,
     })
 }
@@ -50,7 +55,7 @@ impl From<TooLong> for ErrorCode {
 
 impl From<TooLong> for Fault {
     fn from(error: TooLong) -> Self {
-        let why = format!("an id or a name may have at most {STRING_BYTES_MAX} bytes");
-        Fault::new(error.into(), why)
+        let message = format!("an id or a name may have at most {STRING_BYTES_MAX} bytes");
+        Fault::new(error.into(), message)
     }
 }

@@ -1,4 +1,4 @@
-//! OffsetCommit, TxnOffsetCommit and OffsetFetch.
+//! OffsetCommit, TxnOffsetCommit and OffsetFetch: the committed offsets of consumer groups.
 
 use corelog_base::{LeaderEpoch, Offset, TopicId};
 use corelog_coordinator::groups::{Commit, CommitPartition, Request};
@@ -18,16 +18,18 @@ use crate::connection::Reply;
 use crate::operation::offsets::{self, Refusals, Wanted};
 use crate::operation::{Rights, TopicRef, coordinator_code, groups};
 
-/// How many times the frame a request takes, decoded.
-const COMMIT_WORK_TIMES: u64 = 8;
-/// The same for a fetch, which names a partition in 4 bytes.
-const FETCH_WORK_TIMES: u64 = 32;
-/// As many as an answer holds, at 16 bytes each.
-const FETCHED_MAX: usize = META_BYTES_MAX as usize / 16 - 1;
+/// The memory to reserve for a decoded commit, as a multiple of its frame's size.
+const COMMIT_WORK_TIMES/*>COMMIT_DECODED_SIZE_FACTOR*/: u64 = 8;
+/// The memory to reserve for an OffsetFetch, as a multiple of its frame's size. It is high because
+/// the request names a partition in 4 bytes.
+const FETCH_WORK_TIMES/*>FETCH_DECODED_SIZE_FACTOR*/: u64 = 32;
+/// The most partitions in an OffsetFetch: as many as fit the response, at 16 bytes each.
+const FETCHED_MAX/*>FETCH_PARTITIONS_MAX*/: usize = META_BYTES_MAX as usize / 16 - 1;
 
-/// The code of each part, or that of the whole commit.
-type Outcome = Result<Vec<ErrorCode>, ErrorCode>;
+/// The error code of each partition of an offset commit, or the error that failed the whole commit.
+type Outcome/*>CommitResult*/ = Result<Vec<ErrorCode>, ErrorCode>;
 
+/// Handles an OffsetCommit request.
 pub(in super::super) async fn commit(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * COMMIT_WORK_TIMES).await;
     let view = call.view()?;
@@ -36,6 +38,7 @@ pub(in super::super) async fn commit(call: &Call) -> Result<Reply, Malformed> {
     Ok(call.reply(&response).holding(credit))
 }
 
+/// Handles a TxnOffsetCommit request.
 pub(in super::super) async fn commit_in_transaction(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * COMMIT_WORK_TIMES).await;
     let view = call.view()?;
@@ -46,6 +49,7 @@ pub(in super::super) async fn commit_in_transaction(call: &Call) -> Result<Reply
         .holding(credit))
 }
 
+/// Handles an OffsetFetch request.
 pub(in super::super) async fn fetch(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * FETCH_WORK_TIMES).await;
     let view = call.view()?;
@@ -58,29 +62,33 @@ pub(in super::super) async fn fetch(call: &Call) -> Result<Reply, Malformed> {
         .holding(credit))
 }
 
-async fn store(rights: &Rights<'_>, request: &ArchivedOffsetCommitRequest) -> Outcome {
-    let (commit, refusals) = sift(rights, request)?;
-    let answer = groups::ask(rights, &request.member.group, Request::Commit(commit)).await?;
-    Ok(refusals.merge(Ok(answer)))
+/// Authorizes an offset commit, and sends it to the group's coordinator.
+async fn store/*>commit_offsets*/(authorizer: &Rights<'_>, request: &ArchivedOffsetCommitRequest) -> Outcome {
+    let (commit, refusals) = sift(authorizer, request)?;
+    let reply = groups::ask(authorizer, &request.member.group, Request::Commit(commit)).await?;
+    Ok(refusals.merge(Ok(reply)))
 }
 
-async fn stage(rights: &Rights<'_>, request: &ArchivedTxnOffsetCommitRequest) -> Outcome {
+/// Authorizes an offset commit, adds the group to the transaction, and commits the offsets as part
+/// of it.
+async fn stage/*>commit_transactional_offsets*/(authorizer: &Rights<'_>, request: &ArchivedTxnOffsetCommitRequest) -> Outcome {
     let transaction = transaction(&request.transactional_id, &request.producer)?;
-    rights.transactional_id(transaction.id)?;
-    let (commit, refusals) = sift(rights, &request.offsets)?;
-    let joined = transaction.join(rights.broker, &commit.group).await;
+    authorizer.transactional_id(transaction.id)?;
+    let (commit, refusals) = sift(authorizer, &request.offsets)?;
+    let joined = transaction.join(authorizer.broker, &commit.group).await;
     let joined = joined.map_err(coordinator_code)?;
-    let answer = joined.commit(rights.broker, commit).await?;
-    Ok(refusals.merge(Ok(answer)))
+    let reply = joined.commit(authorizer.broker, commit).await?;
+    Ok(refusals.merge(Ok(reply)))
 }
 
-/// What the coordinator is given, if the ACLs allow the group.
-fn sift(
-    rights: &Rights<'_>,
+/// Checks the group's ACL, and splits a request into the commit for the coordinator and the
+/// partitions that are refused here.
+fn sift/*>prepare_commit*/(
+    authorizer: &Rights<'_>,
     request: &ArchivedOffsetCommitRequest,
 ) -> Result<(Commit, Refusals), ErrorCode> {
     let (group, membership) = member(&request.member)?;
-    rights.group(group)?;
+    authorizer.group(group)?;
     let mut refusals = Refusals::default();
     let runs = request.parts.chunk_by(|a, b| a.topic == b.topic);
     let topics = runs.filter_map(|parts| {
@@ -91,7 +99,7 @@ fn sift(
             leader_epoch: LeaderEpoch::UNKNOWN,
             metadata: String::new(),
         });
-        refusals.sift(rights, group, topic, partitions)
+        refusals.sift(authorizer, group, topic, partitions)
     });
     let commit = Commit {
         group: group.to_owned(),
@@ -102,9 +110,10 @@ fn sift(
     Ok((commit, refusals))
 }
 
-/// With the codes of the same request in Kafka's protocol.
-fn told(twin: ApiKey, outcome: Outcome) -> OffsetCommitResponse {
-    let number = |code: ErrorCode| twin.newest_code(code).0;
+/// Builds the response to a commit, with the error codes that the newest version of `kafka_api`
+/// would return.
+fn told/*>build_commit_response*/(kafka_api: ApiKey, outcome: Outcome) -> OffsetCommitResponse {
+    let number = |code: ErrorCode| kafka_api.newest_code(code).0;
     let (error, parts) = match outcome {
         Ok(codes) => (0, codes.into_iter().map(number).collect()),
         Err(code) => (number(code), Vec::new()),
@@ -112,8 +121,10 @@ fn told(twin: ApiKey, outcome: Outcome) -> OffsetCommitResponse {
     OffsetCommitResponse { error, parts }
 }
 
-async fn find(
-    rights: &Rights<'_>,
+/// Returns the group's stable committed offset for each requested partition, or -1 where it has
+/// none.
+async fn find/*>fetch_committed_offsets*/(
+    authorizer: &Rights<'_>,
     request: &ArchivedOffsetFetchRequest,
 ) -> Result<Vec<Committed>, ErrorCode> {
     let group = name(&request.group)?;
@@ -121,19 +132,19 @@ async fn find(
     if counts.sum::<usize>() > FETCHED_MAX {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let confirmed = offsets::prepare_fetch(rights.broker).await;
-    let wanted = request.topics.iter().map(|topic| {
+    let confirmed = offsets::prepare_fetch(authorizer.broker).await;
+    let requested = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|index| index.to_native());
-        Wanted::by_id(rights.broker, TopicId(topic.topic), partitions.collect())
+        Wanted::by_id(authorizer.broker, TopicId(topic.topic), partitions.collect())
     });
-    let wanted = Some(wanted.collect());
+    let requested = Some(requested.collect());
     let require_stable = true;
-    let told = offsets::fetch(rights, group, None, &wanted, require_stable, confirmed).await?;
-    let partitions = told.into_iter().flat_map(|topic| topic.partitions);
-    let parts = partitions.map(|(_, found)| match found {
-        Ok(found) => Committed {
+    let topics = offsets::fetch(authorizer, group, None, &requested, require_stable, confirmed).await?;
+    let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
+    let parts = partitions.map(|(_, committed)| match committed {
+        Ok(committed) => Committed {
             error: 0,
-            offset: found.map_or(-1, |found| found.offset.0),
+            offset: committed.map_or(-1, |committed| committed.offset.0),
         },
         Err(code) => Committed {
             error: code.0,

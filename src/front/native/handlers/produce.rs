@@ -1,5 +1,5 @@
-//! Produce: each batch is checked where it lies, split out of the frame without a copy, and
-//! submitted; the answer follows once all are committed or refused.
+//! Produce: validates each batch in place, splits it from the frame without a copy, and submits it.
+//! The response follows once all batches are committed or refused.
 
 use std::time::Duration;
 
@@ -16,28 +16,39 @@ use super::names::name;
 use crate::connection::{Started, Task};
 use crate::operation::{Batches, Place, Refusal, Rules, TopicRef, Turn, Zstd, code};
 
-/// With acks 1, clients may send any timeout.
+/// The shortest time that a request with `acks=1` waits for its commit, because such clients may
+/// send any timeout.
 const COMMIT_WAIT_MIN: Duration = Duration::from_secs(30);
-/// As many as an answer of version 2 holds, at 32 bytes each.
+/// The most batches in a request: as many as fit a response of version 2, at 32 bytes each.
 const PARTS_MAX: usize = META_BYTES_MAX as usize / 32 - 1;
+/// The value of `acks` that waits for the in-sync replicas.
+const ACKS_ALL: i16 = -1;
 
-/// What differs between versions.
-pub(in super::super) trait Version: 'static {
+/// Decodes the request and builds the response for one version of Produce.
+pub(in super::super) trait Version/*>ProduceVersion*/: 'static {
     type Response: Outbound;
-    fn asked<'v>(view: &'v View<'_>) -> Result<Asked<'v>, Malformed>;
-    fn response(parts: impl Iterator<Item = v2::Produced>) -> Self::Response;
+    /// Validates the archive, and returns the request's fields.
+    fn asked/*>decode_request*/<'v>(view: &'v View<'_>) -> Result<Asked<'v>, Malformed>;
+    /// Builds the response from the result of each batch.
+    fn response/*>build_response*/(parts: impl Iterator<Item = v2::Produced>) -> Self::Response;
 }
 
-/// A request of any version.
-pub(in super::super) struct Asked<'v> {
+/// The fields of a Produce request of any version.
+pub(in super::super) struct Asked/*>DecodedProduce*/<'v> {
     transactional_id: Option<&'v str>,
+    /// The required acknowledgements. Only -1 (all) and 1 are valid.
     acks: i16,
+    /// How long the client lets the broker wait for the acknowledgements.
     timeout: Duration,
+    /// The partition of each batch, and its position in the payload.
     parts: &'v [ArchivedProducePart],
 }
 
+/// Version 1 of Produce, whose response has only an error code and a base offset per batch.
 pub(in super::super) enum V1 {}
+/// Version 2 of Produce, whose response adds the log start offset and the append time.
 pub(in super::super) enum V2 {}
+/// Version 3 of Produce, whose request adds a transactional id.
 pub(in super::super) enum V3 {}
 
 impl Version for V1 {
@@ -105,19 +116,20 @@ impl Version for V3 {
 }
 
 impl Asked<'_> {
-    /// An error refuses all parts.
-    fn check(&self, call: &Call) -> Result<(), ErrorCode> {
+    /// Authorizes the transactional id, and validates `acks`. An error refuses all batches.
+    fn check/*>validate*/(&self, call: &Call) -> Result<(), ErrorCode> {
         if let Some(id) = self.transactional_id {
             call.rights().transactional_id(name(id)?)?;
         }
         match self.acks {
-            -1 | 1 => Ok(()),
+            ACKS_ALL | 1 => Ok(()),
             _ => Err(ErrorCode::INVALID_REQUIRED_ACKS),
         }
     }
 }
 
-/// When the task ends, the batches have their place in the order.
+/// Validates and submits the batches of a Produce request. Their order is fixed when the task
+/// completes, and the future that it returns waits for their outcomes.
 pub(in super::super) fn start<V: Version>(mut call: Call) -> Task<Started> {
     Box::pin(async move {
         let mut plan = match Plan::of::<V>(&call).await {
@@ -125,95 +137,105 @@ pub(in super::super) fn start<V: Version>(mut call: Call) -> Task<Started> {
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
         let timed = call.timed.take();
-        let (caller, payload, credit) = call.take_payload();
+        let (responder, payload, credit) = call.take_payload();
         let (parts, recompressed) = plan.batches.split(payload);
         let request = ProduceRequest {
             acks: plan.acks,
             timeout: plan.timeout,
             parts,
         };
-        let submitted = caller.context.broker.submit_timed(request, timed).await;
-        let answers = plan.answers;
+        let submitted = responder.context.broker.submit_timed(request, timed).await;
+        let admissions = plan.answers;
         Started::Later(Box::pin(async move {
             let outcomes = submitted.outcomes().await;
-            let parts = answers.iter().map(|answer| produced(answer, &outcomes));
-            let reply = caller.reply(&V::response(parts));
+            let parts = admissions.iter().map(|admission| produced(admission, &outcomes));
+            let reply = responder.reply(&V::response(parts));
+            // The memory of the batches stays reserved until all have an outcome.
             drop((credit, recompressed));
             reply
         }))
     })
 }
 
-struct Plan {
+/// A validated Produce request: the batches to submit, and the errors of those that were refused.
+struct Plan/*>NativeProducePlan*/ {
     acks: Acks,
+    /// How long the broker waits for the acknowledgements.
     timeout: Duration,
-    /// One a part: its place among the batches that are submitted, or why it is not.
-    answers: SmallVec<[Result<usize, ErrorCode>; 1]>,
+    /// The result of validating each batch of the request: its index among the submitted batches,
+    /// or the error that refused it.
+    answers/*>admissions*/: SmallVec<[Result<usize, ErrorCode>; 1]>,
+    /// The accepted batches.
     batches: Batches,
 }
 
 impl Plan {
-    async fn of<V: Version>(call: &Call) -> Result<Plan, Malformed> {
+    /// Decodes a request, and authorizes and validates each of its batches.
+    async fn of/*>from_call*/<V: Version>(call: &Call) -> Result<Plan, Malformed> {
         let view = call.view()?;
-        let asked = V::asked(&view)?;
-        let mut plan = Plan::new(&asked);
-        let places = asked.parts.iter().map(|part| corelog_wire::native::Place {
+        let request = V::asked(&view)?;
+        let mut plan = Plan::new(&request);
+        let ranges = request.parts.iter().map(|part| corelog_wire::native::Place {
             position: part.position.to_native(),
             bytes: part.bytes.to_native(),
         });
-        check_places(places, call.header.payload_bytes)?;
-        if asked.parts.len() > PARTS_MAX {
+        check_places(ranges, call.header.payload_bytes)?;
+        if request.parts.len() > PARTS_MAX {
             return Err(Malformed::TOO_LONG);
         }
-        if let Err(code) = asked.check(call) {
-            plan.answers = smallvec![Err(code); asked.parts.len()];
+        if let Err(code) = request.check(call) {
+            plan.answers = smallvec![Err(code); request.parts.len()];
             return Ok(plan);
         }
         let rt = call.context.broker.runtime();
         let mut turn = Turn::begin(rt);
-        let mut known: Option<([u8; 16], Result<Rules, Refusal>)> = None;
-        for part in asked.parts {
-            if known.as_ref().is_none_or(|(topic, _)| *topic != part.topic) {
+        // Consecutive batches of one topic share the lookup of its rules.
+        let mut cached_rules: Option<([u8; 16], Result<Rules, Refusal>)> = None;
+        for part in request.parts {
+            if cached_rules.as_ref().is_none_or(|(topic, _)| *topic != part.topic) {
                 let topic = TopicRef::Id(TopicId(part.topic));
-                let cap = call.context.payload_bytes_max;
-                let rules = Rules::of(&call.rights(), topic, Zstd::Taken, cap);
-                known = Some((part.topic, rules));
+                let payload_bytes_max = call.context.payload_bytes_max;
+                let rules = Rules::of(&call.rights(), topic, Zstd::Taken, payload_bytes_max);
+                cached_rules = Some((part.topic, rules));
             }
-            let Some((_, rules)) = &known else { continue };
-            plan.check(call, asked.transactional_id, rules, part);
+            let Some((_, rules)) = &cached_rules else { continue };
+            plan.check(call, request.transactional_id, rules, part);
             turn.next(rt).await;
         }
-        if let Some(id) = asked.transactional_id {
+        if let Some(id) = request.transactional_id {
             // Boxed, so that the future of any other request stays small.
             Box::pin(plan.verify(call, id)).await;
         }
         Ok(plan)
     }
 
-    /// Adds the partitions to the transaction. Batches that its coordinator refuses are not submitted.
-    async fn verify(&mut self, call: &Call, id: &str) {
+    /// Adds the partitions to the transaction. Batches that its coordinator refuses are not
+    /// submitted.
+    async fn verify/*>add_to_transaction*/(&mut self, call: &Call, id: &str) {
         let broker = &call.context.broker;
-        let places = self.batches.verify(broker, id, Protocol::Epochs).await;
-        let accepted = self.answers.iter_mut().filter(|answer| answer.is_ok());
-        for (answer, place) in accepted.zip(places) {
-            *answer = place.map_err(|fault| ApiKey::Produce.newest_code(fault.code));
+        let indexes = self.batches.verify(broker, id, Protocol::Epochs).await;
+        let accepted = self.answers.iter_mut().filter(|admission| admission.is_ok());
+        for (admission, index) in accepted.zip(indexes) {
+            *admission = index.map_err(|error| ApiKey::Produce.newest_code(error.code));
         }
     }
 
-    fn new(asked: &Asked<'_>) -> Plan {
-        let (acks, timeout) = match asked.acks {
-            -1 => (Acks::InSync, asked.timeout),
-            _ => (Acks::Commit, asked.timeout.max(COMMIT_WAIT_MIN)),
+    /// Creates a plan with the request's acknowledgement mode and timeout, and no batches yet.
+    fn new(request: &Asked<'_>) -> Plan {
+        let (acks, timeout) = match request.acks {
+            ACKS_ALL => (Acks::InSync, request.timeout),
+            _ => (Acks::Commit, request.timeout.max(COMMIT_WAIT_MIN)),
         };
         Plan {
             acks,
             timeout,
-            answers: SmallVec::with_capacity(asked.parts.len()),
+            answers: SmallVec::with_capacity(request.parts.len()),
             batches: Batches::default(),
         }
     }
 
-    fn check(
+    /// Authorizes and validates one batch, and adds the batch or its error to the plan.
+    fn check/*>admit_batch*/(
         &mut self,
         call: &Call,
         transactional_id: Option<&str>,
@@ -224,15 +246,15 @@ impl Plan {
         let records = &call.session.pools().records;
         let start = part.position.to_native() as usize;
         let range = start..start + part.bytes.to_native() as usize;
-        let place = Place {
+        let location = Place {
             partition: part.partition.to_native(),
             range: range.clone(),
         };
-        // The places were checked against the payload's length.
+        // All ranges were already checked against the payload's length.
         let bytes = payload.get(range).unwrap_or_default();
         let checked = match (call.rights().batch(transactional_id, bytes), rules) {
             (Err(denied), _) => Err(denied.code().into()),
-            (Ok(()), Ok(rules)) => self.batches.accept(rules, place, bytes, records),
+            (Ok(()), Ok(rules)) => self.batches.accept(rules, location, bytes, records),
             (Ok(()), Err(refusal)) => Err(refusal.clone()),
         };
         self.answers
@@ -240,8 +262,9 @@ impl Plan {
     }
 }
 
-fn produced(
-    answer: &Result<usize, ErrorCode>,
+/// Builds one batch's response entry, from its refusal or from the outcome at its index.
+fn produced/*>response_entry*/(
+    admission: &Result<usize, ErrorCode>,
     outcomes: &[Result<Produced, Error>],
 ) -> v2::Produced {
     let failed = |code: ErrorCode| v2::Produced {
@@ -250,9 +273,9 @@ fn produced(
         log_start: -1,
         append_time: -1,
     };
-    match answer {
+    match admission {
         Err(code) => failed(*code),
-        Ok(place) => match outcomes.get(*place) {
+        Ok(index) => match outcomes.get(*index) {
             Some(Ok(produced)) => v2::Produced {
                 error: 0,
                 base_offset: produced.base.0,

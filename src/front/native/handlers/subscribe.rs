@@ -1,7 +1,8 @@
-//! Subscribe: batches are pushed as they are committed, for as long as there is credit. Credit and
-//! Unsubscribe, which have no answer.
+//! Subscribe: pushes batches as they are committed, while the client's credit lasts. Also handles
+//! Credit and Unsubscribe, which have no response.
 //!
-//! A subscription is driven by its connection's own task: what wakes it sends, without a hop.
+//! A subscription runs in its connection's task, so the wakeup that finds new records also sends
+//! them.
 
 use std::rc::Rc;
 
@@ -9,7 +10,6 @@ use corelog_base::Offset;
 use corelog_broker::{Error, FetchPart, Fetched, Isolation, Source};
 use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
-use corelog_wire::native::Outbound;
 use corelog_wire::native::v1::{ArchivedFetchPart, CreditRequest, UnsubscribeRequest};
 use corelog_wire::native::{FLAG_MORE, Header, v1, v2};
 use futures_lite::future::or;
@@ -21,39 +21,48 @@ use super::fetch::{Payload, isolation, older, part};
 use crate::connection::{Aside, Pushes, Response, Session};
 use crate::operation::{Pacer, Read, Throttle};
 
-/// Which version the frames have.
+/// The protocol version of a subscription's request and frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in super::super) enum Version {
+pub(in super::super) enum Version/*>SubscribeVersion*/ {
+    /// Always reads uncommitted records.
     V1,
+    /// Adds the isolation level, the last stable offset and aborted transactions.
     V2,
 }
 
-/// What a Subscribe of any version asks for.
-struct Asked {
+/// The fields of a Subscribe request of any version.
+struct Asked/*>DecodedSubscribe*/ {
+    /// The initial flow-control credit: the record bytes that may be pushed before the client
+    /// grants more.
     credit_bytes: u64,
+    /// The most record bytes in one frame. A larger first batch is still sent.
     bytes_max: u64,
     isolation: Isolation,
+    /// The partitions that are still subscribed.
     parts: Vec<Followed>,
 }
 
-/// A partition that is followed.
-struct Followed {
-    /// Its place in the request.
-    place: u32,
+/// One partition of a subscription, and its read position.
+struct Followed/*>SubscribedPartition*/ {
+    /// The partition's index in the Subscribe request, by which the frames refer to it.
+    place/*>request_index*/: u32,
+    /// The partition, and the next offset to read.
     part: FetchPart,
 }
 
-pub(in super::super) fn begin(
+/// Registers a subscription, and returns the stream that pushes its batches. If a limit is reached,
+/// pushes an error frame instead.
+pub(in super::super) fn begin/*>handle_subscribe*/(
     call: &Call,
     version: Version,
     subscriptions: &Subscriptions,
-    pushes: Pushes,
+    sender: Pushes,
 ) -> Result<Aside, Malformed> {
-    let asked = Asked::of(call, version)?;
+    let request = Asked::of(call, version)?;
     let id = call.header.correlation;
-    let place = match subscriptions.begin(id, asked.parts.len(), asked.credit_bytes) {
-        Ok(Some(place)) => place,
-        // The client would not know which of the two a frame is of.
+    let slot = match subscriptions.begin(id, request.parts.len(), request.credit_bytes) {
+        Ok(Some(slot)) => slot,
+        // The client could not distinguish the frames of two subscriptions with one id.
         Ok(None) => return Err(Malformed::REPEATED),
         Err(code) => {
             let frame = frame(
@@ -65,7 +74,7 @@ pub(in super::super) fn begin(
                 Vec::new(),
                 Payload::default(),
             );
-            pushes.push(frame?);
+            sender.push(frame?);
             return Ok(Aside::Nothing);
         }
     };
@@ -76,16 +85,17 @@ pub(in super::super) fn begin(
         session: call.session.clone(),
         header: call.header,
         judged: None,
-        pushes,
-        place,
+        pushes: sender,
+        place: slot,
         version,
-        asked,
+        asked: request,
         is_behind: true,
     };
     Ok(Aside::Stream(Box::pin(stream.run())))
 }
 
-pub(in super::super) fn credit(
+/// Handles a Credit request, which lets a subscription push more bytes.
+pub(in super::super) fn credit/*>handle_credit*/(
     call: &Call,
     subscriptions: &Subscriptions,
 ) -> Result<Aside, Malformed> {
@@ -97,7 +107,8 @@ pub(in super::super) fn credit(
     Ok(Aside::Nothing)
 }
 
-pub(in super::super) fn end(
+/// Handles an Unsubscribe request, which ends a subscription or a metadata watch.
+pub(in super::super) fn end/*>handle_unsubscribe*/(
     call: &Call,
     subscriptions: &Subscriptions,
 ) -> Result<Aside, Malformed> {
@@ -108,7 +119,8 @@ pub(in super::super) fn end(
 }
 
 impl Asked {
-    fn of(call: &Call, version: Version) -> Result<Asked, Malformed> {
+    /// Validates and decodes a Subscribe request of this version.
+    fn of/*>decode*/(call: &Call, version: Version) -> Result<Asked, Malformed> {
         let view = call.view()?;
         Ok(match version {
             Version::V1 => {
@@ -133,76 +145,90 @@ impl Asked {
     }
 }
 
-fn followed(parts: &[ArchivedFetchPart]) -> Vec<Followed> {
-    let each = (0u32..).zip(parts);
-    each.map(|(place, asked)| Followed {
-        place,
-        part: part(asked),
+/// Decodes the partitions of a Subscribe request, each with its index.
+fn followed/*>decode_partitions*/(parts: &[ArchivedFetchPart]) -> Vec<Followed> {
+    let indexed = (0u32..).zip(parts);
+    indexed.map(|(request_index, archived)| Followed {
+        place: request_index,
+        part: part(archived),
     })
     .collect()
 }
 
-struct Subscription {
+/// A running subscription, which reads its partitions and pushes their batches to the client.
+struct Subscription/*>SubscriptionStream*/ {
     context: Rc<Context>,
     session: Session,
-    /// Of the Subscribe.
+    /// The header of the Subscribe request.
     header: Header,
-    /// The revision of the ACLs that allows the parts. None at first, and if ACLs are not enforced.
-    judged: Option<u64>,
-    pushes: Pushes,
+    /// The ACL revision at which the partitions were last authorized. `None` at first, and if ACLs
+    /// are not enforced.
+    judged/*>authorized_revision*/: Option<u64>,
+    pushes/*>sender*/: Pushes,
+    /// Delays the reads to keep them within the client's fetch quota.
     pacer: Pacer,
-    place: Place,
+    place/*>slot*/: Place,
     version: Version,
-    asked: Asked,
-    /// There was more than the last frame took.
+    /// The request's settings, with each partition's offset advanced past the pushed batches.
+    asked/*>request*/: Asked,
+    /// Whether more records were available than the last frame carried.
     is_behind: bool,
 }
 
-/// What a subscription does next.
-enum Next {
-    Found(Vec<Result<Fetched, Error>>, Option<Credit>),
-    Silence,
-    Unwanted,
+/// The event that a subscription handles next.
+enum Next/*>SubscriptionEvent*/ {
+    /// A read has returned batches or errors: one outcome per partition, and the memory reserved
+    /// for the records.
+    Found/*>Fetched*/(Vec<Result<Fetched, Error>>, Option<Credit>),
+    /// There is nothing to push, so an empty frame shows that the subscription is alive.
+    Silence/*>Keepalive*/,
+    /// The client has unsubscribed.
+    Unwanted/*>Unsubscribed*/,
 }
 
 impl Subscription {
-    /// Pushes until every part has ended, or the client wants no more.
+    /// Pushes batches until every partition has failed or the client unsubscribes, and then sends
+    /// the final frame.
     async fn run(mut self) {
         while !self.asked.parts.is_empty() {
+            // The new ACLs may have removed the last partition.
             if self.judge_again() {
                 continue;
             }
             match or(self.unwanted(), or(self.next(), self.acls_changed())).await {
-                // It is read again, as far as the new ACLs allow.
+                // The ACLs changed during the read. Discard it, and read again what they now allow.
                 Next::Found(..) if self.revision() != self.judged => {}
-                Next::Found(found, credit) => self.push(found, credit),
+                Next::Found(outcomes, credit) => self.push(outcomes, credit),
                 Next::Silence => self.send(FLAG_MORE, Vec::new(), Payload::default(), None),
                 Next::Unwanted => break,
             }
         }
+        // A frame without `FLAG_MORE` ends the stream.
         self.send(0, Vec::new(), Payload::default(), None);
     }
 
-    fn revision(&self) -> Option<u64> {
+    /// Returns the current revision of the ACLs, or `None` if they are not enforced.
+    fn revision/*>acl_revision*/(&self) -> Option<u64> {
         rights(&self.context, &self.session, &self.header).revision()
     }
 
-    /// Ends the parts that the client may not read. False if the ACLs are as they were the last time.
-    fn judge_again(&mut self) -> bool {
-        let rights = rights(&self.context, &self.session, &self.header);
-        let revision = rights.revision();
+    /// Removes the partitions that the client may not read, and pushes an error for each. Returns
+    /// false without checking if the ACLs have not changed.
+    fn judge_again/*>reauthorize*/(&mut self) -> bool {
+        let authorizer = rights(&self.context, &self.session, &self.header);
+        let revision = authorizer.revision();
         if std::mem::replace(&mut self.judged, revision) == revision {
             return false;
         }
-        rights.session.grants(|grants| grants.begin_request());
+        authorizer.session.grants(|grants| grants.begin_request());
         let mut ended = Vec::new();
         let mut payload = Payload::default();
-        self.asked.parts.retain(|followed| {
-            let Err(denied) = rights.topic_id(followed.part.key.topic) else {
+        self.asked.parts.retain(|partition| {
+            let Err(denied) = authorizer.topic_id(partition.part.key.topic) else {
                 return true;
             };
             ended.push(v2::Sent {
-                part: followed.place,
+                part: partition.place,
                 fetched: payload.take(Err(denied.of_topic())),
             });
             false
@@ -213,7 +239,8 @@ impl Subscription {
         true
     }
 
-    /// The wait starts again afterwards, so the client hears that the subscription lives.
+    /// Waits until the ACLs change. The result is a keepalive, because the keepalive timer starts
+    /// again afterwards.
     async fn acls_changed(&self) -> Next {
         rights(&self.context, &self.session, &self.header)
             .changed(self.judged)
@@ -221,83 +248,88 @@ impl Subscription {
         Next::Silence
     }
 
-    async fn unwanted(&self) -> Next {
+    /// Waits until the client unsubscribes.
+    async fn unwanted/*>unsubscribed*/(&self) -> Next {
         self.place.control.ended().await;
         Next::Unwanted
     }
 
-    async fn next(&self) -> Next {
+    /// Waits for send capacity, credit and quota, and then for the next batches. Returns a
+    /// keepalive if none can be pushed in time.
+    async fn next/*>read_next*/(&self) -> Next {
         self.pushes.room().await;
         let rt = self.context.broker.runtime();
         let may_send = async {
             self.place.control.has_credit().await;
             Some(self.pacer.ready().await.min(self.asked.bytes_max))
         };
-        let silent = async {
+        let keepalive_due = async {
             rt.sleep(self.context.silence_max).await;
             None
         };
-        let Some(bytes_max) = or(may_send, silent).await else {
+        let Some(bytes_max) = or(may_send, keepalive_due).await else {
             return Next::Silence;
         };
         let read = Read {
             source: Source::Leader,
             isolation: self.asked.isolation,
-            parts: self.asked.parts.iter().map(|f| Ok(f.part)).collect(),
+            parts: self.asked.parts.iter().map(|partition| Ok(partition.part)).collect(),
             wait_max: self.context.silence_max,
             bytes_min: 1,
-            // Nothing at all would not be waited for; the first batch comes whatever its size.
+            // A read of 0 bytes would not wait. The first batch is returned whatever its size.
             bytes_max: bytes_max.min(self.place.control.credit()).max(1),
         };
         let memory = self.context.memory(&self.session);
-        let (mut found, credit) = if self.is_behind {
+        let (mut outcomes, credit) = if self.is_behind {
             read.run(&memory, self.context.silence_max).await
         } else {
             read.follow(&memory, self.context.silence_max).await
         };
-        // The client comes as soon as a leader is elected, which is a moment before that one can be read.
+        // The client subscribes as soon as a leader is elected, shortly before that leader can
+        // serve reads.
         let limit = || self.context.silence_max;
-        read.outlast_elections(&self.context.broker, &mut found, limit)
+        read.outlast_elections(&self.context.broker, &mut outcomes, limit)
             .await;
-        let is_news = |outcome: &Result<Fetched, Error>| match outcome {
+        let has_update = |outcome: &Result<Fetched, Error>| match outcome {
             Ok(fetched) => !fetched.batches.is_empty(),
             Err(_) => true,
         };
-        if found.iter().any(is_news) {
-            Next::Found(found, credit)
+        if outcomes.iter().any(has_update) {
+            Next::Found(outcomes, credit)
         } else {
             Next::Silence
         }
     }
 
-    /// Sends what was found, and goes on behind it.
-    fn push(&mut self, found: Vec<Result<Fetched, Error>>, credit: Option<Credit>) {
+    /// Pushes the fetched batches and errors as one frame, and charges the credit and the quota.
+    /// Advances each partition's offset, and removes the partitions that have failed.
+    fn push/*>push_batches*/(&mut self, outcomes: Vec<Result<Fetched, Error>>, credit: Option<Credit>) {
         let mut payload = Payload::default();
         let mut sent = Vec::new();
         self.is_behind = false;
         let parts = std::mem::take(&mut self.asked.parts);
-        let parts = parts.into_iter().zip(found);
-        let parts = parts.filter_map(|(mut followed, outcome)| {
-            let (end, outcome) = end_of(outcome);
+        let parts = parts.into_iter().zip(outcomes);
+        let parts = parts.filter_map(|(mut partition, outcome)| {
+            let (next_offset, outcome) = end_of(outcome);
             let has_failed = outcome.is_err();
             if let Ok(fetched) = &outcome {
                 let limit = match self.asked.isolation {
                     Isolation::Uncommitted => fetched.high_watermark,
                     Isolation::Committed => fetched.last_stable,
                 };
-                followed.part.offset = end.unwrap_or(followed.part.offset);
-                self.is_behind |= followed.part.offset < limit;
+                partition.part.offset = next_offset.unwrap_or(partition.part.offset);
+                self.is_behind |= partition.part.offset < limit;
             }
-            if end.is_some() || has_failed {
+            if next_offset.is_some() || has_failed {
                 sent.push(v2::Sent {
-                    part: followed.place,
+                    part: partition.place,
                     fetched: payload.take(outcome),
                 });
             }
-            (!has_failed).then_some(followed)
+            (!has_failed).then_some(partition)
         });
         self.asked.parts = parts.collect();
-        // Others come first the next time: one that is far behind would take every frame.
+        // Rotate the partitions. Otherwise one that is far behind would fill every frame.
         if self.asked.parts.len() > 1 {
             self.asked.parts.rotate_left(1);
         }
@@ -306,14 +338,15 @@ impl Subscription {
         self.send(FLAG_MORE, sent, payload, credit);
     }
 
-    fn send(&self, flags: u8, parts: Vec<v2::Sent>, payload: Payload, credit: Option<Credit>) {
-        let none = ErrorCode::NONE;
+    /// Encodes and queues one frame, which holds `credit` until it is sent. Closes the connection
+    /// if encoding fails.
+    fn send/*>send_frame*/(&self, flags: u8, parts: Vec<v2::Sent>, payload: Payload, credit: Option<Credit>) {
         match frame(
             &self.context,
             self.version,
             self.place.id,
             flags,
-            none,
+            ErrorCode::NONE,
             parts,
             payload,
         ) {
@@ -332,13 +365,14 @@ impl Subscription {
     }
 }
 
-/// Where to go on. Batches that cannot be read would be sent for ever.
-fn end_of(outcome: Result<Fetched, Error>) -> (Option<Offset>, Result<Fetched, Error>) {
+/// Returns the offset after the fetched batches, if there are any, along with the outcome.
+/// Unparsable batches become an error, because they would otherwise be sent again forever.
+fn end_of/*>with_next_offset*/(outcome: Result<Fetched, Error>) -> (Option<Offset>, Result<Fetched, Error>) {
     match outcome {
         Ok(fetched) => match fetched.end() {
             None if !fetched.batches.is_empty() => {
-                let why = "a stored batch cannot be read".to_owned();
-                (None, Err(Error::Storage(why)))
+                let reason = "a stored batch cannot be read".to_owned();
+                (None, Err(Error::Storage(reason)))
             }
             end => (end, Ok(fetched)),
         },
@@ -346,7 +380,8 @@ fn end_of(outcome: Result<Fetched, Error>) -> (Option<Offset>, Result<Fetched, E
     }
 }
 
-fn frame(
+/// Encodes one frame of subscription `id`, and counts its error code in the metrics.
+fn frame/*>encode_frame*/(
     context: &Context,
     version: Version,
     id: u64,
@@ -366,12 +401,12 @@ fn frame(
                 error,
                 parts: parts.collect(),
             };
-            context.count_outcome(message.outcome());
+            context.count_outcome(&message);
             response(id, flags, &message, payload.batches)
         }
         Version::V2 => {
             let message = v2::SubscribeResponse { error, parts };
-            context.count_outcome(message.outcome());
+            context.count_outcome(&message);
             response(id, flags, &message, payload.batches)
         }
     }

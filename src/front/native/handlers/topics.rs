@@ -13,13 +13,15 @@ use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 use crate::operation::{Excess, Fault, Mutation, Mutations, admin, done, source_number};
 
-/// A change is committed by a flush or two.
-const WAIT_MAX: Duration = Duration::from_secs(30);
-/// About what the settings of a topic take, described and encoded.
-const TABLE_BYTES: u64 = 16 << 10;
-/// How many times the frame a request takes, decoded.
-const WORK_TIMES: u64 = 4;
+/// How long a request waits for its topic to be created or deleted. This normally takes one or two
+/// flushes.
+const WAIT_MAX/*>CHANGE_TIMEOUT*/: Duration = Duration::from_secs(30);
+/// The approximate memory for describing and encoding the configs of a topic.
+const TABLE_BYTES/*>DESCRIBE_MEMORY_BYTES*/: u64 = 16 << 10;
+/// The memory to reserve for a decoded request, as a multiple of its frame's size.
+const WORK_TIMES/*>DECODED_SIZE_FACTOR*/: u64 = 4;
 
+/// Handles a CreateTopic request. A dry run only validates it, and uses no quota.
 pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
     let _credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
@@ -29,10 +31,10 @@ pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
         return Ok(call.reply(&CreateTopicResponse { error, message }));
     }
     let configs = request.configs.iter();
-    let configs = configs.map(|c| {
+    let configs = configs.map(|config| {
         (
-            c.name.as_str().to_owned(),
-            Some(c.value.as_str().to_owned()),
+            config.name.as_str().to_owned(),
+            Some(config.value.as_str().to_owned()),
         )
     });
     let spec = TopicSpec {
@@ -42,7 +44,7 @@ pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
         configs: configs.collect(),
         ..TopicSpec::default()
     };
-    let asked = |topics| AdminRequest::CreateTopics {
+    let build_request = |topics| AdminRequest::CreateTopics {
         topics,
         validate_only: request.dry,
     };
@@ -51,38 +53,40 @@ pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
     } else {
         Excess::Refused
     };
-    let created = |reply| match reply {
+    let extract_outcomes = |reply| match reply {
         AdminReply::Created(outcomes) => outcomes,
-        _ => unreachable!("created topics answer their creation"),
+        _ => unreachable!("the reply to CreateTopics is always Created"),
     };
-    let (error, message) = told(change(call, spec, excess, asked, created).await);
+    let (error, message) = told(change(call, spec, excess, build_request, extract_outcomes).await);
     Ok(call.reply(&CreateTopicResponse { error, message }))
 }
 
+/// Handles a DeleteTopic request.
 pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
     let view = call.view()?;
     let request = view.read::<DeleteTopicRequest>()?;
     let broker = &call.context.broker;
     let name = request.name.as_str();
-    // The name may have been given to a topic through another node just now.
+    // A topic with this name may have just been created through another node.
     broker.catch_up_metadata().await;
     if let Err(denied) = call.rights().topic(name) {
         let (error, message) = told(Some(denied));
         return Ok(call.reply(&DeleteTopicResponse { error, message }));
     }
-    let failed = match broker.image(|image| image.topic_named(name).map(|topic| topic.id)) {
+    let failure = match broker.image(|image| image.topic_named(name).map(|topic| topic.id)) {
         None => Some(Error::UnknownPartition.into()),
         Some(id) => change(call, id, Excess::Refused, AdminRequest::DeleteTopics, done).await,
     };
-    let (error, message) = told(failed);
+    let (error, message) = told(failure);
     Ok(call.reply(&DeleteTopicResponse { error, message }))
 }
 
+/// Handles a DescribeTopic request: responds with the topic's replication factor and configs.
 pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(TABLE_BYTES).await;
     let view = call.view()?;
     let request = view.read::<DescribeTopicRequest>()?;
-    // A change that another node has acknowledged holds here too.
+    // The response must include any change that another node has acknowledged.
     call.context.broker.catch_up_metadata().await;
     let denied = call.rights().topic(&request.name).err();
     let described = call.context.broker.image(|image| {
@@ -110,8 +114,9 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     Ok(call.reply(&response).holding(credit))
 }
 
-/// Asks for one change within the client's quota. Gives why it has failed, if it has.
-async fn change<M: Mutation, T>(
+/// Submits one topic creation or deletion within the client's mutation quota. Returns the error, or
+/// `None` on success.
+async fn change/*>submit_mutation*/<M: Mutation, T>(
     call: &Call,
     mutation: M,
     excess: Excess,
@@ -133,22 +138,23 @@ async fn change<M: Mutation, T>(
             .await;
             outcomes.into_iter().map(|outcome| Ok(outcome?)).collect()
         }
-        [Err(fault)] => vec![Err(fault)],
+        [Err(error)] => vec![Err(error)],
     };
     mutations.charge(&outcomes);
     outcomes.into_iter().find_map(Result::err)
 }
 
-/// Of the partition that has the fewest.
-fn replicas(topic: &Topic) -> i16 {
+/// Returns the lowest number of replicas among the topic's partitions.
+fn replicas/*>replication_factor*/(topic: &Topic) -> i16 {
     let partitions = topic.partitions().iter();
     let fewest = partitions.map(|partition| partition.replicas.len()).min();
     i16::try_from(fewest.unwrap_or(0)).unwrap_or(i16::MAX)
 }
 
-fn told(failed: Option<impl Into<Fault>>) -> (i16, String) {
-    match failed.map(Into::<Fault>::into) {
+/// Returns the error code and message for a response: 0 and an empty message without a failure.
+fn told/*>error_fields*/(failure: Option<impl Into<Fault>>) -> (i16, String) {
+    match failure.map(Into::<Fault>::into) {
         None => (0, String::new()),
-        Some(fault) => (fault.code.0, fault.message.unwrap_or_default()),
+        Some(error) => (error.code.0, error.message.unwrap_or_default()),
     }
 }

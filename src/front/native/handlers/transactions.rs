@@ -11,16 +11,18 @@ use super::names::{name, transaction};
 use crate::connection::Reply;
 use crate::operation::transactions;
 
-/// How many times the frame a request takes, decoded.
-const WORK_TIMES: u64 = 2;
+/// The memory to reserve for a decoded request, as a multiple of its frame's size.
+const WORK_TIMES/*>DECODED_SIZE_FACTOR*/: u64 = 2;
 
+/// Handles an InitTransactions request: responds with the producer id and epoch for a transactional
+/// id.
 pub(in super::super) async fn init(call: &Call) -> Result<Reply, Malformed> {
     let _credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
     let request = view.read::<InitTransactionsRequest>()?;
     let timeout_ms = i32::try_from(request.timeout_ms.to_native()).unwrap_or(i32::MAX);
     let current = request.current.as_ref();
-    let current = current.map(|of| transactions::producer(of.id.to_native(), of.epoch.to_native()));
+    let current = current.map(|producer| transactions::producer(producer.id.to_native(), producer.epoch.to_native()));
     let (error, producer) = told(match name(&request.transactional_id) {
         Ok(id) => transactions::init(&call.rights(), id, timeout_ms, current).await,
         Err(error) => Err(error.into()),
@@ -28,6 +30,8 @@ pub(in super::super) async fn init(call: &Call) -> Result<Reply, Malformed> {
     Ok(call.reply(&InitTransactionsResponse { error, producer }))
 }
 
+/// Handles an EndTransaction request: commits or aborts, and responds with the producer id and
+/// epoch to use next.
 pub(in super::super) async fn end(call: &Call) -> Result<Reply, Malformed> {
     let _credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
@@ -40,8 +44,10 @@ pub(in super::super) async fn end(call: &Call) -> Result<Reply, Malformed> {
     Ok(call.reply(&EndTransactionResponse { error, producer }))
 }
 
-fn told(given: Result<corelog_coordinator::Producer, ErrorCode>) -> (i16, Producer) {
-    let (error, id, epoch) = match given {
+/// Returns the error code and the producer for a response. After an error, the id and the epoch are
+/// -1.
+fn told/*>response_fields*/(result: Result<corelog_coordinator::Producer, ErrorCode>) -> (i16, Producer) {
+    let (error, id, epoch) = match result {
         Ok(producer) => (0, producer.id.0, producer.epoch.0),
         Err(code) => (code.0, -1, -1),
     };

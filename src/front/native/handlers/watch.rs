@@ -1,7 +1,8 @@
-//! Metadata with `watch`: pushes the nodes and the leaders of some topics, and then each change, until an Unsubscribe.
+//! Metadata with `watch`: pushes the nodes and the leaders of the named topics, and then each
+//! change, until an Unsubscribe.
 //!
-//! Nothing is queued for a client that doesn't read. A frame is only made when the connection has room, and has the state
-//! of that moment.
+//! Nothing is queued for a client that doesn't read. A frame is built only when the connection has
+//! capacity, and holds the state at that time.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -11,7 +12,7 @@ use corelog_broker::RouteChanges;
 use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v2::{MetadataRequest, MetadataResponse, Node};
-use corelog_wire::native::{FLAG_MORE, Header, Message, Outbound, View};
+use corelog_wire::native::{FLAG_MORE, Header, Message, View};
 use futures_lite::future::or;
 
 use super::super::board::Hold;
@@ -24,44 +25,48 @@ use super::map::Map;
 use super::metadata::WORK_BYTES;
 use crate::connection::{Aside, Pushes, Session};
 
-/// No topic has a longer name.
-const NAME_BYTES_MAX: usize = 249;
-/// A name and its entry on the board take the memory of so many partitions of a Subscribe.
-const PARTS_PER_NAME: usize = 4;
-/// A frame up to this size is the connection's own memory, of which little may wait to be sent.
-const OWN_FRAME_BYTES_MAX: u64 = 4 << 10;
+/// The length limit of a topic's name, as in Kafka.
+const NAME_BYTES_MAX/*>TOPIC_NAME_BYTES_MAX*/: usize = 249;
+/// The memory of a watched topic's name and cache entry, counted in subscribed partitions.
+const PARTS_PER_NAME/*>PARTITIONS_CHARGED_PER_TOPIC*/: usize = 4;
+/// The largest pushed frame that needs no pool memory. It uses the connection's small private
+/// allowance for unsent responses.
+const OWN_FRAME_BYTES_MAX/*>UNPOOLED_FRAME_BYTES_MAX*/: u64 = 4 << 10;
 
-/// Whether a frame of Metadata asks for a watch. One that can't be read is refused as any other request is.
-pub(in super::super) fn is_asked(frame: &[u8]) -> bool {
+/// Returns whether a Metadata frame requests a watch. Returns false for a malformed frame, which is
+/// then refused like any other.
+pub(in super::super) fn is_asked/*>is_watch_request*/(frame: &[u8]) -> bool {
     let header = Header::parse(frame, limits(u32::MAX)).ok();
     let header = header.filter(|header| header.version == MetadataRequest::VERSION);
     let view = header.and_then(|header| View::of(header, frame).ok());
     view.is_some_and(|view| {
         view.read::<MetadataRequest>()
-            .is_ok_and(|asked| asked.watch)
+            .is_ok_and(|request| request.watch)
     })
 }
 
-pub(in super::super) fn begin(
+/// Registers a metadata watch, and returns the stream that pushes its updates. Returns an error
+/// response if the request is invalid or a limit is reached.
+pub(in super::super) fn begin/*>handle_watch*/(
     call: &Call,
     subscriptions: &Subscriptions,
-    pushes: Pushes,
+    sender: Pushes,
 ) -> Result<Aside, Malformed> {
     let view = call.view()?;
     let request = view.read::<MetadataRequest>()?;
-    let refuse = |code, why| Ok(Aside::Reply(call.reply(&without_news(code, why))));
+    let refuse = |code, message| Ok(Aside::Reply(call.reply(&without_news(code, message))));
     let names = request.topics.as_ref().filter(|_| !request.create);
     let Some(names) = names.filter(|names| names.iter().all(|name| name.len() <= NAME_BYTES_MAX))
     else {
-        let why =
-            "a watch needs the names of its topics, of at most 249 bytes each, and creates none";
-        return refuse(ErrorCode::INVALID_REQUEST, why);
+        let message =
+            "a watch needs the names of its topics, of at most 249 bytes each, and can't create topics";
+        return refuse(ErrorCode::INVALID_REQUEST, message);
     };
     let parts = names.len() * PARTS_PER_NAME;
-    let place = match subscriptions.begin(call.header.correlation, parts, 0) {
-        Ok(Some(place)) => place,
+    let slot = match subscriptions.begin(call.header.correlation, parts, 0) {
+        Ok(Some(slot)) => slot,
         Ok(None) => return Err(Malformed::REPEATED),
-        Err(code) => return refuse(code, "this connection subscribes to too much"),
+        Err(code) => return refuse(code, "this connection has too many subscriptions or subscribed partitions"),
     };
     let names: BTreeSet<&str> = names.iter().map(|name| name.as_str()).collect_tree();
     let topics = names.into_iter().map(|name| Watched {
@@ -74,8 +79,8 @@ pub(in super::super) fn begin(
         session: call.session.clone(),
         header: call.header,
         changes: call.context.broker.route_changes(),
-        pushes,
-        place,
+        pushes: sender,
+        place: slot,
         topics: topics.collect(),
         nodes: Vec::new(),
         judged: None,
@@ -85,124 +90,138 @@ pub(in super::super) fn begin(
     Ok(Aside::Stream(Box::pin(watch.run())))
 }
 
-struct Watch {
+/// A running watch, which pushes changes of nodes and partition leaders to the client.
+struct Watch/*>MetadataWatch*/ {
     context: Rc<Context>,
     session: Session,
-    /// Of the request.
+    /// The header of the Metadata request.
     header: Header,
+    /// Counts and signals the broker's route changes. The count is the route version.
     changes: RouteChanges,
-    pushes: Pushes,
-    place: Place,
+    pushes/*>sender*/: Pushes,
+    place/*>slot*/: Place,
     topics: Vec<Watched>,
-    /// As the client was last told.
-    nodes: Vec<Node>,
-    /// The revision of the ACLs by which the topics were judged. None at first, and if ACLs are not enforced.
-    judged: Option<u64>,
-    /// The count of changes up to which the client has been told all. None while more is due.
-    seen: Option<u64>,
+    /// The nodes as they were last sent to the client.
+    nodes/*>sent_nodes*/: Vec<Node>,
+    /// The ACL revision at which the topics were last authorized. `None` at first, and if ACLs are
+    /// not enforced.
+    judged/*>authorized_revision*/: Option<u64>,
+    /// The route version through which the client has all changes, or `None` while more must be
+    /// sent.
+    seen/*>synced_version*/: Option<u64>,
+    /// The time of the last frame, from which the next keepalive is due.
     sent_at: Monotonic,
 }
 
-struct Watched {
-    hold: Hold,
+/// One topic of a metadata watch.
+struct Watched/*>WatchedTopic*/ {
+    hold/*>routes*/: Hold,
+    /// Whether the ACLs allow the client to describe the topic.
     is_allowed: bool,
-    /// The count of changes up to which the client knows this topic.
-    told: Option<u64>,
+    /// The route version through which the client knows this topic, or `None` if the topic must be
+    /// sent in full.
+    told/*>sent_version*/: Option<u64>,
 }
 
 impl Watch {
+    /// Pushes updates and keepalives until the client unsubscribes, and then sends the final frame.
     async fn run(mut self) {
         loop {
-            let unwanted = async {
+            let unsubscribed = async {
                 self.place.control.ended().await;
                 None
             };
-            let Some(credit) = or(unwanted, async { Some(self.due().await) }).await else {
+            let Some(credit) = or(unsubscribed, async { Some(self.due().await) }).await else {
                 return self.send(0, &without_news(ErrorCode::NONE, ""), None);
             };
-            let news = self.news();
+            let update = self.news();
             let now = self.context.broker.runtime().now();
-            let is_silent = now.since(self.sent_at) >= self.context.silence_max;
-            if !news.nodes.is_empty() || !news.topics.is_empty() || is_silent {
+            let is_keepalive_due = now.since(self.sent_at) >= self.context.silence_max;
+            if !update.nodes.is_empty() || !update.topics.is_empty() || is_keepalive_due {
                 self.sent_at = now;
-                self.send(FLAG_MORE, &news, Some(credit));
+                self.send(FLAG_MORE, &update, Some(credit));
             }
         }
     }
 
-    /// Waits until there may be something to send, and room and memory for it.
-    async fn due(&self) -> Credit {
+    /// Waits until an update or a keepalive may be due, and the connection has capacity. Returns
+    /// the memory reserved for the frame.
+    async fn due/*>wait_until_due*/(&self) -> Credit {
         let rt = self.context.broker.runtime();
-        if let Some(seen) = self.seen {
-            let silent = rt.sleep((self.sent_at + self.context.silence_max).since(rt.now()));
-            or(self.changes.after(seen), silent).await;
+        if let Some(version) = self.seen {
+            let keepalive_due = rt.sleep((self.sent_at + self.context.silence_max).since(rt.now()));
+            or(self.changes.after(version), keepalive_due).await;
         }
-        let rests = self.topics.iter().map(|topic| topic.hold.rests_until());
-        if let Some(until) = rests.max().filter(|until| *until > rt.now()) {
+        // Limit the rate of refreshes, so that many simultaneous elections share one frame.
+        let refresh_times = self.topics.iter().map(|topic| topic.hold.rests_until());
+        if let Some(until) = refresh_times.max().filter(|until| *until > rt.now()) {
             rt.sleep(until.since(rt.now())).await;
         }
         self.pushes.room().await;
         self.session.pools().take_work(WORK_BYTES).await
     }
 
-    /// What the client doesn't know, as far as it fits a frame.
-    fn news(&mut self) -> MetadataResponse {
+    /// Builds a response with as many unsent changes as fit one frame, and marks those as sent.
+    fn news/*>build_update*/(&mut self) -> MetadataResponse {
         self.judge_again();
         let broker = &self.context.broker;
-        let now = self.changes.count();
+        let version = self.changes.count();
         let mut nodes = routes::nodes(broker, &self.context.address);
+        // The nodes are sent only if they have changed.
         if nodes == self.nodes {
             nodes.clear()
         } else {
             self.nodes.clone_from(&nodes)
         }
-        let mut map = Map::beside(&nodes);
-        let mut done = 0;
+        let mut topic_list = Map::beside(&nodes);
+        let mut sent_count = 0;
         for topic in &mut self.topics {
-            let forbidden = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-            match topic.is_allowed {
-                true => {
-                    let news = topic.hold.news(broker, topic.told, now);
-                    news.into_iter().for_each(|news| map.push(news));
-                }
-                false if topic.told.is_none() => map.add_failed(topic.hold.name(), forbidden),
-                false => {}
-            }
-            if map.is_cut {
+                        if topic.is_allowed {
+                            if let Some(changes) = topic.hold.news(broker, topic.told, version) {
+                                topic_list.push(changes);
+                            }
+                        } else if topic.told.is_none() {
+                            topic_list.add_failed(topic.hold.name(), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+                        }
+            if topic_list.is_cut {
                 break;
             }
-            topic.told = Some(now);
-            done += 1;
+            topic.told = Some(version);
+            sent_count += 1;
         }
         // The topics that did not fit come first in the next frame.
-        self.topics.rotate_left(done);
-        self.seen = (!map.is_cut).then_some(now);
+        self.topics.rotate_left(sent_count);
+        self.seen = (!topic_list.is_cut).then_some(version);
         MetadataResponse {
             nodes,
-            topics: map.topics,
+            topics: topic_list.topics,
             ..without_news(ErrorCode::NONE, "")
         }
     }
 
-    /// A topic that the client may describe no longer, or again, is told anew. ACLs are in the image, so their change is
-    /// one of those that wake this watch.
-    fn judge_again(&mut self) {
-        let rights = rights(&self.context, &self.session, &self.header);
-        let revision = rights.revision();
+    /// Checks the topics again if the ACLs have changed. A topic that becomes allowed or forbidden
+    /// is sent again.
+    ///
+    /// The ACLs are in the metadata image, so their changes also wake this watch.
+    fn judge_again/*>reauthorize*/(&mut self) {
+        let authorizer = rights(&self.context, &self.session, &self.header);
+        let revision = authorizer.revision();
         if std::mem::replace(&mut self.judged, revision) == revision {
             return;
         }
-        rights.session.grants(|grants| grants.begin_request());
+        authorizer.session.grants(|grants| grants.begin_request());
         for topic in &mut self.topics {
-            let is_allowed = rights.topic(topic.hold.name()).is_ok();
+            let is_allowed = authorizer.topic(topic.hold.name()).is_ok();
             if std::mem::replace(&mut topic.is_allowed, is_allowed) != is_allowed {
                 topic.told = None;
             }
         }
     }
 
-    fn send(&self, flags: u8, message: &MetadataResponse, credit: Option<Credit>) {
-        self.context.count_outcome(message.outcome());
+    /// Encodes and queues one frame. A large frame holds `credit` until it is sent. Closes the
+    /// connection if encoding fails.
+    fn send/*>send_frame*/(&self, flags: u8, message: &MetadataResponse, credit: Option<Credit>) {
+        self.context.count_outcome(message);
         match response(self.place.id, flags, message, Vec::new()) {
             Ok(mut response) => {
                 let bytes = response.bytes();
@@ -220,7 +239,8 @@ impl Watch {
     }
 }
 
-fn without_news(code: ErrorCode, message: &str) -> MetadataResponse {
+/// Builds a Metadata response without nodes or topics.
+fn without_news/*>empty_response*/(code: ErrorCode, message: &str) -> MetadataResponse {
     MetadataResponse {
         error: code.0,
         message: message.to_owned(),
