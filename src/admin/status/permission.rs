@@ -83,10 +83,10 @@ impl Permissions<'_> {
     }
 
     fn audited(&self, want: Want<'_>, route: &'static str, needed: &str) -> Result<(), Refusal> {
-        let principal = self.viewer.principal.as_str();
+        let principal = self.viewer.principal.as_str(); let (operation, resource_type, name) = want; let action = corelog_front::Want::new(operation, resource_type, name);
         if self
             .access
-            .demand(self.image, self.viewer, want, route, wall())
+            .demand(self.image, self.viewer, action, route, wall())
         {
             Ok(())
         } else {
