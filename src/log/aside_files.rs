@@ -41,66 +41,49 @@ impl fmt::Display for Flaw {
     }
 }
 
-impl Group {
-    /// Files with lower names tell only of records that are gone.
-    fn aside_needed_from(&self) -> Offset {
-        self.start.offset.max(self.segments.compacted_upto())
-    }
-
-    /// Whether a file is known to be missing or corrupt, and is still needed.
-    pub(crate) fn has_lost_aside(&self) -> bool {
-        let last = self.repair.lost_aside.last();
-        last.is_some_and(|name| *name >= self.aside_needed_from())
-    }
+/// Reads and writes the files that one group's owner stores beside its segments, such as lists of
+/// aborted transactions.
+pub(crate) struct AsideFiles<'a> {
+    log: &'a Log,
+    group: GroupId,
 }
 
-impl Log {
-    /// Everything below is in segments; 0 if the group is unknown.
-    pub fn settled_upto(&self, group: GroupId) -> Offset {
-        self.with(|c| {
-            let state = c.groups.get(&group);
-            state.map_or(Offset(0), |g| g.flushed_settled().next_offset)
-        })
+impl<'a> AsideFiles<'a> {
+    pub(crate) fn new(log: &'a Log, group: GroupId) -> Self {
+        Self { log, group }
     }
 
-    /// Durable when Ok. Replaces what has this name already. Only for a group with settled entries,
-    /// which has a folder.
-    ///
-    /// # Errors
-    /// `NoSuchGroup`, or `Io`: nothing was put aside.
-    pub async fn put_aside(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
+    /// Writes a file durably. See [`Log::put_aside`].
+    pub(crate) async fn put(&self, name: Offset, data: &[u8]) -> Result<(), Error> {
         // Not while the folder is removed.
-        let hold = self.hold(group).await;
-        let written = match self.folder_of(group) {
-            Ok(folder) => self.write_aside(&folder, name, data).await,
+        let hold = self.log.hold(self.group).await;
+        let written = match self.dir() {
+            Ok(folder) => self.write_file(&folder, name, data).await,
             Err(error) => Err(error),
         };
-        self.release_hold(hold);
+        self.log.release_hold(hold);
         written
     }
 
-    async fn write_aside(&self, folder: &Path, name: Offset, data: &[u8]) -> Result<(), Error> {
+    async fn write_file(&self, folder: &Path, name: Offset, data: &[u8]) -> Result<(), Error> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + data.len());
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&crc32c(data).to_le_bytes());
         bytes.extend_from_slice(data);
         let path = aside_path(folder, name);
-        let written = self.rt.write_small(&path, bytes).await;
+        let written = self.log.rt.write_small(&path, bytes).await;
         written.map_err(|e| Error::io("put aside", &path, e))
     }
 
-    /// The names of all that was put aside, ascending: [`Log::read_aside`] reads it.
-    ///
-    /// # Errors
-    /// `Corrupt` if a file is missing that the owner names; `NoSuchGroup` or `Io`.
-    pub async fn aside(&self, group: GroupId) -> Result<Vec<Offset>, Error> {
-        let files = list(&self.rt, &self.folder_of(group)?).await?;
+    /// Returns the names of all files, ascending. See [`Log::aside`].
+    pub(crate) async fn names(&self) -> Result<Vec<Offset>, Error> {
+        let files = list(&self.log.rt, &self.dir()?).await?;
         let mut names: Vec<Offset> = numbers(&files, SUFFIX).map(|(name, _)| name).collect();
-        for file in self.named_aside(group, Offset(0)..Offset(i64::MAX)) {
+        for file in self.expected_files(Offset(0)..Offset(i64::MAX)) {
             // It may have been written since the folder was listed.
             if let Err(at) = names.binary_search(&file.last)
-                && self.read_aside(group, file.last).await?.is_some()
+                && self.read(file.last).await?.is_some()
             {
                 names.insert(at, file.last);
             }
@@ -108,84 +91,71 @@ impl Log {
         Ok(names)
     }
 
-    /// Puts something aside for the log that is to take the group's place: see [`Log::begin_copy`].
-    ///
-    /// # Errors
-    /// As [`Log::put_aside`].
-    pub async fn copy_aside(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
-        let folder = beside(&self.folder_of(group)?);
-        self.write_aside(&folder, name, data).await
+    /// Writes a file for the log that the next snapshot begins. See [`Log::copy_aside`].
+    pub(crate) async fn put_for_snapshot(&self, name: Offset, data: &[u8]) -> Result<(), Error> {
+        let folder = beside(&self.dir()?);
+        self.write_file(&folder, name, data).await
     }
 
-    /// What was put aside under this name. None if it can't be read, and the name lies below the log start or in a
-    /// compacted segment: no record is left that it told of.
-    ///
-    /// # Errors
-    /// `Corrupt` if the file is missing or corrupt: the broker is told. `OutOfRange` in its place if the owner names no
-    /// such file. `NoSuchGroup`, `Io`.
-    pub async fn read_aside(&self, group: GroupId, name: Offset) -> Result<Option<Bytes>, Error> {
-        let path = aside_path(&self.folder_of(group)?, name);
-        let mut loaded = load(&self.rt, &path).await?;
+    /// Reads a file and verifies its checksum. See [`Log::read_aside`].
+    pub(crate) async fn read(&self, name: Offset) -> Result<Option<Bytes>, Error> {
+        let path = aside_path(&self.dir()?, name);
+        let mut loaded = load(&self.log.rt, &path).await?;
         if loaded.is_err() {
             // Another log may be taking the group's place, and then its folder is away for a moment.
-            let hold = self.hold(group).await;
-            let again = load(&self.rt, &path).await;
-            self.release_hold(hold);
+            let hold = self.log.hold(self.group).await;
+            let again = load(&self.log.rt, &path).await;
+            self.log.release_hold(hold);
             loaded = again?;
         }
         match loaded {
             Ok(data) => {
-                self.with(|c| {
-                    let state = c.groups.get_mut(&group);
-                    state.map(|state| state.repair.lost_aside.remove(&name))
+                self.log.with(|c| {
+                    if let Some(state) = c.groups.get_mut(&self.group) {
+                        state.repair.mark_aside_intact(name);
+                    }
                 });
                 Ok(Some(data))
             }
-            Err(flaw) => self.judge_absent(group, name, flaw, &path).map(|()| None),
+            Err(flaw) => self.judge_absent(name, flaw, &path).map(|()| None),
         }
     }
 
     /// Ok if nobody needs the file any more.
-    fn judge_absent(
-        &self,
-        group: GroupId,
-        name: Offset,
-        flaw: Flaw,
-        path: &Path,
-    ) -> Result<(), Error> {
+    fn judge_absent(&self, name: Offset, flaw: Flaw, path: &Path) -> Result<(), Error> {
+        let group = self.group;
         const CONTEXT: &str = "read list of aborted transactions";
-        let needed_from = self.with(|c| c.group(group).map(Group::aside_needed_from))?;
+        let needed_from = self
+            .log
+            .with(|c| c.group(group).map(Group::aside_needed_from))?;
         if name < needed_from {
             return Ok(());
         }
-        let named = self.named_aside(group, name..name.plus(1));
+        let named = self.expected_files(name..name.plus(1));
         let Some(file) = named.into_iter().find(|file| file.last == name) else {
             return Err(Error::new(Kind::OutOfRange, CONTEXT).group(group));
         };
-        let is_news = self.with(|c| {
+        let is_news = self.log.with(|c| {
             let state = c.groups.get_mut(&group);
-            state.is_some_and(|state| state.repair.lost_aside.insert(name))
+            state.is_some_and(|state| state.repair.mark_aside_lost(name))
         });
         if is_news {
             let path = path.display();
             tracing::warn!("{path}: this list of aborted transactions {flaw}");
         }
         let error = Error::corrupt(CONTEXT, group, file.offsets_from(needed_from)).at(path);
-        self.report_corruption(&error);
+        self.log.report_corruption(&error);
         Err(error)
     }
 
-    /// Reads the files that tell of these offsets. The broker is told of each that is missing or corrupt.
-    ///
-    /// # Errors
-    /// `Corrupt` for the first such file; `NoSuchGroup`, `Closed`, `Io`.
-    pub async fn check_aside(&self, group: GroupId, offsets: Range<Offset>) -> Result<(), Error> {
+    /// Verifies the files that cover these offsets. See [`Log::check_aside`].
+    pub(crate) async fn check(&self, offsets: Range<Offset>) -> Result<(), Error> {
         let mut outcome = Ok(());
-        for file in self.named_aside(group, offsets) {
-            if self.with(|c| c.disk.is_closing()) {
-                return Err(Error::new(Kind::Closed, "check files").group(group));
+        for file in self.expected_files(offsets) {
+            if self.log.with(|c| c.disk.is_closing()) {
+                return Err(Error::new(Kind::Closed, "check files").group(self.group));
             }
-            match self.read_aside(group, file.last).await {
+            match self.read(file.last).await {
                 Err(error) if error.kind == Kind::Corrupt => outcome = outcome.and(Err(error)),
                 Err(error) if error.kind != Kind::OutOfRange => return Err(error),
                 // It is sound, or of a log that was replaced meanwhile.
@@ -196,42 +166,43 @@ impl Log {
     }
 
     /// The files that the owner names, and that tell of these offsets.
-    pub(crate) fn named_aside(&self, group: GroupId, offsets: Range<Offset>) -> Vec<AsideFile> {
+    pub(crate) fn expected_files(&self, offsets: Range<Offset>) -> Vec<AsideFile> {
         let Range { start, end } = offsets;
-        self.checkpoints
-            .with(|c| c.aborted_aside(group, start, end))
+        self.log
+            .checkpoints
+            .with(|c| c.aborted_aside(self.group, start, end))
     }
 
-    /// Removes everything whose name is `upto` or below, and lies below the log start or in a compacted segment. What is
-    /// left after a failure goes with the next call, or with the group.
-    ///
-    /// # Errors
-    /// `NoSuchGroup` or `Io`.
-    pub async fn drop_aside(&self, group: GroupId, upto: Offset) -> Result<(), Error> {
+    /// Removes the unneeded files named `upto` or lower. See [`Log::drop_aside`].
+    pub(crate) async fn remove_through(&self, upto: Offset) -> Result<(), Error> {
+        let group = self.group;
         // Not while another log takes the group's place, with files of the same names.
-        let hold = self.hold(group).await;
-        let dropped = self.drop_held(group, upto).await;
-        self.release_hold(hold);
+        let hold = self.log.hold(group).await;
+        let dropped = self.remove_held(upto).await;
+        self.log.release_hold(hold);
         dropped
     }
 
-    async fn drop_held(&self, group: GroupId, upto: Offset) -> Result<(), Error> {
-        let folder = self.folder_of(group)?;
-        let files = list(&self.rt, &folder).await?;
+    async fn remove_held(&self, upto: Offset) -> Result<(), Error> {
+        let group = self.group;
+        let folder = self.dir()?;
+        let files = list(&self.log.rt, &folder).await?;
         // The caller may speak of a log that this one has replaced, and that was compacted further.
-        let needed_from = self.with(|c| c.group(group).map(Group::aside_needed_from))?;
+        let needed_from = self
+            .log
+            .with(|c| c.group(group).map(Group::aside_needed_from))?;
         let names = numbers(&files, SUFFIX).map(|(name, _)| name);
         for name in names.filter(|name| *name <= upto && *name < needed_from) {
             let path = aside_path(&folder, name);
-            let removed = self.rt.remove_file(&path).await;
+            let removed = self.log.rt.remove_file(&path).await;
             removed.map_err(|e| Error::io("drop what was put aside", &path, e))?;
         }
         Ok(())
     }
 
-    fn folder_of(&self, group: GroupId) -> Result<Folder, Error> {
-        self.with(|c| {
-            let state = c.group(group)?;
+    fn dir(&self) -> Result<Folder, Error> {
+        self.log.with(|c| {
+            let state = c.group(self.group)?;
             Ok(state.segments.folder())
         })
     }

@@ -22,11 +22,12 @@
 //! | `repair` | the scrubber, and repair from other replicas |
 //! | `recovery` | the start |
 //! | `tools` | `verify`, `dump` and `salvage` on a stopped node |
+//! | `api` | the public methods of [`Log`] |
 
+mod api;
 mod aside_files;
 mod codec;
 mod compact;
-mod control;
 mod disk;
 mod error;
 mod journal;

@@ -9,8 +9,8 @@ use corelog_rt::{Runtime, Space, timeout};
 
 use crate::disk::files::open_or_create;
 use crate::journal::file_io::write_zeros;
+use crate::repair::former_log::FormerLog;
 use crate::scheduler::{Urgency, WorkKind};
-use crate::state::core::Core;
 use crate::state::disk_status::Distance;
 use crate::{Error, JournalOptions, Kind, Log};
 
@@ -37,29 +37,6 @@ pub(crate) fn fitting_file_bytes(options: &JournalOptions, total_bytes: u64, cor
     whole
         .max(FILE_BYTES_LEAST.min(options.file_bytes))
         .min(options.file_bytes)
-}
-
-impl Core {
-    /// A disk that has refused a write must take as much as a new journal file needs. None if it has refused nothing, or
-    /// if its free space shows that it is still full.
-    fn probe_bytes(&self, space: Space) -> Option<u64> {
-        let bytes = self.journal.first_bytes();
-        let seems_free = space.free_bytes >= self.options.disk_reserve_bytes.min(2 * bytes);
-        (self.disk.is_exhausted() && seems_free).then_some(bytes)
-    }
-
-    /// Why the journal cannot go on, if it cannot.
-    fn waits_for(&self, free_bytes: u64) -> Option<String> {
-        if !self.journal.is_blocked() {
-            return None;
-        }
-        let short = self.disk.is_full() || self.journal.is_short();
-        Some(if short {
-            format!("space on the disk: {free_bytes} bytes are free")
-        } else {
-            "older records to be written to segments".into()
-        })
-    }
 }
 
 /// Watches the free space until the journal is closed: refuses appends before the disk is full,
@@ -102,7 +79,7 @@ pub(crate) async fn monitor_space(log: Log) {
                     every = LOOK_EVERY_NEAR;
                 }
                 if log.with(|c| c.is_tight(space.free_bytes)) {
-                    log.drop_formers();
+                    FormerLog::set_all_aside(&log);
                 }
                 waits = say_waits(&log, waits, space);
             }

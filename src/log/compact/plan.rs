@@ -43,24 +43,34 @@ pub(super) enum Due {
     Pass(Plan),
 }
 
-impl Group {
+/// Decides from a group's state in memory whether it is due for compaction, and over what.
+pub(super) struct CompactionPlanner<'a> {
+    state: &'a Group,
+}
+
+impl<'a> CompactionPlanner<'a> {
+    pub(super) fn new(state: &'a Group) -> Self {
+        Self { state }
+    }
+
     /// `upto`: records from there on may belong to open transactions.
     pub(super) fn compaction_due(&self, id: GroupId, now: TimestampMs, upto: Offset) -> Due {
-        let Some(config) = self.config.compaction else {
+        let Some(config) = self.state.config.compaction else {
             return Due::Nothing;
         };
-        let usable =
-            Framing::of(id) == Framing::Kafka && self.corruption.is_empty() && !self.removed;
+        let usable = Framing::of(id) == Framing::Kafka
+            && self.state.corruption.is_empty()
+            && !self.state.is_removed();
         if !usable {
             return Due::Nothing;
         }
-        let older = self.segments.older();
+        let older = self.state.segments.older();
         if older.iter().any(|s| s.end.is_none()) {
             return Due::Ends;
         }
         // A merged segment would cover a gap, which nobody could tell from compacted records afterwards. Without a list
         // of aborted transactions, their records would replace committed ones.
-        if self.first_gap().is_some() || self.has_lost_aside() {
+        if self.state.first_gap().is_some() || self.state.has_lost_aside() {
             return Due::Nothing;
         }
         let mut segments = self.compactable(older, config, now, upto);
@@ -74,15 +84,16 @@ impl Group {
         // passed already. If it asked for a newer start first, it would never run under a steady load.
         segments.retain(|s| {
             s.end
-                .is_some_and(|end| end.last.index < self.flushed_start.index)
+                .is_some_and(|end| end.last.index < self.state.flushed_start.index)
         });
         let passed = segments.last().and_then(|s| s.end).map(|end| end.last);
-        let Some(last) = passed.filter(|last| last.next_offset > self.segments.clean()) else {
-            return if wanted.index >= self.start.index {
+        let Some(last) = passed.filter(|last| last.next_offset > self.state.segments.clean())
+        else {
+            return if wanted.index >= self.state.start.index {
                 Due::Start(LogStart {
                     index: wanted.index.next(),
                     term_before: wanted.term,
-                    offset: self.start.offset,
+                    offset: self.state.start.offset,
                 })
             } else {
                 // That start is not flushed yet.
@@ -91,13 +102,13 @@ impl Group {
         };
         Due::Pass(Plan {
             group: id,
-            folder: self.segments.folder(),
+            folder: self.state.segments.folder(),
             now,
             stamp: now,
             config,
-            segment_bytes_max: self.config.segment_bytes_max,
-            start: self.flushed_start.offset,
-            clean: self.segments.clean(),
+            segment_bytes_max: self.state.config.segment_bytes_max,
+            start: self.state.flushed_start.offset,
+            clean: self.state.segments.clean(),
             segments,
             end: last.next_offset,
         })
@@ -112,7 +123,7 @@ impl Group {
     ) -> Vec<SegmentMeta> {
         let young = before(now, config.lag_min);
         let fits = |end: SegmentEnd| {
-            let known = end.last.next_offset <= self.segments.clean();
+            let known = end.last.next_offset <= self.state.segments.clean();
             let rests = config.lag_min.is_zero() || known || end.max_timestamp <= young;
             end.last.next_offset <= upto && rests
         };
@@ -128,7 +139,7 @@ impl Group {
     ) -> bool {
         let is_dirty = |s: &&SegmentMeta| {
             s.end
-                .is_some_and(|e| e.last.next_offset > self.segments.clean())
+                .is_some_and(|e| e.last.next_offset > self.state.segments.clean())
         };
         let total: u64 = segments.iter().map(|s| s.bytes).sum();
         let dirty: u64 = segments.iter().filter(is_dirty).map(|s| s.bytes).sum();

@@ -19,9 +19,9 @@ const PIECE_BYTES: usize = 256 << 10;
 pub(super) struct Sink {
     log: Log,
     job: DiskJob,
-    pub path: PathBuf,
+    path: PathBuf,
     file: File,
-    pub map: SegmentMap,
+    map: SegmentMap,
     /// What is not written yet, from `written` on.
     buf: AlignedBuf,
     written: u64,

@@ -37,7 +37,7 @@ impl Source {
 
     /// Goes on with the batch that contains `offset`, or one before it.
     pub(super) fn skip_to(&mut self, offset: Offset) {
-        if let Some(mark) = self.segment.map.mark_for_offset(offset) {
+        if let Some(mark) = self.segment.map().mark_for_offset(offset) {
             self.position = self.position.max(mark.position);
         }
     }
@@ -50,7 +50,7 @@ impl Source {
         &mut self,
         pace: &mut TimeSlice,
     ) -> Result<Option<(BatchHeader, Bytes)>, Error> {
-        let whole = self.segment.map.whole;
+        let whole = self.segment.map().whole;
         if self.position >= whole {
             return Ok(None);
         }
@@ -87,7 +87,7 @@ impl Source {
         let start = first * CHUNK_BYTES;
         let wanted = (self.position - start).saturating_add(bytes);
         let length = round_up(wanted.max(WINDOW_BYTES), CHUNK_BYTES);
-        let length = length.min(self.segment.map.bytes.saturating_sub(start));
+        let length = length.min(self.segment.map().bytes.saturating_sub(start));
         self.held = Bytes::new();
         let read = pace.away(self.segment.read_file(start, length)).await?;
         self.log

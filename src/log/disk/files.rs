@@ -80,3 +80,13 @@ pub(crate) async fn write_again(file: &File, at: u64, bytes: u64) -> io::Result<
     buf.pad_to(index(block));
     file.commit(buf, from).await.0.map(|()| Rewritten::Written)
 }
+
+/// Removes a file that nothing refers to any more. A failure is only logged, because the next
+/// start removes the file.
+pub(crate) async fn remove_unused_file(rt: &Runtime, path: &Path) {
+    if let Err(error) = rt.remove_file(path).await
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!("remove {}: {error}", path.display());
+    }
+}

@@ -63,3 +63,9 @@ pub(crate) async fn flush_name(rt: &Runtime, folder: &Path) -> Result<(), Error>
         None => Ok(()),
     }
 }
+
+/// Removes the directory of a log that is not in use, without flushing its parent.
+pub(crate) async fn remove_unused_dir(rt: &Runtime, folder: &Path) -> Result<(), Error> {
+    let removed = rt.remove_dir_all(folder).await;
+    removed.map_err(|e| Error::io("remove what was left", folder, e))
+}

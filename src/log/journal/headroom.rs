@@ -15,7 +15,7 @@ pub(crate) enum Purpose {
     Metadata = 0,
     /// Votes, log starts, and other entries without records.
     Control = 1,
-    /// See `settle/last_segment.rs`.
+    /// See `settle/trim.rs`.
     Loan = 2,
     /// Batches, whether new or taken along by a log start or a vote.
     Records = 3,

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use corelog_base::{Entry, GroupId, LogIndex, Offset};
 
-use super::segment_reader::{Cursor, Segment, nothing};
+use super::cursor::{EntryCursor, SegmentCursor};
+use super::group_reader::GroupReader;
+use super::segment_reader::Segment;
 use crate::codec::{count, count_u32, index};
 use crate::scheduler::{DiskJob, Urgency, WorkKind};
 use crate::segment::fillers::Fillers;
@@ -59,9 +61,8 @@ impl ReadPlan {
     }
 
     async fn run_as(self, log: &Log, job: Option<&DiskJob>) -> Result<Vec<Bytes>, Error> {
-        let found = log.settled_read(self.group, async || {
-            self.read(log, Fillers::Last, job).await
-        });
+        let reader = GroupReader::new(log, self.group);
+        let found = reader.settled_read(async || self.read(log, Fillers::Last, job).await);
         let found = found.await;
         let start = log.with(|c| c.group(self.group).map(|g| g.start.offset))?;
         if self.from < start {
@@ -144,7 +145,7 @@ impl ReadPlan {
         let (base, ahead) = log.with(|c| {
             let state = c.group(self.group)?;
             let base = state.segments.holding(self.from).map(|s| s.base_offset);
-            Ok((base, state.reads.read_end == self.from))
+            Ok((base, state.reads.continues_batches(self.from)))
         })?;
         let Some(base) = base else {
             let start = log.with(|c| c.group(self.group).map(|g| g.start.offset))?;
@@ -155,7 +156,10 @@ impl ReadPlan {
                 log.lost_behind(self.group, self.from)?
             });
         };
-        let segment = log.segment(self.group, base).await?.with_job(job);
+        let segment = GroupReader::new(log, self.group)
+            .segment(base)
+            .await?
+            .with_job(job);
         self.read_segment(&segment, fillers, ahead).await
     }
 
@@ -166,20 +170,21 @@ impl ReadPlan {
         ahead: bool,
     ) -> Result<Walk, Error> {
         let bytes_max = u64::from(self.bytes_max);
-        let mut position = segment
+        let position = segment
             .map
             .mark_for_offset(self.from)
             .map_or(0, |mark| mark.position);
-        let mut held = nothing();
+        let mut cursor = SegmentCursor::new(segment, position).with_read_ahead(ahead);
         let mut found = Found::default();
         let mut block_bytes = 0;
         let mut past_end = None;
         loop {
             let left = bytes_max.saturating_sub(found.bytes);
-            let begin = held.position;
-            let unit = segment.unit_at(position, &mut held, left, ahead).await;
-            if held.position != begin || block_bytes == 0 {
-                block_bytes += count(held.bytes.len());
+            let previous_start = cursor.window_range().start;
+            let unit = cursor.next_unit(left).await;
+            let window = cursor.window_range();
+            if window.start != previous_start || block_bytes == 0 {
+                block_bytes += window.end - window.start;
             }
             let unit = match unit {
                 Ok(Some(unit)) => unit,
@@ -191,17 +196,13 @@ impl ReadPlan {
                 Err(error) if found.is_empty() => return Err(error),
                 Err(_) => break,
             };
-            let at = position;
-            position += unit.bytes;
             if unit.next_offset <= self.from {
                 continue;
             }
             if unit.base_offset >= self.upto {
                 break;
             }
-            let Some(data) = held.slice(at, position) else {
-                return Err(segment.corrupt_at(at));
-            };
+            let data = cursor.unit_data();
             if fillers.after(found.bytes).skips(&data, self.upto) {
                 continue;
             }
@@ -214,13 +215,17 @@ impl ReadPlan {
                 break;
             }
             found.add(data, unit.next_offset);
-            if let Some(next) = held.missing(segment.map.framing, position)
+            if let Some(next) = cursor.next_missing()
                 && found.bytes >= self.enough()
                 && !segment.is_at_hand(next)
             {
                 break;
             }
         }
+        assert!(
+            found.bytes <= bytes_max || self.first_whole && found.parts.len() == 1,
+            "only a first batch exceeds the limit"
+        );
         if !found.is_empty() {
             segment.log.with(|c| self.note_end(c, found.end));
         }
@@ -232,7 +237,7 @@ impl ReadPlan {
     /// A read that goes on from there reads ahead.
     fn note_end(&self, core: &mut Core, end: Offset) {
         if let Some(state) = core.groups.get_mut(&self.group) {
-            state.reads.read_end = end;
+            state.reads.record_batches_read(end);
         }
     }
 }
@@ -300,7 +305,8 @@ impl EntriesPlan {
         let job = log
             .scheduler
             .job(WorkKind::Repair, Some(self.group), self.urgency);
-        let found = log.settled_read(self.group, async || self.read(log, &job).await);
+        let reader = GroupReader::new(log, self.group);
+        let found = reader.settled_read(async || self.read(log, &job).await);
         let found = log.scheduler.timed(job.kind(), found).await;
         let start = log.with(|c| c.group(self.group).map(|g| g.start.index))?;
         if self.from < start {
@@ -312,23 +318,24 @@ impl EntriesPlan {
     async fn read(&self, log: &Log, job: &DiskJob) -> Result<Vec<Entry>, Error> {
         let segment = self.find(log).await?.with_job(Some(job));
         let map = &segment.map;
-        let start = Cursor {
-            position: 0,
-            index: map.base_index,
-        };
-        let mut cursor = map.mark_for_index(self.from).map_or(start, Cursor::from);
+        let (position, first_index) = map
+            .mark_for_index(self.from)
+            .map_or((0, map.base_index), |mark| (mark.position, mark.index));
         let bytes_max = u64::from(self.bytes_max);
-        let ahead = log.with(|c| c.group(self.group).map(|g| g.reads.entries_end))? == self.from;
+        let ahead = log.with(|c| {
+            c.group(self.group)
+                .map(|g| g.reads.continues_entries(self.from))
+        })?;
         if ahead {
-            log.with(|c| c.cache.forget_passed(map.id(), cursor.position));
+            log.with(|c| c.cache.forget_passed(map.id(), position));
         }
-        let mut held = nothing();
+        let units = SegmentCursor::new(&segment, position).with_read_ahead(ahead);
+        let mut cursor = EntryCursor::new(units, first_index);
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
         loop {
             let left = bytes_max.saturating_sub(bytes);
-            let next = segment.next_entry(&mut cursor, &mut held, left, ahead);
-            let entry = match next.await {
+            let entry = match cursor.next_entry(left).await {
                 Ok(Some(entry)) => entry,
                 Ok(None) => break,
                 Err(error) if entries.is_empty() => return Err(error),
@@ -345,7 +352,7 @@ impl EntriesPlan {
         }
         log.with(|c| {
             if let (Some(state), Some(last)) = (c.groups.get_mut(&self.group), entries.last()) {
-                state.reads.entries_end = last.index.next();
+                state.reads.record_entries_read(last.index.next());
             }
         });
         Ok(entries)
@@ -364,7 +371,9 @@ impl EntriesPlan {
         let mut end = Offset(0);
         while low < high {
             let middle = low.midpoint(high);
-            let segment = log.segment(self.group, bases[middle]).await?;
+            let segment = GroupReader::new(log, self.group)
+                .segment(bases[middle])
+                .await?;
             if self.from < segment.map.base_index {
                 high = middle;
             } else if self.from > segment.map.settled.index {
@@ -380,90 +389,6 @@ impl EntriesPlan {
         } else {
             // The files of the segment that had it are gone.
             log.lost_behind(self.group, end.max(start.offset))?
-        })
-    }
-}
-
-impl Log {
-    /// Batches from the one that contains `from` (inclusive) up to `upto` (exclusive), at most
-    /// `bytes_max` bytes; with `first_whole` the first batch is returned even if it is larger. A filler comes only if it
-    /// reaches `upto`, and then alone.
-    ///
-    /// # Errors
-    /// `OutOfRange` if `from` is below the start or above the end; `Corrupt`; `NoSuchGroup`.
-    pub fn read(
-        &self,
-        group: GroupId,
-        from: Offset,
-        upto: Offset,
-        bytes_max: u32,
-        first_whole: bool,
-    ) -> Result<Read, Error> {
-        self.with(|c| {
-            let state = c.group(group)?;
-            // Corruption at the end reaches further than what the log holds.
-            if let Some(range) = state.corruption_at(from)
-                && (state.start.offset..upto).contains(&from)
-            {
-                return Err(Error::corrupt("read", group, range));
-            }
-            if from < state.start.offset || from > state.last().next_offset {
-                return Err(Error::new(Kind::OutOfRange, "read").group(group));
-            }
-            let upto = state.corruption_after(from).map_or(upto, |d| upto.min(d));
-            let upto = upto.min(state.last().next_offset);
-            if from >= upto {
-                return Ok(Read::Ready(Vec::new()));
-            }
-            let tail = state.read_tail(from, upto, bytes_max.into(), first_whole, Fillers::Last);
-            if let Some(parts) = tail {
-                return Ok(Read::Ready(parts));
-            }
-            Ok(Read::Disk(ReadPlan {
-                group,
-                from,
-                upto,
-                bytes_max,
-                first_whole,
-            }))
-        })
-    }
-
-    /// Entries `from` (inclusive) to `to` (exclusive), at most `bytes_max` but at least one.
-    ///
-    /// # Errors
-    /// `OutOfRange` if `from` is below the start's index or above the last; `Corrupt`;
-    /// `NoSuchGroup`.
-    pub fn entries(
-        &self,
-        group: GroupId,
-        from: LogIndex,
-        to: LogIndex,
-        bytes_max: u32,
-    ) -> Result<Entries, Error> {
-        self.with(|c| {
-            let state = c.group(group)?;
-            if from < state.start.index || from > state.last().index {
-                return Err(Error::new(Kind::OutOfRange, "read entries").group(group));
-            }
-            if let Some(corruption) = state
-                .corruption
-                .iter()
-                .find(|d| d.first <= from && from <= d.last)
-            {
-                let range = corruption.base_offset..corruption.next_offset;
-                return Err(Error::corrupt("read entries", group, range));
-            }
-            if let Some(entries) = state.entries_tail(from, to, u64::from(bytes_max)) {
-                return Ok(Entries::Ready(entries));
-            }
-            Ok(Entries::Disk(EntriesPlan {
-                group,
-                from,
-                to,
-                bytes_max,
-                urgency: Urgency::Awaited,
-            }))
         })
     }
 }

@@ -20,7 +20,7 @@ const AHEAD_BYTES_MAX: u64 = 8 << 20;
 
 impl Segment {
     /// Starts to read what is not in memory of `position..end`, and of what follows it.
-    pub(crate) fn read_ahead(&self, position: u64, end: u64) {
+    pub(super) fn read_ahead(&self, position: u64, end: u64) {
         let ahead = (end - position).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX);
         let upto = end + ahead;
         while let Some(range) = self.begin_flight(position, upto) {
@@ -39,7 +39,7 @@ impl Segment {
     }
 
     /// Whether both ends of these bytes are in memory.
-    pub(crate) fn is_at_hand(&self, bytes: Range<u64>) -> bool {
+    pub(super) fn is_at_hand(&self, bytes: Range<u64>) -> bool {
         let id = self.map.id();
         let is_held = |position| self.log.with(|c| c.cache.block(id, position).is_some());
         is_held(bytes.start) && is_held(bytes.end - 1)
@@ -47,7 +47,7 @@ impl Segment {
 
     /// What there is in memory from `position` on, once it reaches to `least`; waits for what is on
     /// its way. None if it does not.
-    pub(crate) async fn at_hand(&self, position: u64, least: u64) -> Option<Bytes> {
+    pub(super) async fn at_hand(&self, position: u64, least: u64) -> Option<Bytes> {
         let id = self.map.id();
         if self.log.with(|c| c.cache.held_to(id, position)) < least.max(position + 1) {
             return None;
@@ -84,6 +84,10 @@ async fn fly(segment: Segment, range: Range<u64>, upto: u64) {
     let id = segment.map.id();
     let mut next = Some(range);
     while let Some(range) = next {
+        assert!(
+            range.start.is_multiple_of(CHUNK_BYTES),
+            "checksums cover whole chunks"
+        );
         let length = range.end - range.start;
         let read = segment.read_file(range.start, length).await;
         let first = range.start / CHUNK_BYTES;

@@ -5,9 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use corelog_base::{Entry, GroupId, Offset, TimestampMs};
 use corelog_record::records;
-use corelog_rt::BoxFuture;
 
-use super::segment_reader::nothing;
+use super::cursor::SegmentCursor;
+use super::group_reader::GroupReader;
 use crate::segment::framing::{Framing, is_bare, max_timestamp};
 use crate::segment::meta::SegmentEnd;
 use crate::state::group::Group;
@@ -92,57 +92,70 @@ fn largest_left(
     Ok(largest)
 }
 
-impl Log {
-    /// The first record below `upto` whose timestamp is at least `time`, and that timestamp.
-    ///
-    /// # Errors
-    /// `NoSuchGroup`, `Corrupt`, `Io`.
-    pub fn offset_at_time(
-        &self,
-        group: GroupId,
-        time: TimestampMs,
-        upto: Offset,
-    ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
-        self.offset_at_time_within(group, time, Offset(0)..upto)
+/// Searches one group's segments and memory for records by their timestamps.
+pub(crate) struct TimeLookup<'a> {
+    log: &'a Log,
+    group: GroupId,
+}
+
+impl<'a> TimeLookup<'a> {
+    pub(crate) fn new(log: &'a Log, group: GroupId) -> Self {
+        Self { log, group }
     }
 
-    /// Searches as [`Log::offset_at_time`] does, among these offsets only.
-    pub fn offset_at_time_within(
+    /// Returns the first record among `offsets` whose timestamp is at least `time`.
+    pub(crate) async fn first_at_or_after(
         &self,
-        group: GroupId,
         time: TimestampMs,
         offsets: Range<Offset>,
-    ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
-        Box::pin(async move {
-            loop {
-                let from = self.with(|c| c.group(group).map(|g| g.start.offset))?;
-                let sought = Sought {
-                    group,
-                    time,
-                    from: from.max(offsets.start),
-                    upto: offsets.end,
-                };
-                let found = self.settled_read(group, async || self.seek(&sought).await);
-                let found = found.await;
-                // A file that went with a moved start is no error.
-                let start = self.with(|c| c.group(group).map(|g| g.start.offset))?;
-                if found.is_ok() || start == from {
-                    return found;
-                }
+    ) -> Result<Option<Found>, Error> {
+        let group = self.group;
+        loop {
+            let from = self.log.with(|c| c.group(group).map(|g| g.start.offset))?;
+            let sought = Sought {
+                group,
+                time,
+                from: from.max(offsets.start),
+                upto: offsets.end,
+            };
+            let reader = self.reader();
+            let found = reader.settled_read(async || self.seek(&sought).await);
+            let found = found.await;
+            // A file that went with a moved start is no error.
+            let start = self.log.with(|c| c.group(group).map(|g| g.start.offset))?;
+            if found.is_ok() || start == from {
+                return found;
             }
-        })
+        }
+    }
+
+    /// Returns the first record among `offsets` that has their largest timestamp.
+    pub(crate) async fn first_with_max_timestamp(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<Option<Found>, Error> {
+        // Compaction may take the record between the two steps.
+        let reader = self.reader();
+        let found = reader.settled_read(async || {
+            let largest = self.largest(&offsets).await?;
+            if largest == TimestampMs::NONE {
+                return Ok(None);
+            }
+            self.first_at_or_after(largest, offsets.clone()).await
+        });
+        found.await
     }
 
     async fn seek(&self, sought: &Sought) -> Result<Option<Found>, Error> {
         let mut behind = sought.from;
         loop {
-            let (bases, settled) = self.with(|c| {
+            let (bases, settled) = self.log.with(|c| {
                 let state = c.group(sought.group)?;
                 Ok(sought.bases(state, behind))
             })?;
             for base in bases {
                 let found = self.seek_segment(sought, base).await;
-                if !self.has_segment(sought.group, base) {
+                if !self.log.has_segment(sought.group, base) {
                     continue;
                 }
                 if let Some(found) = found? {
@@ -158,27 +171,19 @@ impl Log {
     }
 
     async fn seek_segment(&self, sought: &Sought, base: Offset) -> Result<Option<Found>, Error> {
-        let segment = self.segment(sought.group, base).await?;
+        let segment = self.reader().segment(base).await?;
         let Some(mark) = segment.map.mark_for_time(sought.time) else {
             return Ok(None);
         };
-        let mut position = mark.position;
-        let mut held = nothing();
-        while let Some(unit) = segment
-            .unit_at(position, &mut held, STEP_BYTES, false)
-            .await?
-        {
-            let at = position;
-            position += unit.bytes;
+        let mut cursor = SegmentCursor::new(&segment, mark.position);
+        while let Some(unit) = cursor.next_unit(STEP_BYTES).await? {
             if unit.base_offset >= sought.upto {
                 return Ok(None);
             }
             if unit.max_timestamp < sought.time || unit.next_offset <= sought.from {
                 continue;
             }
-            let Some(batch) = held.slice(at, position) else {
-                return Err(segment.corrupt_at(at));
-            };
+            let batch = cursor.unit_data();
             if let Some(found) = sought.in_batch(&batch, unit.base_offset)? {
                 return Ok(Some(found));
             }
@@ -189,7 +194,7 @@ impl Log {
     /// Among the entries in memory from `behind` on; None if they do not begin there.
     fn seek_tail(&self, sought: &Sought, behind: Offset) -> Result<Option<Option<Found>>, Error> {
         let framing = Framing::of(sought.group);
-        let batches: Option<Vec<(Offset, Bytes)>> = self.with(|c| {
+        let batches: Option<Vec<(Offset, Bytes)>> = self.log.with(|c| {
             let state = c.group(sought.group)?;
             let front = state.tail.front().map(|t| t.entry.base_offset);
             if front.unwrap_or(state.settled.next_offset) > behind {
@@ -219,43 +224,12 @@ impl Log {
         Ok(Some(None))
     }
 
-    /// The first record below `upto` with the largest timestamp.
-    ///
-    /// # Errors
-    /// `NoSuchGroup`, `Corrupt`, `Io`.
-    pub fn max_timestamp(
-        &self,
-        group: GroupId,
-        upto: Offset,
-    ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
-        self.max_timestamp_within(group, Offset(0)..upto)
-    }
-
-    /// Searches as [`Log::max_timestamp`] does, among these offsets only.
-    pub fn max_timestamp_within(
-        &self,
-        group: GroupId,
-        offsets: Range<Offset>,
-    ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
-        Box::pin(async move {
-            // Compaction may take the record between the two steps.
-            let found = self.settled_read(group, async || {
-                let largest = self.largest(group, &offsets).await?;
-                if largest == TimestampMs::NONE {
-                    return Ok(None);
-                }
-                self.offset_at_time_within(group, largest, offsets.clone())
-                    .await
-            });
-            found.await
-        })
-    }
-
     /// The largest timestamp of the records that the log has at these offsets.
-    async fn largest(&self, group: GroupId, offsets: &Range<Offset>) -> Result<TimestampMs, Error> {
+    async fn largest(&self, offsets: &Range<Offset>) -> Result<TimestampMs, Error> {
+        let group = self.group;
         let upto = offsets.end;
-        self.load_ends(group).await?;
-        let (mut largest, parts, start, cut) = self.with(|c| {
+        self.reader().load_ends().await?;
+        let (mut largest, parts, start, cut) = self.log.with(|c| {
             let state = c.group(group)?;
             let framing = Framing::of(group);
             let start = state.start.offset.max(offsets.start);
@@ -295,8 +269,8 @@ impl Log {
             largest = largest.max(largest_left(group, &data, (base_offset, start))?);
         }
         for base in parts {
-            let found = self.largest_in(group, base, start, upto).await;
-            if self.has_segment(group, base) {
+            let found = self.largest_in(base, start, upto).await;
+            if self.log.has_segment(group, base) {
                 largest = largest.max(found?);
             }
         }
@@ -306,35 +280,32 @@ impl Log {
     /// Of a segment that a border cuts.
     async fn largest_in(
         &self,
-        group: GroupId,
         base: Offset,
         from: Offset,
         upto: Offset,
     ) -> Result<TimestampMs, Error> {
-        let segment = self.segment(group, base).await?;
+        let segment = self.reader().segment(base).await?;
         let mark = segment.map.mark_for_offset(from);
-        let mut position = mark.map_or(0, |m| m.position);
-        let mut held = nothing();
+        let mut cursor = SegmentCursor::new(&segment, mark.map_or(0, |mark| mark.position));
         let mut largest = TimestampMs::NONE;
-        while let Some(unit) = segment
-            .unit_at(position, &mut held, STEP_BYTES, false)
-            .await?
-        {
-            let at = position;
-            position += unit.bytes;
+        while let Some(unit) = cursor.next_unit(STEP_BYTES).await? {
             if unit.next_offset > upto {
                 break;
             }
             if unit.next_offset <= from {
                 continue;
             }
-            let time = match held.slice(at, position) {
-                _ if unit.base_offset >= from => unit.max_timestamp,
-                Some(batch) => largest_left(group, &batch, (unit.base_offset, from))?,
-                None => return Err(segment.corrupt_at(at)),
+            let time = if unit.base_offset >= from {
+                unit.max_timestamp
+            } else {
+                largest_left(self.group, &cursor.unit_data(), (unit.base_offset, from))?
             };
             largest = largest.max(time);
         }
         Ok(largest)
+    }
+
+    fn reader(&self) -> GroupReader<'a> {
+        GroupReader::new(self.log, self.group)
     }
 }

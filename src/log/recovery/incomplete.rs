@@ -11,31 +11,14 @@ use std::path::Path;
 
 use corelog_rt::Runtime;
 
-use crate::disk::folders::{make_folder, remove_folder};
+use crate::Error;
+use crate::disk::folders::make_folder;
 use crate::space_monitor::wait_for_space;
-use crate::{Error, Log};
 
 /// The name of the mark, an empty folder in the journal's folder.
-pub(super) const MARK: &str = "incomplete";
+pub(crate) const MARK: &str = "incomplete";
 /// A folder takes one block.
 const MARK_BYTES: u64 = 4096;
-
-impl Log {
-    /// Flushes the log, and removes the mark from this core's journal.
-    ///
-    /// The caller has created each group that this core lacked, as corrupt or with lost state. If
-    /// their records can't be flushed, the mark stays and the result is still `Ok`.
-    ///
-    /// # Errors
-    /// `Io` or `DiskFull`.
-    pub async fn unmark_incomplete(&self) -> Result<(), Error> {
-        if !self.flush().await {
-            return Ok(());
-        }
-        let mark = self.with(|c| c.journal.dir().join(MARK));
-        remove_folder(&self.rt, &mark).await
-    }
-}
 
 /// Marks a journal durably. Waits for space while the disk is full.
 pub(super) async fn mark(rt: &Runtime, journal_folder: &Path) -> Result<(), Error> {

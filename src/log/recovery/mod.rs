@@ -5,7 +5,7 @@
 
 mod corrupt_batches;
 mod corrupt_frames;
-mod incomplete;
+pub(crate) mod incomplete;
 mod journal_opening;
 pub(crate) mod journal_scan;
 pub(crate) mod leftovers;

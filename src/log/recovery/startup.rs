@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use corelog_base::{ColdSort, CollectTree, Entry};
-use corelog_rt::{BoxFuture, Runtime, oneshot};
+use corelog_rt::{Runtime, oneshot};
 
 use super::journal_opening::open_journal;
 use super::map_rebuild::{remap, remap_newest};
@@ -14,6 +14,7 @@ use crate::disk::folders::remove_folder;
 use crate::disk::layout::folder;
 use crate::journal::intake::Item;
 use crate::journal::reference::Place;
+use crate::repair::former_log::FormerLog;
 use crate::repair::kept_logs::set_forks_aside;
 use crate::repair::snapshot::take_place_again;
 use crate::scheduler::WorkKind;
@@ -24,6 +25,7 @@ use crate::settle::settler::Settler;
 use crate::space_monitor::{monitor_space, wait_for_space};
 use crate::state::core::Core;
 use crate::state::group::{Group, TailEntry, UNFRAMED, memory_of};
+use crate::state::repair_state::RepairState;
 use crate::write::bulk_writer::write_bulk;
 use crate::write::journal_writer::{grow_files, write_frames};
 use crate::{
@@ -33,21 +35,8 @@ use crate::{
 /// A segment that is written again needs no more than this at a time.
 const FLUSH_BYTES: u64 = 1 << 20;
 
-impl Log {
-    /// Opens this core's journal, rewrites into it (flushed) what moved here from other journals,
-    /// and starts the log's tasks. When every core's `open` has returned, a changed placement may
-    /// be committed.
-    pub fn open(
-        rt: Runtime,
-        options: Options,
-        share: Share,
-        checkpoints: Box<dyn Checkpoints>,
-    ) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(async move { open(rt, options, share, checkpoints).await })
-    }
-}
-
-async fn open(
+/// Opens a core's log from its share of a scan, and starts its tasks. See [`Log::open`].
+pub(crate) async fn open_log(
     rt: Runtime,
     options: Options,
     share: Share,
@@ -113,7 +102,7 @@ async fn open(
     );
     for group in whole {
         log.with(|c| c.forget_former(group));
-        log.drop_former(group);
+        FormerLog::new(&log, group).set_aside_in_background();
     }
     Ok(log)
 }
@@ -158,8 +147,8 @@ pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedG
         list: kept.segments,
         newest: kept.newest,
     });
-    group.repair.missing = kept.lost.missing;
-    group.repair.may_have_former = restored.has_lost_state || kept.has_former;
+    let may_have_former = restored.has_lost_state || kept.has_former;
+    group.repair = RepairState::new(kept.lost.missing, may_have_former);
     for (entry, (sequence, place)) in unsettled(restored.entries, kept.places, kept.corrupt_batches)
     {
         group.unsettled_bytes += memory_of(&entry);

@@ -11,15 +11,17 @@ use corelog_base::{GroupId, Offset, TimestampMs};
 use corelog_record::batches;
 use corelog_rt::{AlignedBuf, oneshot};
 
-use super::unmapped::ByteRange;
+use super::unmapped::{ByteRange, read_unmapped};
 use crate::codec::{count, count_u32, index};
 use crate::disk::files::{open_or_create, seal};
 use crate::disk::layout::former;
+use crate::read::group_reader::GroupReader;
 use crate::read::segment_reader::Segment;
 use crate::segment::fillers::Fillers;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::meta::SegmentId;
 use crate::state::group::Group;
+use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, ReadPlan};
 
 /// Of a segment, read at once; no hole is larger.
@@ -73,27 +75,25 @@ impl Hole {
         let mut chunks = (first..).zip(bytes.chunks(index(CHUNK_BYTES)));
         bytes.len() == self.bytes as usize && chunks.all(|(at, chunk)| map.is_sound(at, chunk))
     }
-}
 
-impl Segment {
     /// The holes among the chunks from `first` (inclusive) to `last` (exclusive).
-    async fn holes(&self, first: u64, last: u64) -> Result<Vec<Hole>, Error> {
+    async fn find_in(segment: &Segment, first: u64, last: u64) -> Result<Vec<Self>, Error> {
         let mut holes = Vec::new();
         let mut at = first;
         while at < last {
             let start = at;
             let end = last.min(at + PIECE_BYTES / CHUNK_BYTES);
             let position = start * CHUNK_BYTES;
-            let length = self.map.bytes.min(end * CHUNK_BYTES) - position;
-            let read = match self.read_file(position, length).await {
+            let length = segment.map().bytes.min(end * CHUNK_BYTES) - position;
+            let read = match segment.read_file(position, length).await {
                 // A disk that knows of its corruption gives nothing.
                 Err(error) if error.kind == Kind::Io => Bytes::new(),
                 read => read?,
             };
             let is_sound = |number: u64| {
                 let from = index((number - start) * CHUNK_BYTES);
-                let chunk = read.get(from..from + index(self.map.chunk_bytes(number)));
-                chunk.is_some_and(|chunk| self.map.is_sound(number, chunk))
+                let chunk = read.get(from..from + index(segment.map().chunk_bytes(number)));
+                chunk.is_some_and(|chunk| segment.map().is_sound(number, chunk))
             };
             while at < end {
                 let begin = at;
@@ -101,36 +101,55 @@ impl Segment {
                     at += 1;
                 }
                 if begin < at {
-                    holes.push(Hole::new(&self.map, begin, at));
+                    holes.push(Self::new(segment.map(), begin, at));
                 }
                 at += u64::from(begin == at);
             }
         }
         Ok(holes)
     }
+
+    /// Returns the group whose segment has the hole.
+    pub(crate) fn group(&self) -> GroupId {
+        self.segment.group
+    }
 }
 
-impl Log {
-    /// What is corrupt of these offsets, as far as one segment has them: the one with the first.
-    ///
-    /// # Errors
-    /// `NoSuchGroup`; `Corrupt` if the segment or its map is lost, `Io` if it has no file; `OutOfRange` if it went
-    /// meanwhile.
-    pub async fn holes(&self, group: GroupId, offsets: Range<Offset>) -> Result<Vec<Hole>, Error> {
-        let base = self.with(|c| {
+/// Finds and fills the corrupt pieces of one group's segments, and reads such pieces for other
+/// replicas.
+pub(crate) struct BlockRepair<'a> {
+    log: &'a Log,
+    group: GroupId,
+}
+
+impl<'a> BlockRepair<'a> {
+    pub(crate) fn new(log: &'a Log, group: GroupId) -> Self {
+        Self { log, group }
+    }
+
+    /// Returns the corrupt pieces among these offsets, within one segment. See [`Log::holes`].
+    pub(crate) async fn find_holes(&self, offsets: Range<Offset>) -> Result<Vec<Hole>, Error> {
+        let group = self.group;
+        let base = self.log.with(|c| {
             c.group(group)
                 .map(|state| state.segments.holding(offsets.start))
         })?;
         let Some(base) = base else {
-            let first = self.with(|c| c.group(group).map(Group::missing_first))?;
+            let first = self
+                .log
+                .with(|c| c.group(group).map(Group::missing_first))?;
             return match first {
                 Some(range) => Err(Error::corrupt("find segment", group, range)),
                 None => Ok(Vec::new()),
             };
         };
-        let segment = self.segment(group, base.base_offset).await?;
-        let map = &segment.map;
-        let next = self.with(|c| c.group(group).map(|g| g.segments.after(base.base_offset)))?;
+        let segment = GroupReader::new(self.log, group)
+            .segment(base.base_offset)
+            .await?;
+        let map = segment.map();
+        let next = self
+            .log
+            .with(|c| c.group(group).map(|g| g.segments.after(base.base_offset)))?;
         if let Some(next) = next.filter(|_| offsets.start >= map.settled.next_offset) {
             // A start has found no segment between these two.
             return Err(Error::corrupt("find segment", group, offsets.start..next));
@@ -143,8 +162,8 @@ impl Log {
         };
         let last = last.min(map.bytes.div_ceil(CHUNK_BYTES));
         let first = position(offsets.start) / CHUNK_BYTES;
-        let mut holes = segment.holes(first, last).await?;
-        let start = self.with(|c| c.group(group).map(|state| state.start))?;
+        let mut holes = Hole::find_in(&segment, first, last).await?;
+        let start = self.log.with(|c| c.group(group).map(|state| state.start))?;
         for hole in &mut holes {
             let behind = map.mark_for_offset(hole.offsets.end);
             let is_replicas = behind
@@ -154,48 +173,25 @@ impl Log {
         Ok(holes)
     }
 
-    /// Where the segment ends that has this offset. If none has it, where the next one begins; behind the last one,
-    /// the largest offset that there is.
-    pub fn segment_end(&self, group: GroupId, offset: Offset) -> Offset {
-        let end = self.with(|c| {
-            let state = c.groups.get(&group)?;
-            let end = state
-                .segments
-                .holding(offset)
-                .and_then(|segment| segment.end);
-            let end = end.map(|end| end.last.next_offset);
-            let end = end.filter(|end| *end > offset);
-            end.or_else(|| state.segments.after(offset))
-        });
-        end.unwrap_or(Offset(i64::MAX))
-    }
-
-    /// What another replica needs to fill a hole: bytes of the batch with the offset `from`, and of those behind
-    /// it, without the first `skip` of them. At most `bytes_max`; fewer if there are no more. Also what clients
-    /// have deleted, which shares chunks with what they have not. Nothing once its segment is gone. What the log
-    /// lacks since its snapshot comes from the one before.
-    ///
-    /// # Errors
-    /// `OutOfRange` if `from` is not there yet; `Corrupt`; `Io`; `NoSuchGroup`.
-    pub async fn read_for_repair(
+    /// Returns the bytes that fill another replica's hole. See [`Log::read_for_repair`].
+    pub(crate) async fn read_for_peer(
         &self,
-        group: GroupId,
         from: Offset,
         skip: u64,
         bytes_max: u32,
     ) -> Result<Bytes, Error> {
         let cut = ByteRange::new(skip, bytes_max as usize);
-        let found = self.read_present(group, from, cut.clone()).await;
+        let found = self.read_present(from, cut.clone()).await;
         if found
             .as_ref()
             .is_ok_and(|found| found.len() >= cut.bytes_max)
         {
             return found;
         }
-        let (present, former) = self.with(|c| {
-            let state = c.group(group)?;
+        let (present, former) = self.log.with(|c| {
+            let state = c.group(self.group)?;
             let folder = state.segments.folder();
-            let former = state.repair.may_have_former.then(|| former(&folder));
+            let former = state.repair.may_have_former().then(|| former(&folder));
             Ok((folder.to_path_buf(), former))
         })?;
         // The map may be all that is lost.
@@ -204,7 +200,7 @@ impl Log {
             .is_err_and(|error| error.kind == Kind::Corrupt);
         for folder in is_corrupt.then_some(present).into_iter().chain(former) {
             let mut cut = cut.clone();
-            let read = self.read_unmapped(&folder, from, &mut cut).await;
+            let read = read_unmapped(self.log, &folder, from, &mut cut).await;
             if read.is_ok() && cut.is_full() {
                 return Ok(cut.found.freeze());
             }
@@ -212,18 +208,15 @@ impl Log {
         found
     }
 
-    async fn read_present(
-        &self,
-        group: GroupId,
-        from: Offset,
-        mut cut: ByteRange,
-    ) -> Result<Bytes, Error> {
-        if self.last(group).is_none_or(|last| from >= last.next_offset) {
+    async fn read_present(&self, from: Offset, mut cut: ByteRange) -> Result<Bytes, Error> {
+        let group = self.group;
+        let last = self.log.with(|c| c.groups.get(&group).map(Group::last));
+        if last.is_none_or(|last| from >= last.next_offset) {
             return Err(Error::new(Kind::OutOfRange, "read for repair").group(group));
         }
         let mut from = from;
         while !cut.is_full() {
-            let parts = self.read_below_start(group, from).await?;
+            let parts = self.read_below_start(from).await?;
             if parts.is_empty() {
                 break;
             }
@@ -240,8 +233,9 @@ impl Log {
 
     /// Whole batches from this offset on, wherever the log starts. None behind its end, and where it has no segment
     /// any more.
-    async fn read_below_start(&self, group: GroupId, from: Offset) -> Result<Vec<Bytes>, Error> {
-        let (upto, found) = self.with(|c| {
+    async fn read_below_start(&self, from: Offset) -> Result<Vec<Bytes>, Error> {
+        let group = self.group;
+        let (upto, found) = self.log.with(|c| {
             let state = c.group(group)?;
             let upto = state.last().next_offset;
             let found = if from < upto {
@@ -262,91 +256,97 @@ impl Log {
             bytes_max: READ_BYTES,
             first_whole: true,
         };
-        self.settled_read(group, async || plan.read(self, Fillers::All, None).await)
+        GroupReader::new(self.log, group)
+            .settled_read(async || plan.read(self.log, Fillers::All, None).await)
             .await
     }
 
-    /// Fills a hole. When this returns Ok, it is flushed.
-    ///
-    /// # Errors
-    /// `Corrupt` if these bytes are not what was written there, and `OutOfRange` if the hole is not there any
-    /// more: nothing was written. `NoSuchGroup`, `Closed`, `DiskFull`, `Io`: it may still be corrupt. `Fenced`.
-    pub async fn repair_hole(&self, hole: Hole, bytes: Bytes) -> Result<(), Error> {
-        let group = hole.segment.group;
+    /// Fills a hole durably, in a task that goes on if the caller is dropped. See
+    /// [`Log::repair_hole`].
+    pub(crate) async fn repair_hole(&self, hole: Hole, bytes: Bytes) -> Result<(), Error> {
+        let group = self.group;
         let closed = || Error::new(Kind::Closed, "repair segment").group(group);
-        if self.with(|c| c.disk.is_closing()) {
+        if self.log.with(|c| c.disk.is_closing()) {
             return Err(closed());
         }
         let (sender, receiver) = oneshot();
-        let log = self.clone();
-        self.start(async move {
+        let log = self.log.clone();
+        self.log.start(async move {
             // Nobody settles to the segment, replaces it or removes it meanwhile.
             let hold = log.hold(group).await;
-            let repaired = fill(&log, &hole, &bytes).await;
+            let repaired = BlockRepair::new(&log, group)
+                .fill(&hold, &hole, &bytes)
+                .await;
             log.release_hold(hold);
             // Nobody may wait any more.
             let _ = sender.send(repaired);
         });
         receiver.await.unwrap_or_else(|| Err(closed()))
     }
-}
 
-async fn fill(log: &Log, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
-    let group = hole.segment.group;
-    let refused = |kind| Error::new(kind, "repair segment").group(group);
-    let map = log.segment(group, hole.segment.base_offset).await?.map;
-    if !hole.is_in(&map) {
-        return Err(refused(Kind::OutOfRange));
-    }
-    if !hole.is_filled_by(&map, bytes) {
-        return Err(refused(Kind::Corrupt));
-    }
-    if !map.sealed {
-        // Its task has the file open, and nobody else may write to it.
-        log.end_bulk(group).await;
-    }
-    let (path, known) = log.with(|c| {
-        let state = c.group(group)?;
-        let folder = state.segments.folder();
-        let path = folder.segment_of(&map);
-        Ok((path, c.cache.written.use_segment(map.id())))
-    })?;
-    let failed = |error| Error::io("repair segment", &path, error).group(group);
-    let file = match known {
-        Some(file) => file,
-        None => open_or_create(&log.rt, &path, false)
-            .await
-            .map_err(failed)?,
-    };
-    let block = file.alignment() as usize;
-    if !map.sealed && !bytes.len().is_multiple_of(block) {
-        // What is settled next goes to the same block.
-        return Err(refused(Kind::OutOfRange));
-    }
-    let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block));
-    buf.extend_from_slice(bytes);
-    buf.pad_to(block);
-    file.write(buf, hole.position).await.0.map_err(failed)?;
-    let flushed = if map.sealed {
-        seal(&file, map.bytes).await
-    } else {
-        file.sync_data().await
-    };
-    if let Err(error) = flushed {
-        if map.sealed {
-            // Nothing else is written to this file, and each read compares the sums.
-            return Err(failed(error));
+    /// Verifies `bytes` against the segment's map, writes them into the hole, and flushes them.
+    async fn fill(&self, hold: &Hold, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
+        let Self { log, group } = *self;
+        assert_eq!(hold.group(), hole.group(), "only the holder writes");
+        let refused = |kind| Error::new(kind, "repair segment").group(group);
+        let map = GroupReader::new(log, group)
+            .segment(hole.segment.base_offset)
+            .await?
+            .map()
+            .clone();
+        if !hole.is_in(&map) {
+            return Err(refused(Kind::OutOfRange));
         }
-        log.with(|c| {
-            c.fence(format!(
-                "flush repaired segment {}: {error}",
-                path.display()
-            ))
-        });
-        log.wake.events.notify();
-        return Err(refused(Kind::Fenced));
+        if !hole.is_filled_by(&map, bytes) {
+            return Err(refused(Kind::Corrupt));
+        }
+        if !map.sealed {
+            // Its task has the file open, and nobody else may write to it.
+            log.end_bulk(group).await;
+        }
+        let (path, known) = log.with(|c| {
+            let state = c.group(group)?;
+            let folder = state.segments.folder();
+            let path = folder.segment_of(&map);
+            Ok((path, c.cache.written.use_segment(map.id())))
+        })?;
+        let failed = |error| Error::io("repair segment", &path, error).group(group);
+        let file = match known {
+            Some(file) => file,
+            None => open_or_create(&log.rt, &path, false)
+                .await
+                .map_err(failed)?,
+        };
+        let block = file.alignment() as usize;
+        if !map.sealed && !bytes.len().is_multiple_of(block) {
+            // What is settled next goes to the same block.
+            return Err(refused(Kind::OutOfRange));
+        }
+        let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block));
+        buf.extend_from_slice(bytes);
+        buf.pad_to(block);
+        file.write(buf, hole.position).await.0.map_err(failed)?;
+        let flushed = if map.sealed {
+            seal(&file, map.bytes).await
+        } else {
+            file.sync_data().await
+        };
+        if let Err(error) = flushed {
+            if map.sealed {
+                // Nothing else is written to this file, and each read compares the sums.
+                return Err(failed(error));
+            }
+            log.with(|c| {
+                c.fence(format!(
+                    "flush repaired segment {}: {error}",
+                    path.display()
+                ))
+            });
+            log.wake.events.notify();
+            return Err(refused(Kind::Fenced));
+        }
+        let chunks = count(bytes.len()).div_ceil(CHUNK_BYTES);
+        log.with(|c| c.stats.scrub.repaired += chunks);
+        Ok(())
     }
-    let chunks = count(bytes.len()).div_ceil(CHUNK_BYTES);
-    log.with(|c| c.stats.scrub.repaired += chunks);
-    Ok(())
 }

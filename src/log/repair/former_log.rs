@@ -12,51 +12,45 @@ use corelog_rt::timeout;
 
 use super::kept_logs::set_aside;
 use crate::disk::layout::former;
-use crate::state::core::Core;
 use crate::{Error, Log};
 
 /// What the journal says of the replica, before its former log is removed.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
 
-impl Core {
-    /// Others may need what only the journal has yet. Not if that could fail: nothing but this group is to suffer.
-    pub(crate) fn settles_before_install(&self, group: GroupId) -> bool {
-        let state = self.groups.get(&group);
-        state.is_some_and(|state| {
-            state.has_lost_state && state.corruption.is_empty() && !state.segments.is_unsure()
-        })
-    }
-
-    /// The group needs its former log no more. False if it has none.
-    pub(crate) fn forget_former(&mut self, group: GroupId) -> bool {
-        let state = self.groups.get_mut(&group);
-        state.is_some_and(|state| std::mem::take(&mut state.repair.may_have_former))
-    }
+/// Sets aside the log that one group had before a snapshot, once it is no longer kept for repairs.
+pub(crate) struct FormerLog<'a> {
+    log: &'a Log,
+    group: GroupId,
 }
 
-impl Log {
+impl<'a> FormerLog<'a> {
+    pub(crate) fn new(log: &'a Log, group: GroupId) -> Self {
+        Self { log, group }
+    }
+
     /// What is left of a former log that the group needs no more: the next one takes its place.
-    pub(crate) async fn clear_former(&self, group: GroupId, folder: &Path) -> Result<(), Error> {
-        let topic = self.with(|c| {
-            let state = c.groups.get(&group);
-            let state = state.filter(|state| !state.repair.may_have_former);
+    pub(super) async fn set_aside_if_released(&self, folder: &Path) -> Result<(), Error> {
+        let topic = self.log.with(|c| {
+            let state = c.groups.get(&self.group);
+            let state = state.filter(|state| !state.repair.may_have_former());
             state.map(|state| state.topic)
         });
         let Some(topic) = topic else {
             return Ok(());
         };
-        let done = set_aside(&self.rt, &former(folder), folder).await;
-        self.note_kept(topic);
+        let done = set_aside(&self.log.rt, &former(folder), folder).await;
+        self.log.note_kept(topic);
         done
     }
 
     /// Sets aside a former log that the group has forgotten.
-    pub(crate) fn drop_former(&self, group: GroupId) {
-        if self.with(|c| c.disk.is_closing()) {
+    pub(crate) fn set_aside_in_background(&self) {
+        let group = self.group;
+        if self.log.with(|c| c.disk.is_closing()) {
             return;
         }
-        let log = self.clone();
-        self.start(async move {
+        let log = self.log.clone();
+        self.log.start(async move {
             // A start that finds a part of it is to know that the replica is in sync. A full disk may flush nothing
             // before there is the room that this makes.
             let _ = timeout(&log.rt, FLUSHED_WITHIN, log.flush()).await;
@@ -67,7 +61,11 @@ impl Log {
                 Some(state.segments.folder())
             });
             let removed = match found {
-                Some(folder) => log.clear_former(group, &folder).await,
+                Some(folder) => {
+                    FormerLog::new(&log, group)
+                        .set_aside_if_released(&folder)
+                        .await
+                }
                 None => Ok(()),
             };
             if let Err(error) = removed {
@@ -78,15 +76,15 @@ impl Log {
     }
 
     /// Room is short: former logs go as soon as a quorum has confirmed their records, and repair no others meanwhile.
-    pub(crate) fn drop_formers(&self) {
-        let dropped = self.with(|c| {
+    pub(crate) fn set_all_aside(log: &Log) {
+        let dropped = log.with(|c| {
             let groups = c.groups.iter();
-            let may_have = groups.filter(|(_, state)| state.repair.may_have_former);
+            let may_have = groups.filter(|(_, state)| state.repair.may_have_former());
             may_have.map(|(id, _)| *id).collect::<Vec<GroupId>>()
         });
         for group in dropped {
-            self.with(|c| c.forget_former(group));
-            self.drop_former(group);
+            log.with(|c| c.forget_former(group));
+            FormerLog::new(log, group).set_aside_in_background();
         }
     }
 }

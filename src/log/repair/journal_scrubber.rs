@@ -13,7 +13,7 @@ use crate::journal::reader::{STEP_BYTES, Window};
 impl Scrub {
     /// # Errors
     /// `Closed` if the log takes no more work.
-    pub(crate) async fn scrub_journal(&self) -> Result<(), Error> {
+    pub(super) async fn scrub_journal(&self) -> Result<(), Error> {
         let log = &self.log;
         let written = log.with(|c| c.journal.old_frames());
         let mut found = FoundFrames::default();

@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use corelog_base::{EntryKind, GroupId, LogIndex, Offset, PartitionIndex, Term, TopicId};
+use corelog_base::{GroupId, LogIndex, Offset, PartitionIndex, Term, TopicId};
 use corelog_rt::Runtime;
 
 use super::forked;
@@ -16,7 +16,7 @@ use super::unmapped::{end_behind_map, end_of_batches};
 use crate::disk::folders::{flush_name, list, make_folder, remove_folder};
 use crate::disk::layout::{FORMER, KEPT, folder, former, named, newest, segment_path};
 use crate::segment::map_file::read_map;
-use crate::state::group::Group;
+use crate::settle::removal::remove_held_group;
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, TermStart};
 
@@ -45,38 +45,28 @@ pub struct KeptLog {
     pub path: PathBuf,
 }
 
-impl Group {
-    /// The batches that only the journal has, from an offset on: the offset of the first, and their bytes.
-    fn unsettled(&self, from: Offset) -> Option<(Offset, Vec<u8>)> {
-        let entries = self.tail.range(self.place(self.settled.index.next())..);
-        let entries = entries.filter(|t| !t.is_lost()).map(|tail| &tail.entry);
-        let batches = entries.filter(|e| e.kind == EntryKind::Batch && e.next_offset > from);
-        let batches: Vec<_> = batches.collect();
-        let data: Vec<&[u8]> = batches.iter().map(|entry| &entry.data[..]).collect();
-        Some((batches.first()?.base_offset, data.concat()))
-    }
-
-    /// Behind the last committed record.
-    fn committed_end(&self) -> Offset {
-        let committed = self.tail.range(..self.place(self.committed.next()));
-        let end = committed.map(|tail| tail.entry.next_offset).next_back();
-        end.unwrap_or(Offset(0)).max(self.settled.next_offset)
-    }
+/// Creates, inspects and deletes the logs that are set aside in the data directory.
+pub(crate) struct KeptLogs<'a> {
+    log: &'a Log,
 }
 
-impl Log {
-    /// The last record of a group, committed or not. None if the group is unknown, or corrupt: its files may go on
-    /// behind the last record that the start has found.
-    pub fn end(&self, group: GroupId) -> Option<LogEnd> {
-        self.with(|c| {
+impl<'a> KeptLogs<'a> {
+    pub(crate) fn new(log: &'a Log) -> Self {
+        Self { log }
+    }
+
+    /// Returns the last record of a group's present log. See [`Log::end`].
+    pub(crate) fn group_end(&self, group: GroupId) -> Option<LogEnd> {
+        self.log.with(|c| {
             let state = c.groups.get(&group).filter(|g| g.corruption.is_empty())?;
             Some(LogEnd::at(state.last().next_offset, &state.terms))
         })
     }
 
-    /// Whether all records of another log, which ends there, are committed in this group or lie below its start.
-    pub fn has_committed(&self, group: GroupId, end: LogEnd) -> bool {
-        self.with(|c| {
+    /// Whether a group has committed all records of a log that ends at `end`. See
+    /// [`Log::has_committed`].
+    pub(crate) fn has_committed(&self, group: GroupId, end: LogEnd) -> bool {
+        self.log.with(|c| {
             c.groups.get(&group).is_some_and(|state| {
                 let is_same = end.term != Term(0) && LogEnd::at(end.offset, &state.terms) == end;
                 end.offset <= state.start.offset || is_same && end.offset <= state.committed_end()
@@ -84,30 +74,23 @@ impl Log {
         })
     }
 
-    /// As [`Log::remove_group`], but the group's records stay on the disk, in kept logs. Killed meanwhile, the next
-    /// start finds the group, whole or corrupt, and it can be done again.
-    ///
-    /// The present log is deleted instead, if its [end](Log::end) is `confirmed` and it is not forked.
-    /// That says nothing of the former one.
-    ///
-    /// # Errors
-    /// `Io` or `DiskFull`: the group stays. `Fenced`.
-    pub async fn set_group_aside(
+    /// Removes a group, and keeps its unconfirmed records on disk. See [`Log::set_group_aside`].
+    pub(crate) async fn set_group_aside(
         &self,
         group: GroupId,
         topic: TopicId,
         partition: PartitionIndex,
         confirmed: Option<LogEnd>,
     ) -> Result<(), Error> {
-        let hold = self.hold(group).await;
-        let folder = self.with(|c| folder(&c.options.dir, topic, partition));
+        let hold = self.log.hold(group).await;
+        let folder = self.log.with(|c| folder(&c.options.dir, topic, partition));
         let done = match self.set_held_aside(group, &folder, confirmed).await {
-            Ok(()) => self.remove_held(&hold, topic, partition).await,
+            Ok(()) => remove_held_group(self.log, &hold, topic, partition).await,
             failed => failed,
         };
-        self.note_kept(topic);
-        self.release_hold(hold);
-        self.wake.release.notify();
+        self.log.note_kept(topic);
+        self.log.release_hold(hold);
+        self.log.wake.release.notify();
         done
     }
 
@@ -117,33 +100,33 @@ impl Log {
         folder: &Path,
         confirmed: Option<LogEnd>,
     ) -> Result<(), Error> {
-        if self.with(|c| c.disk.is_fenced()) {
+        if self.log.with(|c| c.disk.is_fenced()) {
             return Err(Error::new(Kind::Fenced, "set log aside").group(group));
         }
-        set_aside(&self.rt, &former(folder), folder).await?;
+        set_aside(&self.log.rt, &former(folder), folder).await?;
         if confirmed.is_some()
-            && !forked::is_marked(&self.rt, folder).await?
-            && confirmed == self.end(group)
+            && !forked::is_marked(&self.log.rt, folder).await?
+            && confirmed == self.group_end(group)
         {
             return Ok(());
         }
         // It writes to the segment by its name.
-        self.end_bulk(group).await;
+        self.log.end_bulk(group).await;
         self.keep_unsettled(group, folder, Offset(0)).await?;
-        set_aside(&self.rt, folder, folder).await
+        set_aside(&self.log.rt, folder, folder).await
     }
 
     /// Writes the group's records from an offset on into a kept log, as far as only the journal has them. Its name
     /// follows from the last entry, so a second try writes the same folder.
-    pub(crate) async fn keep_unsettled(
+    pub(super) async fn keep_unsettled(
         &self,
         group: GroupId,
         folder: &Path,
         from: Offset,
     ) -> Result<(), Error> {
-        let is_forked = forked::is_marked(&self.rt, folder).await?;
+        let is_forked = forked::is_marked(&self.log.rt, folder).await?;
         let from = if is_forked { Offset(0) } else { from };
-        let found = self.with(|c| {
+        let found = self.log.with(|c| {
             let state = c.groups.get(&group)?;
             Some((state.last(), state.unsettled(from)?))
         });
@@ -153,47 +136,41 @@ impl Log {
         let LogIndex(index) = last.index;
         let Term(term) = last.term;
         let kept = named(folder, &format!(".{index}-{term}{KEPT}"));
-        make_folder(&self.rt, &kept).await?;
+        make_folder(&self.log.rt, &kept).await?;
         if is_forked {
-            forked::mark(&self.rt, &kept).await?;
+            forked::mark(&self.log.rt, &kept).await?;
         }
         let path = segment_path(&kept, base, 0);
-        let written = self.rt.write_small(&path, bytes).await;
+        let written = self.log.rt.write_small(&path, bytes).await;
         written.map_err(|e| Error::io("keep records of the journal", &path, e))
     }
 
-    /// The kept logs of a topic, or of all, whichever core has set them aside.
-    ///
-    /// # Errors
-    /// `Io` if a folder cannot be listed.
-    pub async fn kept_logs(&self, topic: Option<TopicId>) -> Result<Vec<KeptLog>, Error> {
-        let dir = self.with(|c| c.options.dir.clone());
-        let mut all = earlier_logs(&self.rt, &dir, topic).await?;
+    /// Returns the kept logs of one topic, or of all. See [`Log::kept_logs`].
+    pub(crate) async fn list(&self, topic: Option<TopicId>) -> Result<Vec<KeptLog>, Error> {
+        let dir = self.log.with(|c| c.options.dir.clone());
+        let mut all = earlier_logs(&self.log.rt, &dir, topic).await?;
         all.retain(|log| log.path.as_os_str().to_string_lossy().ends_with(KEPT));
         Ok(all)
     }
 
-    /// Where a kept log ends. None if its last segment is too corrupt to say, or if it is forked and has records.
-    ///
-    /// # Errors
-    /// `Io`.
-    pub async fn kept_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
-        let is_forked = forked::is_marked(&self.rt, &kept.path).await?;
+    /// Returns the last record of a kept log. See [`Log::kept_end`].
+    pub(crate) async fn kept_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
+        let is_forked = forked::is_marked(&self.log.rt, &kept.path).await?;
         let end = self.last_kept_record(kept).await?;
         Ok(end.filter(|end| !is_forked || *end == LogEnd::default()))
     }
 
     async fn last_kept_record(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
-        let files = newest(&list(&self.rt, &kept.path).await?);
+        let files = newest(&list(&self.log.rt, &kept.path).await?);
         let (Some((first, _)), Some((base, generation))) =
             (files.first_key_value(), files.last_key_value())
         else {
             return Ok(Some(LogEnd::default()));
         };
         let path = segment_path(&kept.path, *base, *generation);
-        if let Ok(Some(map)) = read_map(&self.rt, &kept.path, *base).await {
+        if let Ok(Some(map)) = read_map(&self.log.rt, &kept.path, *base).await {
             if !map.sealed
-                && let Some(end) = end_behind_map(self, &path, &map).await?
+                && let Some(end) = end_behind_map(self.log, &path, &map).await?
             {
                 return Ok(Some(end));
             }
@@ -204,35 +181,31 @@ impl Log {
                 LogEnd::at(end, &map.terms)
             }));
         }
-        end_of_batches(self, &path).await
+        end_of_batches(self.log, &path).await
     }
 
-    /// Deletes a kept log of a group, if it still ends there: its name may be another log's by now. Without an end, it
-    /// goes whatever it holds.
-    ///
-    /// # Errors
-    /// `Io`.
-    pub async fn delete_kept(
+    /// Deletes a kept log, unless it ends elsewhere than was confirmed. See [`Log::delete_kept`].
+    pub(crate) async fn delete(
         &self,
         kept: &KeptLog,
         confirmed: Option<(GroupId, LogEnd)>,
     ) -> Result<(), Error> {
         let Some((group, end)) = confirmed else {
-            return remove_folder(&self.rt, &kept.path).await;
+            return remove_folder(&self.log.rt, &kept.path).await;
         };
-        let hold: Hold = self.hold(group).await;
+        let hold: Hold = self.log.hold(group).await;
         let removed = match self.kept_end(kept).await {
-            Ok(Some(now)) if now == end => remove_folder(&self.rt, &kept.path).await,
+            Ok(Some(now)) if now == end => remove_folder(&self.log.rt, &kept.path).await,
             other => other.map(drop),
         };
-        self.release_hold(hold);
+        self.log.release_hold(hold);
         removed
     }
 }
 
 /// Renames the log in `from` to the next free kept log of the partition whose folder is `folder`, durably. A folder
 /// without files is removed. The caller holds the group.
-pub(crate) async fn set_aside(rt: &Runtime, from: &Path, folder: &Path) -> Result<(), Error> {
+pub(super) async fn set_aside(rt: &Runtime, from: &Path, folder: &Path) -> Result<(), Error> {
     if list(rt, from).await?.is_empty() {
         return remove_folder(rt, from).await;
     }

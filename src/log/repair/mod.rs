@@ -2,15 +2,25 @@
 //!
 //! A log that is replaced is set aside, unless all of its records lie below the new start. The broker decides what to
 //! repair and from where.
+//!
+//! | type | job |
+//! |---|---|
+//! | `Scrub`, `FileCheck` | find corrupt bytes and missing files |
+//! | `BlockRepair`, `PlacedBatchRepair` | repair a segment in place |
+//! | `SegmentSender`, `SegmentReceiver` | copy sealed segments between replicas |
+//! | `SnapshotInstall` | replaces a group's log |
+//! | `FormerLog`, `KeptLogs` | keep a replaced log until its records are confirmed |
+//!
+//! What outlives one call is in the group's `RepairState`.
 
 pub(crate) mod blocks;
-mod file_check;
-mod forked;
-mod former_log;
+pub(crate) mod file_check;
+pub(crate) mod forked;
+pub(crate) mod former_log;
 mod journal_scrubber;
 pub(crate) mod kept_logs;
 pub(crate) mod placed;
-mod scrubber;
+pub(crate) mod scrubber;
 pub(crate) mod segment_copy;
 pub(crate) mod snapshot;
 mod unmapped;

@@ -11,8 +11,12 @@ use std::time::Duration;
 use corelog_base::{GroupId, Offset};
 use corelog_rt::timeout;
 
+use super::file_check::FileCheck;
+use super::placed::PlacedBatchRepair;
+use crate::aside_files::AsideFiles;
 use crate::codec::{count, index};
 use crate::error::is_lost;
+use crate::read::group_reader::GroupReader;
 use crate::read::segment_reader::Segment;
 use crate::scheduler::{DiskJob, Urgency, WorkKind};
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
@@ -23,7 +27,7 @@ use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, ScrubOptions};
 
 /// How much is read and checked between two pauses.
-pub(crate) const PIECE_BYTES: u64 = 256 << 10;
+pub(super) const PIECE_BYTES: u64 = 256 << 10;
 /// What the look at a map counts: it is small, and the disk has to find it.
 const MAP_BYTES: u64 = 64 << 10;
 
@@ -34,52 +38,27 @@ struct KnownMap {
     is_newest: bool,
 }
 
-impl Core {
-    fn known_map(&mut self, group: GroupId, base_offset: Offset) -> Result<KnownMap, Error> {
-        let state = self.group(group)?;
+impl KnownMap {
+    /// Returns the path of a segment's map, and the map itself if it is in memory.
+    fn look_up(core: &mut Core, group: GroupId, base_offset: Offset) -> Result<Self, Error> {
+        let state = core.group(group)?;
         let folder = state.segments.folder();
         let found = state.segments.find(base_offset).map(|meta| meta.id(group));
         let id = found.ok_or_else(|| Error::new(Kind::OutOfRange, "find segment").group(group))?;
         let newest = state.segments.newest().cloned();
         let newest = newest.filter(|map| map.base_offset == base_offset);
-        Ok(KnownMap {
+        Ok(Self {
             path: folder.map(base_offset),
             is_newest: newest.is_some(),
-            map: newest.or_else(|| self.cache.map(id)),
+            map: newest.or_else(|| core.cache.map(id)),
         })
-    }
-
-    /// The first segment behind an offset, or the first of all.
-    fn next_segment(&self, group: GroupId, after: Option<Offset>) -> Option<Offset> {
-        let state = self.group(group).ok()?;
-        match after {
-            Some(after) => state.segments.after(after),
-            None => state.segments.list().first().map(|first| first.base_offset),
-        }
-    }
-
-    fn last_segment(&self, group: GroupId) -> Option<Offset> {
-        let list = self.groups.get(&group)?.segments.list();
-        list.last().map(|last| last.base_offset)
-    }
-}
-
-impl Log {
-    /// Starts the scrubber. It runs until the log closes or fails. To be called once, when whoever hears of the log's
-    /// events knows all groups: what was found is not told again before the next pass.
-    pub fn start_scrubber(&self) {
-        if !self.with(|c| c.disk.is_closing()) {
-            self.with(Core::tell_missing);
-            self.wake.events.notify();
-            self.start_work(WorkKind::Scrubbing, scrub(self.clone()));
-        }
     }
 }
 
 /// Goes through all that there is, again and again.
-async fn scrub(log: Log) {
+pub(crate) async fn run_scrubber(log: Log) {
     // At once, whatever the rate is.
-    log.check_files().await;
+    FileCheck::check_all_groups(&log).await;
     let options = log.with(|c| c.options.scrub.clone());
     if options.bytes_per_second == 0 {
         return;
@@ -112,7 +91,7 @@ enum Looked {
 }
 
 /// One pass of the scrubber.
-pub(crate) struct Scrub {
+pub(super) struct Scrub {
     pub log: Log,
     pub job: DiskJob,
     options: ScrubOptions,
@@ -139,7 +118,7 @@ impl Scrub {
         let first = self.log.rt.random() % groups.len().max(1) as u64;
         groups.rotate_left(index(first));
         for group in groups {
-            match self.log.scrub_placed(group).await {
+            match PlacedBatchRepair::new(&self.log, group).scrub().await {
                 Ok(0) => {}
                 Ok(bytes) => self.pause(bytes).await?,
                 Err(error) => tracing::warn!("scrub: {error}"),
@@ -164,8 +143,9 @@ impl Scrub {
 
     /// Reads the files that a group's owner has put aside. The broker is told of those that are missing or corrupt.
     async fn scrub_aside(&self, group: GroupId) -> Result<(), Error> {
-        for file in self.log.named_aside(group, Offset(0)..Offset(i64::MAX)) {
-            let read = self.log.read_aside(group, file.last).await;
+        let aside_files = AsideFiles::new(&self.log, group);
+        for file in aside_files.expected_files(Offset(0)..Offset(i64::MAX)) {
+            let read = aside_files.read(file.last).await;
             match &read {
                 Err(error) if error.kind == Kind::Corrupt => {
                     self.log.with(|c| c.stats.scrub.corrupt += 1);
@@ -186,13 +166,15 @@ impl Scrub {
         self.log.release_hold(hold);
         self.pause(MAP_BYTES).await?;
         let map = map?;
-        let opened = self.log.open_segment(map.clone()).await;
+        let opened = GroupReader::new(&self.log, group)
+            .open_segment(map.clone())
+            .await;
         let segment = self.unless_gone(&map, opened)?.with_job(Some(&self.job));
         let mut position = 0;
         let mut piece = PIECE_BYTES;
         let mut looked = Ok(());
-        while position < segment.map.bytes {
-            let length = piece.min(segment.map.bytes - position);
+        while position < segment.map().bytes {
+            let length = piece.min(segment.map().bytes - position);
             match self.scrub_piece(&segment, position, length).await {
                 Ok(Looked::Done) => {}
                 Ok(Looked::TooMuch) => {
@@ -218,7 +200,7 @@ impl Scrub {
         position: u64,
         length: u64,
     ) -> Result<Looked, Error> {
-        let map = &segment.map;
+        let map = segment.map();
         let read = segment.read_uncounted(position, length).await;
         if length > CHUNK_BYTES && read.as_ref().is_err_and(Error::is_lost) {
             return Ok(Looked::TooMuch);
@@ -268,7 +250,7 @@ impl Scrub {
     async fn scrub_map(&self, hold: &Hold, base_offset: Offset) -> Result<Arc<SegmentMap>, Error> {
         let log = &self.log;
         let group = hold.group();
-        let known = log.with(|c| c.known_map(group, base_offset))?;
+        let known = log.with(|c| KnownMap::look_up(c, group, base_offset))?;
         let read = match read_map_file(&log.rt, &known.path).await {
             Ok(bytes) => parse_map(&bytes),
             Err(error) if is_lost(&error) => MapRead {
@@ -344,7 +326,7 @@ impl Scrub {
     }
 
     /// Waits for as long as so many bytes take at `log.scrub_bytes_per_second`.
-    pub(crate) async fn pause(&self, bytes: u64) -> Result<(), Error> {
+    pub(super) async fn pause(&self, bytes: u64) -> Result<(), Error> {
         self.log.with(|c| c.stats.scrub.read_bytes += bytes);
         let cost = Duration::from_micros(bytes * 1_000_000 / self.options.bytes_per_second);
         rest(&self.log, cost).await

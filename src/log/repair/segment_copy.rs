@@ -4,13 +4,15 @@
 //! They are written beside the group's folder, where [`Log::install_snapshot`] takes them over.
 
 use bytes::Bytes;
-use corelog_base::{GroupId, LogIndex, LogStart, Offset, Term, TimestampMs};
+use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 use corelog_rt::{AlignedBuf, File};
 
+use super::file_check::FileCheck;
 use crate::codec::{count, index};
 use crate::disk::files::{open_or_create, seal};
-use crate::disk::folders::make_folder;
+use crate::disk::folders::{make_folder, remove_unused_dir};
 use crate::disk::layout::beside;
+use crate::read::group_reader::GroupReader;
 use crate::read::segment_reader::Segment;
 use crate::scheduler::{DiskJob, Urgency, WorkKind};
 use crate::segment::files::Folder;
@@ -21,7 +23,6 @@ use crate::segment::meta::{SegmentEnd, SegmentMeta};
 use crate::settle::job::SettleJob;
 use crate::state::core::Core;
 use crate::state::group::Group;
-use crate::state::segments::Copied;
 use crate::{Error, Fill, Kind, Log, Position};
 
 /// What a copied map is padded to.
@@ -55,73 +56,25 @@ impl SegmentFile {
     }
 }
 
-impl Group {
-    /// Sealed segments with records that are still to be read. Compaction may merge those from the start's index on.
-    fn to_copy(&self, id: GroupId) -> Vec<SegmentFile> {
-        let has_entries = self.may_copy_entries(id);
-        let is_final = |last: Position| has_entries || last.index < self.start.index;
-        let files = self.segments.older().iter().filter_map(SegmentFile::of);
-        files
-            .filter(|file| is_final(file.last) && file.last.next_offset > self.start.offset)
-            .collect()
-    }
-
-    fn may_copy_entries(&self, id: GroupId) -> bool {
-        // A trim into a segment may have given up corrupt bytes, with which no copy of that file succeeds.
-        let is_cut = |end: SegmentEnd| {
-            end.base_index < self.start.index && self.start.index <= end.last.index
-        };
-        id != GroupId::METADATA
-            && self.config.compaction.is_none()
-            && self.corruption.is_empty()
-            && self
-                .repair
-                .corrupt
-                .iter()
-                .all(|base| self.segments.find(*base).is_none())
-            && self.first_gap().is_none()
-            && !self.has_lost_aside()
-            && !self
-                .segments
-                .list()
-                .iter()
-                .filter_map(|s| s.end)
-                .any(is_cut)
-    }
+/// Serves one group's sealed segments to a replica that copies them.
+pub(crate) struct SegmentSender<'a> {
+    log: &'a Log,
+    group: GroupId,
 }
 
-impl Core {
-    /// Adds a segment that is written and flushed behind those that are.
-    fn copied(&mut self, map: &SegmentMap) -> Result<(), Error> {
-        let refused = |kind| Error::new(kind, "copy segment").group(map.group);
-        let state = self.groups.get_mut(&map.group);
-        let state = state.ok_or_else(|| refused(Kind::NoSuchGroup))?;
-        let copied = state.repair.copied.as_mut();
-        let copied = copied.ok_or_else(|| refused(Kind::OutOfRange))?;
-        let before = copied.list.last().and_then(|last| last.end);
-        if before.is_some_and(|before| before.last.next_offset != map.base_offset) {
-            return Err(refused(Kind::OutOfRange));
-        }
-        if before.is_none() {
-            copied.term_before = match map.base_index.0 {
-                0 | 1 => Some(Term(0)),
-                first => map.term_at(LogIndex(first - 1)),
-            };
-        }
-        copied.list.push(SegmentMeta::of(map));
-        copied.terms.clone_from(&map.terms);
-        copied.clean = copied.clean.max(map.clean);
-        Ok(())
+impl<'a> SegmentSender<'a> {
+    pub(crate) fn new(log: &'a Log, group: GroupId) -> Self {
+        Self { log, group }
     }
-}
 
-impl Log {
-    /// As [`Log::offset_at_start`], but behind the sealed segments. None if a replica without a log is better sent entries.
-    pub async fn behind_sealed(&self, group: GroupId) -> Option<(LogStart, Offset)> {
-        let bytes_min = self.with(|c| c.options.settle_bytes);
+    /// Returns the start of a snapshot that includes the sealed segments. See
+    /// [`Log::behind_sealed`].
+    pub(crate) async fn start_after_sealed(&self) -> Option<(LogStart, Offset)> {
+        let group = self.group;
+        let bytes_min = self.log.with(|c| c.options.settle_bytes);
         let is_worth_it =
-            |state: &Group| state.segments.bytes() >= bytes_min && state.may_copy_entries(group);
-        let rolls = self.with(|c| {
+            |state: &Group| state.segments.bytes() >= bytes_min && may_copy_entries(state, group);
+        let rolls = self.log.with(|c| {
             let files = &mut c
                 .groups
                 .get_mut(&group)
@@ -130,15 +83,18 @@ impl Log {
             let least = (ROLL_CYCLES * bytes_min).max(files.bytes() / 2);
             Some(files.roll_if(|map| map.whole > least))
         })?;
-        if rolls && self.fill() == Fill::Free && !self.with(|c| c.disk.is_stopping()) {
-            let hold = self.hold(group).await;
-            SettleJob::awaited(self).settle(&hold).await;
-            self.release_hold(hold);
+        if rolls
+            && self.log.with(|c| c.disk.fill()) == Fill::Free
+            && !self.log.with(|c| c.disk.is_stopping())
+        {
+            let hold = self.log.hold(group).await;
+            SettleJob::awaited(self.log).settle(&hold).await;
+            self.log.release_hold(hold);
         }
-        self.load_ends(group).await.ok()?;
-        self.with(|c| {
+        GroupReader::new(self.log, group).load_ends().await.ok()?;
+        self.log.with(|c| {
             let state = c.group(group).ok().filter(|state| is_worth_it(state))?;
-            let last = state.to_copy(group).pop()?.last;
+            let last = copyable_segments(state, group).pop()?.last;
             let start = LogStart {
                 index: last.index.next(),
                 term_before: last.term,
@@ -148,60 +104,52 @@ impl Log {
         })
     }
 
-    /// The segments that a snapshot may name, ascending.
-    ///
-    /// # Errors
-    /// `NoSuchGroup`; `Corrupt` or `Io` if a map cannot be read; `Corrupt` if a segment is missing.
-    pub async fn segments_to_copy(&self, group: GroupId) -> Result<Vec<SegmentFile>, Error> {
-        self.lend(group);
-        self.load_ends(group).await?;
-        self.check_tiling(group)?;
-        self.with(|c| c.group(group).map(|state| state.to_copy(group)))
+    /// Returns the segments that may be copied, ascending. See [`Log::segments_to_copy`].
+    pub(crate) async fn list_segments(&self) -> Result<Vec<SegmentFile>, Error> {
+        let group = self.group;
+        self.renew_loan();
+        GroupReader::new(self.log, group).load_ends().await?;
+        FileCheck::new(self.log, group).check_tiling()?;
+        self.log
+            .with(|c| c.group(group).map(|state| copyable_segments(state, group)))
     }
 
-    /// What the other replica needs to know of a segment: for [`Log::copy_segment`].
-    ///
-    /// # Errors
-    /// `OutOfRange` if the segment was replaced or trimmed: the copy starts over. `Corrupt`, `Io`.
-    pub async fn segment_to_copy(&self, group: GroupId, file: SegmentFile) -> Result<Bytes, Error> {
-        let segment = self.find_to_copy(group, file).await?;
+    /// Returns a segment's map without its checkpoint. See [`Log::segment_to_copy`].
+    pub(crate) async fn encoded_map(&self, file: SegmentFile) -> Result<Bytes, Error> {
+        let segment = self.find_to_copy(file).await?;
         // The other log has its own, as of its start.
         let map = SegmentMap {
             checkpoint: None,
-            ..SegmentMap::clone(&segment.map)
+            ..SegmentMap::clone(segment.map())
         };
         let both = map.encode_whole(MAP_BLOCK).buf.into_bytes();
         Ok(both.slice(..both.len() / 2))
     }
 
-    /// Bytes of a segment from `position` on, a multiple of 64 KiB or the end: about `bytes_max`, in whole
-    /// pieces of that size but for the last. Empty at the end. They are what was written.
-    ///
-    /// # Errors
-    /// As [`Log::segment_to_copy`].
-    pub async fn read_to_copy(
+    /// Returns verified bytes of a segment. See [`Log::read_to_copy`].
+    pub(crate) async fn read(
         &self,
-        group: GroupId,
         file: SegmentFile,
         position: u64,
         bytes_max: u32,
         urgency: Urgency,
     ) -> Result<Bytes, Error> {
-        let job = self.scheduler.job(WorkKind::Repair, None, urgency);
-        let segment = self.find_to_copy(group, file).await?.with_job(Some(&job));
-        if position == segment.map.bytes {
+        let job = self.log.scheduler.job(WorkKind::Repair, None, urgency);
+        let segment = self.find_to_copy(file).await?.with_job(Some(&job));
+        if position == segment.map().bytes {
             return Ok(Bytes::new());
         }
-        if !position.is_multiple_of(CHUNK_BYTES) || position > segment.map.bytes {
-            return Err(Error::new(Kind::OutOfRange, "read segment to copy").group(group));
+        if !position.is_multiple_of(CHUNK_BYTES) || position > segment.map().bytes {
+            return Err(Error::new(Kind::OutOfRange, "read segment to copy").group(self.group));
         }
         let most = u64::from(bytes_max.max(1)).next_multiple_of(CHUNK_BYTES);
-        let length = most.min(segment.map.bytes - position);
+        let length = most.min(segment.map().bytes - position);
         let bytes = segment.read_file(position, length).await?;
         segment.sound(position / CHUNK_BYTES, &bytes)
     }
 
-    async fn find_to_copy(&self, group: GroupId, file: SegmentFile) -> Result<Segment, Error> {
+    async fn find_to_copy(&self, file: SegmentFile) -> Result<Segment, Error> {
+        let group = self.group;
         let is_it = |c: &mut Core| {
             let state = c.group(group)?;
             let found = state.segments.find(file.base_offset);
@@ -211,64 +159,108 @@ impl Log {
                 Err(Error::new(Kind::OutOfRange, "find segment to copy").group(group))
             }
         };
-        self.with(is_it)?;
-        self.lend(group);
-        let segment = self.segment(group, file.base_offset).await;
-        self.with(is_it)?;
+        self.log.with(is_it)?;
+        self.renew_loan();
+        let segment = GroupReader::new(self.log, group)
+            .segment(file.base_offset)
+            .await;
+        self.log.with(is_it)?;
         segment
     }
 
-    /// Keeps a group's compacted segments as they are for a while: another replica is about to ask for them.
-    pub fn lend(&self, group: GroupId) {
-        let now = self.rt.now();
-        self.with(|c| {
-            if let Some(state) = c.groups.get_mut(&group) {
-                state.repair.loan.renew(now);
+    /// Delays compaction, which would restart the copy. See [`Log::lend`].
+    pub(crate) fn renew_loan(&self) {
+        let now = self.log.rt.now();
+        self.log.with(|c| {
+            if let Some(state) = c.groups.get_mut(&self.group) {
+                state.loan.renew(now);
             }
         });
     }
 
-    /// No replica is being rebuilt from this one, so compaction need not wait for its next question.
-    pub fn shorten_loan(&self, group: GroupId) {
-        self.with(|c| {
-            if let Some(state) = c.groups.get_mut(&group) {
-                state.repair.loan.shorten();
+    /// Lets compaction resume soon. See [`Log::shorten_loan`].
+    pub(crate) fn shorten_loan(&self) {
+        self.log.with(|c| {
+            if let Some(state) = c.groups.get_mut(&self.group) {
+                state.loan.shorten();
             }
         });
     }
+}
 
-    /// Makes room beside a group's log for segments of another replica's. What was copied before and not taken
-    /// over is removed. The group's log goes on as it is until [`Log::install_snapshot`].
-    ///
-    /// # Errors
-    /// `NoSuchGroup`, `DiskFull`, `Io`.
-    pub async fn begin_copy(&self, group: GroupId) -> Result<(), Error> {
-        let folder = self.with(|c| {
+/// Sealed segments with records that are still to be read. Compaction may merge those from the start's index on.
+fn copyable_segments(state: &Group, id: GroupId) -> Vec<SegmentFile> {
+    let has_entries = may_copy_entries(state, id);
+    let is_final = |last: Position| has_entries || last.index < state.start.index;
+    let files = state.segments.older().iter().filter_map(SegmentFile::of);
+    files
+        .filter(|file| is_final(file.last) && file.last.next_offset > state.start.offset)
+        .collect()
+}
+
+/// Whether segments may be copied that hold entries from the log start's index on.
+fn may_copy_entries(state: &Group, id: GroupId) -> bool {
+    // A trim into a segment may have given up corrupt bytes, with which no copy of that file succeeds.
+    let is_cut =
+        |end: SegmentEnd| end.base_index < state.start.index && state.start.index <= end.last.index;
+    id != GroupId::METADATA
+        && state.config.compaction.is_none()
+        && state.corruption.is_empty()
+        && state
+            .repair
+            .corrupt_segments()
+            .iter()
+            .all(|base| state.segments.find(*base).is_none())
+        && state.first_gap().is_none()
+        && !state.has_lost_aside()
+        && !state
+            .segments
+            .list()
+            .iter()
+            .filter_map(|s| s.end)
+            .any(is_cut)
+}
+
+/// Stores another replica's segments beside one group's log, for a snapshot to take over.
+pub(crate) struct SegmentReceiver<'a> {
+    log: &'a Log,
+    group: GroupId,
+}
+
+impl<'a> SegmentReceiver<'a> {
+    pub(crate) fn new(log: &'a Log, group: GroupId) -> Self {
+        Self { log, group }
+    }
+
+    /// Discards any earlier copy, and creates an empty directory for the next. See
+    /// [`Log::begin_copy`].
+    pub(crate) async fn begin_copy(&self) -> Result<(), Error> {
+        let group = self.group;
+        let folder = self.log.with(|c| {
             c.group(group)?;
             let state = c.groups.get_mut(&group);
             let found = state.map(|state| {
-                state.repair.copied = None;
+                state.repair.discard_copy();
                 state.segments.folder()
             });
             found.ok_or_else(|| Error::new(Kind::NoSuchGroup, "begin copy").group(group))
         })?;
         let next = beside(&folder);
-        self.clear(&next).await?;
-        make_folder(&self.rt, &next).await?;
-        self.with(|c| {
+        remove_unused_dir(&self.log.rt, &next).await?;
+        make_folder(&self.log.rt, &next).await?;
+        self.log.with(|c| {
             if let Some(state) = c.groups.get_mut(&group) {
-                state.repair.copied = Some(Copied::default());
+                state.repair.begin_copy();
             }
         });
         Ok(())
     }
 
-    /// Whether just these segments were copied, and are there to be taken over.
-    pub fn has_copied(&self, group: GroupId, files: &[SegmentFile]) -> bool {
-        self.with(|c| {
-            let state = c.groups.get(&group);
-            let copied = state.and_then(|state| state.repair.copied.as_ref());
-            let copied = copied.map_or(&[][..], |copied| &copied.list);
+    /// Whether exactly these segments were received. See [`Log::has_copied`].
+    pub(crate) fn has_copied(&self, files: &[SegmentFile]) -> bool {
+        self.log.with(|c| {
+            let state = c.groups.get(&self.group);
+            let copied = state.map_or(&[][..], |state| state.repair.copied_segments());
             let is_same = |(meta, file): (&SegmentMeta, &SegmentFile)| {
                 let last = meta.end.map(|end| end.last);
                 meta.base_offset == file.base_offset && last == Some(file.last)
@@ -277,18 +269,15 @@ impl Log {
         })
     }
 
-    /// Begins to write a segment beside the group's log. `map` is what [`Log::segment_to_copy`] gave. In
-    /// ascending order, one at a time.
-    ///
-    /// # Errors
-    /// `Corrupt` if `map` is none of a sealed segment of this group; `NoSuchGroup`, `DiskFull`, `Io`.
-    pub async fn copy_segment(&self, group: GroupId, map: &[u8]) -> Result<SegmentCopy, Error> {
+    /// Creates the file for the segment that an encoded map describes. See [`Log::copy_segment`].
+    pub(crate) async fn begin_segment(&self, map: &[u8]) -> Result<SegmentCopy, Error> {
+        let group = self.group;
         let parsed = parse_map(map).map;
         let is_it = |map: &SegmentMap| map.group == group && map.sealed && map.tail.is_empty();
         let mut map = parsed
             .filter(is_it)
             .ok_or_else(|| Error::new(Kind::Corrupt, "read copied map").group(group))?;
-        let folder = self.with(|c| {
+        let folder = self.log.with(|c| {
             let state = c.group(group)?;
             // Readers of the old log tell segments of one name apart by this.
             let same = state.segments.find(map.base_offset);
@@ -298,13 +287,16 @@ impl Log {
             Ok(Folder::new(beside(&state.segments.folder())))
         })?;
         let path = folder.segment_of(&map);
-        let made = open_or_create(&self.rt, &path, true).await;
+        let made = open_or_create(&self.log.rt, &path, true).await;
         // Only the sender can tell whether a quorum waits for this replica, so it sets the pace.
-        let job = self.scheduler.job(WorkKind::Repair, None, Urgency::Awaited);
+        let job = self
+            .log
+            .scheduler
+            .job(WorkKind::Repair, None, Urgency::Awaited);
         job.raise_backlog_to(map.bytes);
         Ok(SegmentCopy {
             job,
-            log: self.clone(),
+            log: self.log.clone(),
             file: made.map_err(|e| Error::io("create copied segment", &path, e))?,
             folder,
             map,
@@ -368,6 +360,10 @@ impl SegmentCopy {
         let block = self.log.with(|c| c.block);
         let written = replace_map(&self.log.rt, &mut self.map, &path, block).await;
         written.map_err(|e| Error::io("write copied map", &path, e))?;
-        self.log.with(|c| c.copied(&self.map))
+        let group = self.map.group;
+        self.log.with(|c| match c.groups.get_mut(&group) {
+            Some(state) => state.repair.add_copied(&self.map),
+            None => Err(Error::new(Kind::NoSuchGroup, "copy segment").group(group)),
+        })
     }
 }

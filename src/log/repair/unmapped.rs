@@ -26,56 +26,54 @@ const WINDOW_BYTES: u64 = 1 << 20;
 /// Nobody waits longer for a walk through a segment.
 const WALK_MAX: Duration = Duration::from_secs(5);
 
-impl Log {
-    /// Batches from the one with the offset `from` on, whatever has become of the maps of this folder.
-    ///
-    /// # Errors
-    /// `Io`; `Corrupt` where something is missing or is no batch.
-    pub(crate) async fn read_unmapped(
-        &self,
-        folder: &Path,
-        from: Offset,
-        cut: &mut ByteRange,
-    ) -> Result<(), Error> {
-        let files = newest(&list(&self.rt, folder).await?);
-        let first = files.range(..=from).next_back();
-        let first = first.map_or(from, |(base, _)| *base);
-        let mut next = from;
-        for (base, generation) in files.range(first..) {
-            if cut.is_full() {
-                break;
-            }
-            if *base > next {
-                return Err(Error::new(Kind::Corrupt, "find segment").at(folder));
-            }
-            let path = segment_path(folder, *base, *generation);
-            // With what is left of it, nobody has to walk through all of the segment.
-            let map = read_map(&self.rt, folder, *base).await.ok().flatten();
-            let map = map.filter(|map| map.generation == *generation);
-            let opened = self.rt.open(&path, OpenMode::Read).await;
-            let opened = opened.map_err(|e| Error::io("open segment", &path, e))?;
-            let known = self.with(|c| c.positions.before(&path, next));
-            let bytes_max = self.with(|c| c.options.journal.entry_bytes_max());
-            let walked = match Walk::new(opened, map, bytes_max).await {
-                Ok(mut walk) => {
-                    let taking = walk.take(known, &mut next, cut);
-                    let walked = timeout(&self.rt, WALK_MAX, taking).await;
-                    self.with(|c| c.positions.note(&path, walk.marks));
-                    walked.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-                }
-                Err(error) => Err(error),
-            };
-            let is_whole = walked.map_err(|e| Error::io("read segment", &path, e))?;
-            if !is_whole {
-                return Err(Error::new(Kind::Corrupt, "read segment").at(&path));
-            }
+/// Batches from the one with the offset `from` on, whatever has become of the maps of this folder.
+///
+/// # Errors
+/// `Io`; `Corrupt` where something is missing or is no batch.
+pub(super) async fn read_unmapped(
+    log: &Log,
+    folder: &Path,
+    from: Offset,
+    cut: &mut ByteRange,
+) -> Result<(), Error> {
+    let files = newest(&list(&log.rt, folder).await?);
+    let first = files.range(..=from).next_back();
+    let first = first.map_or(from, |(base, _)| *base);
+    let mut next = from;
+    for (base, generation) in files.range(first..) {
+        if cut.is_full() {
+            break;
         }
-        Ok(())
+        if *base > next {
+            return Err(Error::new(Kind::Corrupt, "find segment").at(folder));
+        }
+        let path = segment_path(folder, *base, *generation);
+        // With what is left of it, nobody has to walk through all of the segment.
+        let map = read_map(&log.rt, folder, *base).await.ok().flatten();
+        let map = map.filter(|map| map.generation == *generation);
+        let opened = log.rt.open(&path, OpenMode::Read).await;
+        let opened = opened.map_err(|e| Error::io("open segment", &path, e))?;
+        let known = log.with(|c| c.positions.before(&path, next));
+        let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
+        let walked = match Walk::new(opened, map, bytes_max).await {
+            Ok(mut walk) => {
+                let taking = walk.take(known, &mut next, cut);
+                let walked = timeout(&log.rt, WALK_MAX, taking).await;
+                log.with(|c| c.positions.note(&path, walk.marks));
+                walked.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+            }
+            Err(error) => Err(error),
+        };
+        let is_whole = walked.map_err(|e| Error::io("read segment", &path, e))?;
+        if !is_whole {
+            return Err(Error::new(Kind::Corrupt, "read segment").at(&path));
+        }
     }
+    Ok(())
 }
 
 /// The last record of a segment without a map. None if something in it is no batch, or it has none.
-pub(crate) async fn end_of_batches(log: &Log, path: &Path) -> Result<Option<LogEnd>, Error> {
+pub(super) async fn end_of_batches(log: &Log, path: &Path) -> Result<Option<LogEnd>, Error> {
     let failed = |e| Error::io("read segment", path, e);
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(failed)?;
     let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
@@ -94,7 +92,7 @@ pub(crate) async fn end_of_batches(log: &Log, path: &Path) -> Result<Option<LogE
 }
 
 /// The last of the large batches that lie behind the end of their segment's map. None if there is none.
-pub(crate) async fn end_behind_map(
+pub(super) async fn end_behind_map(
     log: &Log,
     path: &Path,
     map: &SegmentMap,
@@ -237,7 +235,7 @@ impl Walk {
 
 /// A piece of what batches would be if they lay back to back.
 #[derive(Clone)]
-pub(crate) struct ByteRange {
+pub(super) struct ByteRange {
     /// Still to be left out.
     skip: u64,
     pub(super) bytes_max: usize,
@@ -245,7 +243,7 @@ pub(crate) struct ByteRange {
 }
 
 impl ByteRange {
-    pub(crate) fn new(skip: u64, bytes_max: usize) -> Self {
+    pub(super) fn new(skip: u64, bytes_max: usize) -> Self {
         Self {
             skip,
             bytes_max,
@@ -253,11 +251,11 @@ impl ByteRange {
         }
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.found.len() >= self.bytes_max
     }
 
-    pub(crate) fn take(&mut self, batch: &[u8]) {
+    pub(super) fn take(&mut self, batch: &[u8]) {
         let skipped = self.skip.min(count(batch.len()));
         self.skip -= skipped;
         let rest = &batch[index(skipped)..];

@@ -47,6 +47,48 @@ pub(crate) struct Cycle {
 }
 
 impl Cycle {
+    /// The next cycle of a group that no other job works on.
+    pub(super) fn plan(core: &Core, group: GroupId, now: TimestampMs) -> Option<Self> {
+        Self::plan_up_to(core, group, now, usize::MAX)
+    }
+
+    /// The next cycle of a group, with a limit on its entries.
+    pub(super) fn plan_up_to(
+        core: &Core,
+        group: GroupId,
+        now: TimestampMs,
+        entries_max: usize,
+    ) -> Option<Self> {
+        let state = core.groups.get(&group).filter(|g| !g.is_removed())?;
+        if state.needs_cut_off(core.journal.flushed_through()) {
+            return None;
+        }
+        CyclePlanner { state }.cycle(group, now, entries_max)
+    }
+
+    /// An empty segment behind the newest one, which is sealed and lies below the log start.
+    pub(super) fn plan_successor(core: &Core, group: GroupId, now: TimestampMs) -> Option<Self> {
+        let state = core.groups.get(&group)?;
+        let newest = state.segments.newest()?;
+        if !newest.sealed || newest.whole == 0 || !state.is_below_start(newest.settled) {
+            return None;
+        }
+        let terms = state.terms_upto_settled();
+        Some(Self {
+            group,
+            folder: state.segments.folder(),
+            map: SegmentMap::begin(group, state.settled, terms, now),
+            is_new: true,
+            is_first: false,
+            entries: Vec::new(),
+            end: 0,
+            seals: false,
+            placed: None,
+            sums: None,
+            crcs: Vec::new(),
+        })
+    }
+
     pub(crate) fn segment(&self) -> PathBuf {
         self.folder.segment_of(&self.map)
     }
@@ -172,33 +214,38 @@ impl CycleData {
     }
 }
 
-/// What [`Group::settleable`] finds.
+/// What [`CyclePlanner::settleable`] finds.
 struct Settleable {
     entries: Vec<Entry>,
     place: Option<Place>,
     sums: Option<Vec<ChunkSum>>,
 }
 
-impl Group {
+/// Chooses the entries of a group's next settle cycle, and decides whether it seals the segment.
+struct CyclePlanner<'a> {
+    state: &'a Group,
+}
+
+impl CyclePlanner<'_> {
     /// The committed entries after the settled ones, without a gap, of at most about `bytes_max`;
     /// where the first one's data are in the segment already, which is so for all or none; and the
     /// sums of these data, if all are known.
     fn settleable(&self, bytes_max: u64, entries_max: usize) -> Settleable {
-        let from = self.place(self.settled.index.next());
-        let to = self.place(self.committed.next());
-        let mut next = self.settled.index.next();
+        let from = self.state.place(self.state.settled.index.next());
+        let to = self.state.place(self.state.committed.next());
+        let mut next = self.state.settled.index.next();
         let mut bytes = 0;
         let mut entries = Vec::new();
         let mut sums = Some(Vec::new());
         // Behind corrupt entries, the first one that is here doesn't follow the settled ones.
-        let first = self.tail.range(from..to).next();
+        let first = self.state.tail.range(from..to).next();
         let first = first
             .filter(|t| t.entry.index == next)
             .and_then(|t| t.place);
         // A run may be taking these entries to the segment, whose file and end belong to the task that writes it.
-        let is_underway = first.is_none() && self.is_in_bulk();
+        let is_underway = first.is_none() && self.state.is_in_bulk();
         let to = if is_underway { from } else { to };
-        for t in self.tail.range(from..to).take(entries_max) {
+        for t in self.state.tail.range(from..to).take(entries_max) {
             let differs = t.place.is_some() != first.is_some();
             let is_corrupt = t.place.is_some_and(|place| place.stored != Stored::Sound);
             if t.entry.index != next || bytes > bytes_max || differs || is_corrupt {
@@ -225,7 +272,7 @@ impl Group {
         let tails = entries
             .iter()
             .rev()
-            .map(|e| self.tail.get(self.place(e.index)));
+            .map(|e| self.state.tail.get(self.state.place(e.index)));
         let mut places = tails.flatten().filter_map(|t| t.place);
         let last = places.find(|place| place.written > place.position);
         last.map_or(0, |place| place.written)
@@ -233,8 +280,9 @@ impl Group {
 
     /// The sums that the journal has kept of the first unsettled entries.
     fn known_crcs(&self, entries: usize) -> Vec<Option<u32>> {
-        let from = self.place(self.settled.index.next());
-        self.tail
+        let from = self.state.place(self.state.settled.index.next());
+        self.state
+            .tail
             .range(from..from + entries)
             .map(|t| t.crc)
             .collect()
@@ -243,13 +291,13 @@ impl Group {
     /// The next cycle; None if there is nothing to do.
     fn cycle(&self, group: GroupId, now: TimestampMs, entries_max: usize) -> Option<Cycle> {
         let framing = Framing::of(group);
-        let current = self.segments.active();
+        let current = self.state.segments.active();
         let is_new = current.is_none();
         let map = match current {
             Some(map) => map.clone(),
             None => {
-                let terms = self.terms_upto_settled();
-                SegmentMap::begin(group, self.settled, terms, now)
+                let terms = self.state.terms_upto_settled();
+                SegmentMap::begin(group, self.state.settled, terms, now)
             }
         };
         let Settleable {
@@ -267,12 +315,12 @@ impl Group {
         }
         let mut end = map.whole;
         // What was placed is behind the map's end: the segment cannot end there.
-        let may_end = !self.has_placed() && !self.is_in_bulk();
-        let mut seals = may_end && map.whole > 0 && self.is_to_be_sealed(map.begun, now);
+        let may_end = !self.state.has_placed() && !self.state.is_in_bulk();
+        let mut seals = may_end && map.whole > 0 && self.state.is_to_be_sealed(map.begun, now);
         let mut taken = 0;
         for entry in &entries {
             let bytes = framing.bytes_of(entry);
-            let is_full = may_end && end > 0 && end + bytes > self.config.segment_bytes_max;
+            let is_full = may_end && end > 0 && end + bytes > self.state.config.segment_bytes_max;
             if bytes > 0 && (is_full || seals) {
                 seals = true;
                 break;
@@ -284,7 +332,7 @@ impl Group {
             entries.truncate(taken);
             sums = None;
         }
-        let begins = is_new && self.segments.is_next_due();
+        let begins = is_new && self.state.segments.is_next_due();
         if entries.is_empty() && !seals && !begins {
             return None;
         }
@@ -292,8 +340,8 @@ impl Group {
         Some(Cycle {
             group,
             crcs: self.known_crcs(entries.len()),
-            folder: self.segments.folder(),
-            is_first: self.segments.list().is_empty(),
+            folder: self.state.segments.folder(),
+            is_first: self.state.segments.list().is_empty(),
             map,
             is_new,
             entries,
@@ -302,68 +350,5 @@ impl Group {
             placed,
             sums,
         })
-    }
-
-    fn terms_upto_settled(&self) -> Vec<crate::TermStart> {
-        let upto = self
-            .terms
-            .partition_point(|t| t.index <= self.settled.index);
-        self.terms[..upto].to_vec()
-    }
-}
-
-impl Core {
-    /// The next cycle of a group that no other job works on.
-    pub(crate) fn plan(&self, group: GroupId, now: TimestampMs) -> Option<Cycle> {
-        self.plan_up_to(group, now, usize::MAX)
-    }
-
-    /// The next cycle of a group, with a limit on its entries.
-    pub(super) fn plan_up_to(
-        &self,
-        group: GroupId,
-        now: TimestampMs,
-        entries_max: usize,
-    ) -> Option<Cycle> {
-        let state = self.groups.get(&group).filter(|g| !g.removed)?;
-        if state.needs_cut_off(self.journal.flushed_through()) {
-            return None;
-        }
-        state.cycle(group, now, entries_max)
-    }
-
-    /// An empty segment behind the newest one, which is sealed and lies below the log start.
-    pub(crate) fn plan_successor(&self, group: GroupId, now: TimestampMs) -> Option<Cycle> {
-        let state = self.groups.get(&group)?;
-        let newest = state.segments.newest()?;
-        if !newest.sealed || newest.whole == 0 || !state.is_below_start(newest.settled) {
-            return None;
-        }
-        let terms = state.terms_upto_settled();
-        Some(Cycle {
-            group,
-            folder: state.segments.folder(),
-            map: SegmentMap::begin(group, state.settled, terms, now),
-            is_new: true,
-            is_first: false,
-            entries: Vec::new(),
-            end: 0,
-            seals: false,
-            placed: None,
-            sums: None,
-            crcs: Vec::new(),
-        })
-    }
-
-    /// A cycle is durable.
-    pub(crate) fn apply_cycle(&mut self, group: GroupId, map: SegmentMap) {
-        let Some(state) = self.groups.get_mut(&group) else {
-            return;
-        };
-        let settled = map.settled;
-        state.segments.settled(map);
-        self.settled(group, settled);
-        // The next frame says so: what a start need not make sure of again.
-        self.queue_record(group);
     }
 }

@@ -9,6 +9,7 @@ use corelog_base::GroupId;
 use corelog_rt::{File, OpenMode};
 
 use crate::codec::round_down;
+use crate::disk::files::remove_unused_file;
 use crate::disk::folders::{list, remove_folder};
 use crate::scheduler::{DiskJob, Operation, Urgency, WorkKind};
 use crate::segment::meta::SegmentMeta;
@@ -52,7 +53,7 @@ impl<'a> SegmentDeletion<'a> {
             return;
         }
         let turn = self.job.turn(Operation::Metadata, bytes).await;
-        turn.run(log.unlink(path)).await;
+        turn.run(remove_unused_file(&log.rt, path)).await;
     }
 
     /// Frees a file's blocks. If that can be left to another task, the group is not held meanwhile.
@@ -113,7 +114,7 @@ pub(super) async fn delete_folder(log: &Log, folder: &Path) -> Result<(), Error>
 /// Removes the name of an open file, and returns whether the file may be truncated. It must have no
 /// other name, such as a backup's hard link, and no power loss may bring this one back.
 async fn unlink_durably(log: &Log, path: &Path, file: &File) -> bool {
-    log.unlink(path).await;
+    remove_unused_file(&log.rt, path).await;
     let folder = path.parent().expect("a segment is in a folder");
     if let Err(error) = log.rt.sync_dir(folder).await {
         tracing::warn!("flush {} after a deletion: {error}", folder.display());

@@ -9,6 +9,7 @@ use corelog_base::LogIndex;
 use corelog_rt::{AlignedBuf, File, OpenMode, Shared};
 
 use super::cycle::{Cycle, CycleData};
+use super::missing_files::replace_missing;
 use super::reflush::reflush;
 use crate::codec::{count, index, round_down};
 use crate::disk::bad_blocks::read_around;
@@ -82,7 +83,8 @@ impl SettleJob {
                 progress.await;
             }
             let now = log.stamp();
-            let Some(cycle) = log.with(|c| c.plan_up_to(group, now, self.entries_max())) else {
+            let Some(cycle) = log.with(|c| Cycle::plan_up_to(c, group, now, self.entries_max()))
+            else {
                 return;
             };
             // Entries that came meanwhile wait for more, because any cycle costs two flushes. A paced
@@ -140,7 +142,7 @@ impl SettleJob {
             }
             Err(error) if error.is_missing() => {
                 let placed_end = cycle.placed.as_ref().map_or(0, |_| cycle.map.bytes);
-                log.replace_missing(hold, error, placed_end).await
+                replace_missing(log, hold, error, placed_end).await
             }
             failed => failed,
         };

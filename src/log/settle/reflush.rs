@@ -12,12 +12,13 @@ use std::sync::Arc;
 use corelog_base::GroupId;
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
+use super::missing_files::replace_missing;
+use super::stale_batches::rewrite_stale;
 use crate::codec::{count, index, round_down, round_up};
 use crate::disk::bad_blocks::read_around;
 use crate::disk::files::seal;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_file::replace_map;
-use crate::state::group::Group;
 use crate::state::holds::Hold;
 use crate::{Error, Log, Position};
 
@@ -30,13 +31,6 @@ struct Unsure {
     sure: Position,
     segment: std::path::PathBuf,
     map_path: std::path::PathBuf,
-}
-
-impl Group {
-    /// Whether the journal may have the only durable copy of something that the newest files should have.
-    pub(crate) fn needs_reflush(&self) -> bool {
-        self.segments.is_unsure() || self.has_stale_batches()
-    }
 }
 
 /// Writes and flushes the newest segment and map of a group again, if they were found at the start
@@ -53,11 +47,11 @@ pub(crate) async fn flush_newest(log: &Log, group: GroupId) -> Result<(), Error>
 pub(crate) async fn reflush(log: &Log, hold: &Hold) -> Result<(), Error> {
     let flush_all = async || {
         flush_unsure(log, hold.group()).await?;
-        log.rewrite_stale(hold).await
+        rewrite_stale(log, hold).await
     };
     match flush_all().await {
         Err(error) if error.is_missing() => {
-            log.replace_missing(hold, error, 0).await?;
+            replace_missing(log, hold, error, 0).await?;
             flush_all().await
         }
         flushed => flushed,

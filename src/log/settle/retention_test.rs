@@ -8,7 +8,7 @@ use corelog_record::{BatchBuilder, Codec};
 use super::*;
 use crate::GroupConfig;
 use crate::segment::files::Found;
-use crate::segment::meta::SegmentEnd;
+use crate::segment::meta::{SegmentEnd, SegmentMeta};
 
 const GROUP: GroupId = GroupId(4);
 const DAY: i64 = 86_400_000;
@@ -90,7 +90,7 @@ impl Records {
             fresh: Offset(fresh),
             quiet: TimestampMs(quiet),
         };
-        let start = self.group().retention(GROUP, &ages);
+        let start = RetentionPolicy::new(&self.group()).next_start(GROUP, &ages);
         start.map_or(0, |start| start.offset.0)
     }
 
@@ -210,7 +210,7 @@ fn a_segment_without_records_stays_as_long_as_one_with_records_would() {
             fresh: Offset(8),
             quiet: TimestampMs(NOW),
         };
-        let start = group.retention(GROUP, &ages);
+        let start = RetentionPolicy::new(&group).next_start(GROUP, &ages);
         assert_eq!(start.map_or(0, |start| start.offset.0), expected);
     }
 }

@@ -7,6 +7,7 @@ use corelog_rt::{Shared, timeout};
 
 use super::deletion::SegmentDeletion;
 use super::job::{SettleJob, WriterCount};
+use super::trim::SegmentTrim;
 use crate::Log;
 use crate::scheduler::{LAG_STEP, WorkKind};
 use crate::state::holds::Hold;
@@ -100,7 +101,7 @@ impl Settler {
             job.settle(&hold).await;
             let group = hold.group();
             if SegmentDeletion::may_begin(&log) {
-                log.trim_files(&hold).await;
+                SegmentTrim::new(&log, &hold).run().await;
             } else if log.with(|c| c.group(group).is_ok_and(|g| g.segments.is_trim_due())) {
                 postponed_trims.with(|groups| {
                     if !groups.contains(&group) {

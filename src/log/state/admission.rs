@@ -6,9 +6,10 @@ use corelog_base::{Entry, GroupId, HardState, Key, LogIndex, Monotonic, Slot, Ti
 
 use super::core::Core;
 use super::group::TailEntry;
+use super::lifecycle::Lifecycle;
 use crate::codec::count;
 use crate::journal::intake::Item;
-use crate::{Durability, Error, Event, Kind, Log};
+use crate::{Durability, Error, Event, Kind};
 
 /// Waiting producers are woken when a quarter of the budget is free.
 const RELEASES: u64 = 4;
@@ -33,7 +34,7 @@ impl Core {
             return Err(refused(Kind::Fenced));
         }
         let Some((slot, (group, state))) =
-            found.filter(|(_, (_, group))| !group.removed && !group.is_replaced)
+            found.filter(|(_, (_, group))| group.lifecycle == Lifecycle::Open)
         else {
             return Err(refused(Kind::NoSuchGroup));
         };
@@ -65,7 +66,7 @@ impl Core {
 
     /// What a leader sends is bounded by its own log, and by nothing here. Beyond this, a group takes more
     /// behind its end only once all that it has is settled: so each gets what it needs to commit.
-    fn may_follow(&self, group: GroupId, after: LogIndex) -> bool {
+    pub(crate) fn may_follow(&self, group: GroupId, after: LogIndex) -> bool {
         let is_much = self.memory.unsettled_bytes / 2 >= self.options.unsettled_bytes_max;
         let state = self.groups.get(&group).filter(|_| is_much);
         state.is_none_or(|state| state.unsettled_bytes == 0 || after < state.last().index)
@@ -209,24 +210,10 @@ impl Core {
     pub(crate) fn has_events(&self) -> bool {
         !self.events.is_empty()
     }
-}
 
-impl Log {
-    /// How much of the budget for unsettled entries is free.
-    pub fn unsettled_bytes_free(&self) -> u64 {
-        self.with(|c| {
-            let budget = c.options.unsettled_bytes_max;
-            budget.saturating_sub(c.memory.unsettled_bytes)
-        })
-    }
-
-    /// Whether a follower takes entries behind the one at `after`. If not, its leader sends them again. The
-    /// budget of a follower is twice that of [`Log::admit`], so that what is led here never fills it.
-    pub fn may_follow(&self, group: GroupId, after: LogIndex) -> bool {
-        let may = self.with(|c| c.may_follow(group, after));
-        if !may {
-            self.wake.settle.notify();
-        }
-        may
+    /// Returns how much of the budget for unsettled entries is free.
+    pub(crate) fn unsettled_bytes_free(&self) -> u64 {
+        let budget = self.options.unsettled_bytes_max;
+        budget.saturating_sub(self.memory.unsettled_bytes)
     }
 }

@@ -21,6 +21,7 @@ use corelog_rt::{Notify, oneshot};
 
 use super::bulk_choice::Depth;
 use super::group::Group;
+use super::lifecycle::Lifecycle;
 use crate::codec::count;
 use crate::journal::reference::Place;
 use crate::segment::framing::is_bare;
@@ -169,7 +170,7 @@ impl Group {
         (is_free, now): (bool, TimestampMs),
         entry_bytes_min: u64,
     ) -> Way {
-        let is_usable = self.corruption.is_empty() && !self.removed && !self.is_replaced;
+        let is_usable = self.corruption.is_empty() && self.lifecycle == Lifecycle::Open;
         if !is_usable {
             return Way::Closed;
         }

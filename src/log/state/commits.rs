@@ -8,13 +8,12 @@ use std::collections::BTreeSet;
 use corelog_base::{CollectTree, EntryKind, GroupId};
 
 use super::core::Core;
-use super::handle::Log;
 
 /// The groups that have committed more than their records say. None on a node that has never had a peer.
 pub(super) type MovedCommits = Option<BTreeSet<GroupId>>;
 
 impl Core {
-    pub(super) fn journal_commits(&mut self) {
+    pub(crate) fn journal_commits(&mut self) {
         // On a full disk these records would use up the journal's headroom.
         if self.disk.is_full() || self.disk.is_stopping() || self.journal.has_carried() {
             return;
@@ -29,7 +28,7 @@ impl Core {
                 continue;
             };
             state.journaled.has_commit_moved = false;
-            if state.removed {
+            if state.is_removed() {
                 continue;
             }
 
@@ -46,19 +45,10 @@ impl Core {
             }
         }
     }
-}
 
-impl Log {
-    /// To be called once a second while the node has peers. From the first call on, [`Log::close`] does it too.
-    pub fn journal_commits(&self) {
-        let has_work = self.with(|c| {
-            c.moved_commits
-                .get_or_insert_with(|| c.groups.keys().copied().collect_tree());
-            c.journal_commits();
-            c.journal.has_carried()
-        });
-        if has_work {
-            self.wake.write.notify();
-        }
+    /// Starts to track which groups have moved their commit index. At first all groups count.
+    pub(crate) fn track_commits(&mut self) {
+        self.moved_commits
+            .get_or_insert_with(|| self.groups.keys().copied().collect_tree());
     }
 }

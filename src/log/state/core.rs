@@ -100,7 +100,7 @@ impl Core {
     }
 
     pub(crate) fn group(&self, group: GroupId) -> Result<&Group, Error> {
-        let state = self.groups.get(&group).filter(|g| !g.removed);
+        let state = self.groups.get(&group).filter(|g| !g.is_removed());
         state.ok_or_else(|| Error::new(Kind::NoSuchGroup, "find group").group(group))
     }
 

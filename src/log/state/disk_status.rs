@@ -13,7 +13,7 @@ use super::group::{TailEntry, UNFRAMED};
 use super::load::Loads;
 use crate::codec::count;
 use crate::scheduler::DiskBudget;
-use crate::{Durability, Error, Event, Kind, Log};
+use crate::{Durability, Event};
 
 /// With less than this above what is needed, the monitor looks more often.
 const NEAR_BYTES: u64 = 2 << 30;
@@ -109,6 +109,23 @@ impl Disk {
     pub(crate) fn begin_close(&mut self) {
         self.closing = true;
     }
+
+    /// Returns how full the disk is.
+    pub(crate) fn fill(&self) -> Fill {
+        self.fill
+    }
+
+    /// Returns the free share of the usable space: 0 while full, and 100 before it is measured.
+    pub(crate) fn free_percent(&self) -> u64 {
+        if self.is_full() {
+            return 0;
+        }
+        let percent = self.space.and_then(|space| {
+            let usable_bytes = space.total_bytes.saturating_sub(space.reserved_bytes);
+            space.free_bytes.checked_div(usable_bytes / 100)
+        });
+        percent.unwrap_or(100)
+    }
 }
 
 /// What each core has accepted and not settled: it will need room in segments, whichever core is
@@ -116,7 +133,7 @@ impl Disk {
 #[derive(Clone, Debug)]
 pub(crate) struct Claims {
     all: Arc<[AtomicU64]>,
-    /// A trim needs all that is free: see `settle/last_segment.rs`.
+    /// A trim needs all that is free: see `settle/trim.rs`.
     is_trimming: Arc<AtomicBool>,
     core: usize,
     pub(super) loads: Loads,
@@ -281,50 +298,37 @@ impl Core {
         }
         self.journal.drop_waiting();
     }
-}
-
-impl Log {
-    /// How full the disk is.
-    pub fn fill(&self) -> Fill {
-        self.with(|c| c.disk.fill)
-    }
-
-    /// The free share of the disk as `df` counts it, without reserved blocks. It is 0 while the disk
-    /// takes no records, and 100 before the first measurement.
-    pub fn free_disk_percent(&self) -> u64 {
-        if self.fill() > Fill::Free {
-            return 0;
-        }
-        let percent = self.with(|c| c.disk.space).and_then(|space| {
-            let usable_bytes = space.total_bytes.saturating_sub(space.reserved_bytes);
-            space.free_bytes.checked_div(usable_bytes / 100)
-        });
-        percent.unwrap_or(100)
-    }
 
     /// How much more may be appended before the disk is [`Fill::Low`].
-    pub fn bytes_until_low(&self) -> u64 {
-        self.with(|c| match c.disk.estimate {
-            _ if c.disk.fill >= Fill::Low => 0,
+    pub(crate) fn bytes_until_low(&self) -> u64 {
+        match self.disk.estimate {
+            _ if self.disk.fill >= Fill::Low => 0,
             Some(estimate) => estimate
                 .unclaimed_bytes
-                .saturating_sub(c.options.disk_reserve_bytes / 2),
+                .saturating_sub(self.options.disk_reserve_bytes / 2),
             None => u64::MAX,
-        })
+        }
     }
 
-    /// What follows from a failed write: a wait for space, or the fence.
-    pub(crate) fn failed(&self, what: &str, error: &Error) {
-        self.with(|c| {
-            if error.kind == Kind::DiskFull {
-                c.note_full(what, error);
-                c.disk.settle_stalled = true;
-            } else {
-                c.fence(format!("{what}: {error}"));
-            }
-        });
-        self.wake.events.notify();
-        self.wake.monitor.notify();
+    /// A disk that has refused a write must take as much as a new journal file needs. None if it has refused nothing, or
+    /// if its free space shows that it is still full.
+    pub(crate) fn probe_bytes(&self, space: Space) -> Option<u64> {
+        let bytes = self.journal.first_bytes();
+        let seems_free = space.free_bytes >= self.options.disk_reserve_bytes.min(2 * bytes);
+        (self.disk.is_exhausted() && seems_free).then_some(bytes)
+    }
+
+    /// Why the journal cannot go on, if it cannot.
+    pub(crate) fn waits_for(&self, free_bytes: u64) -> Option<String> {
+        if !self.journal.is_blocked() {
+            return None;
+        }
+        let short = self.disk.is_full() || self.journal.is_short();
+        Some(if short {
+            format!("space on the disk: {free_bytes} bytes are free")
+        } else {
+            "older records to be written to segments".into()
+        })
     }
 }
 

@@ -116,7 +116,7 @@ impl Core {
     ) -> bool {
         let carried = matches!(lane, Lane::Carried);
         let found = self.groups.find_mut(key);
-        let Some((group, state)) = found.filter(|(_, group)| !group.removed) else {
+        let Some((group, state)) = found.filter(|(_, group)| !group.is_removed()) else {
             return true;
         };
         let at = state.place(index);
@@ -259,7 +259,7 @@ impl Core {
             let record = g.journaled.record_sequence;
             let is_live =
                 || g.needs_cut_off(flushed_through) || live_upto(g, sequence).next().is_some();
-            (record != 0 && record <= sequence) || !g.removed && is_live()
+            (record != 0 && record <= sequence) || !g.is_removed() && is_live()
         })
     }
 }

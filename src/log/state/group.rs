@@ -10,7 +10,10 @@ use corelog_base::{
 };
 
 use super::bulk::Bulk;
-use super::segments::{Reads, Repair};
+use super::lifecycle::Lifecycle;
+use super::loan::Loan;
+use super::read_state::ReadState;
+use super::repair_state::RepairState;
 use crate::codec::count;
 use crate::disk::layout::folder;
 use crate::journal::frame::RowHint;
@@ -71,10 +74,7 @@ pub(crate) struct Group {
     /// The newest start that is flushed: nothing above it is forgotten.
     pub flushed_start: LogStart,
     pub corruption: Vec<CorruptRange>,
-    /// Only its last record is still to be written.
-    pub removed: bool,
-    /// Another log takes this one's place: nothing is appended meanwhile.
-    pub is_replaced: bool,
+    pub(super) lifecycle: Lifecycle,
     /// See [`crate::RestoredGroup::has_lost_state`].
     pub has_lost_state: bool,
     /// See [`crate::RestoredGroup::replica`].
@@ -88,8 +88,10 @@ pub(crate) struct Group {
     pub terms: Vec<TermStart>,
     pub journaled: Journaled,
     pub segments: SegmentFiles,
-    pub reads: Reads,
-    pub repair: Repair,
+    pub reads: ReadState,
+    pub repair: RepairState,
+    /// Delays compaction while another replica copies segments of this log.
+    pub loan: Loan,
     /// Waits in the queue of groups that are due to be settled.
     pub is_queued: bool,
     /// Entries from this one on were in the journal, or placed behind the newest segment's end, and were cut
@@ -154,8 +156,7 @@ impl Group {
             start: LogStart::default(),
             flushed_start: LogStart::default(),
             corruption: Vec::new(),
-            removed: false,
-            is_replaced: false,
+            lifecycle: Lifecycle::Open,
             has_lost_state: false,
             replica: 0,
             members: None,
@@ -165,8 +166,9 @@ impl Group {
             terms: Vec::new(),
             journaled: Journaled::default(),
             segments: SegmentFiles::new(Folder::new(folder(dir, topic, partition))),
-            reads: Reads::default(),
-            repair: Repair::default(),
+            reads: ReadState::default(),
+            repair: RepairState::default(),
+            loan: Loan::default(),
             is_queued: false,
             cut_off: None,
             bulk: None,
@@ -194,8 +196,8 @@ impl Group {
             } else {
                 self.corruption.clone()
             },
-            removed: self.removed,
-            replaced: self.removed && self.is_replaced,
+            removed: self.is_removed(),
+            replaced: self.lifecycle == Lifecycle::InstallingSnapshot,
             forgetful: self.has_lost_state,
             replica: self.replica,
             members: self.members.clone(),
@@ -446,5 +448,30 @@ impl Group {
                 .is_some_and(|t| t.entry.index == from && t.sequence <= flushed_through);
             from > self.settled.index && !said
         })
+    }
+
+    /// Returns the starts of the terms that have settled entries.
+    pub(crate) fn terms_upto_settled(&self) -> Vec<TermStart> {
+        let upto = self
+            .terms
+            .partition_point(|t| t.index <= self.settled.index);
+        self.terms[..upto].to_vec()
+    }
+
+    /// The batches that only the journal has, from an offset on: the offset of the first, and their bytes.
+    pub(crate) fn unsettled(&self, from: Offset) -> Option<(Offset, Vec<u8>)> {
+        let entries = self.tail.range(self.place(self.settled.index.next())..);
+        let entries = entries.filter(|t| !t.is_lost()).map(|tail| &tail.entry);
+        let batches = entries.filter(|e| e.kind == EntryKind::Batch && e.next_offset > from);
+        let batches: Vec<_> = batches.collect();
+        let data: Vec<&[u8]> = batches.iter().map(|entry| &entry.data[..]).collect();
+        Some((batches.first()?.base_offset, data.concat()))
+    }
+
+    /// Behind the last committed record.
+    pub(crate) fn committed_end(&self) -> Offset {
+        let committed = self.tail.range(..self.place(self.committed.next()));
+        let end = committed.map(|tail| tail.entry.next_offset).next_back();
+        end.unwrap_or(Offset(0)).max(self.settled.next_offset)
     }
 }

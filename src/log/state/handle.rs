@@ -1,12 +1,14 @@
-//! The handle of a core's log: its state, its tasks, and how they are woken and stopped.
+//! The handle of a core's log: how its tasks reach the state, hold groups, and are woken and
+//! stopped. Most public methods are in `api/`.
 
 use std::future::Future;
 use std::sync::Arc;
 
-use corelog_base::TimestampMs;
+use corelog_base::{GroupId, Monotonic, TimestampMs};
 use corelog_rt::{BoxFuture, Gate, Notify, Runtime, Shared};
 
 use super::core::Core;
+use super::holds::Hold;
 use crate::scheduler::{DiskScheduler, WorkKind};
 use crate::{Checkpoints, Error, Event, Kind};
 
@@ -172,5 +174,54 @@ impl Log {
                 (None, _) => Ok(()),
             }
         })
+    }
+
+    /// Passes the log's state to the scheduler. Call it when somebody may have begun to wait.
+    pub(crate) fn update_scheduler(&self, now: Monotonic) {
+        self.scheduler.set_demand(self.with(|c| c.demand()), now);
+    }
+
+    /// Waits until nobody works on the group, and takes it. The present holder is no longer paced.
+    pub(crate) async fn hold(&self, group: GroupId) -> Hold {
+        let is_held = self.with(|c| c.is_held(group));
+        let _hurry = is_held.then(|| self.scheduler.hurry(group));
+        self.hold_in_background(group).await
+    }
+
+    /// Takes a group for work that nobody waits for, so the present holder ends its cycle at its pace.
+    pub(crate) async fn hold_in_background(&self, group: GroupId) -> Hold {
+        loop {
+            match self.with(|c| c.take_or_wait(group)) {
+                Ok(hold) => return hold,
+                // The holder sends, or is dropped with the runtime, and this task with it.
+                Err(receiver) => drop(receiver.await),
+            }
+        }
+    }
+
+    /// Sends a group's entries back to the journal, without waiting for runs that are under way.
+    pub(crate) fn leave_bulk(&self, group: GroupId) {
+        self.with(|c| {
+            c.leave_bulk(group);
+            c.fill();
+        });
+        self.wake.write.notify();
+    }
+
+    /// The same for a caller that holds the group. Afterwards the newest segment's file is the caller's alone, until its
+    /// next settle cycle.
+    pub(crate) async fn end_bulk(&self, group: GroupId) {
+        self.leave_bulk(group);
+        while let Some(progress) = self.with(|c| c.bulk_writer(group)) {
+            progress.await;
+        }
+    }
+
+    pub(crate) fn release_hold(&self, hold: Hold) {
+        for sender in self.with(|c| c.release(hold)) {
+            // A waiter may have been dropped.
+            let _ = sender.send(());
+        }
+        self.wake.settle.notify();
     }
 }

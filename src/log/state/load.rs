@@ -10,8 +10,7 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 
 use super::core::Core;
-use crate::Log;
-use crate::scheduler::{Demand, DiskBudget, WorkKind, WorkSample};
+use crate::scheduler::{Demand, DiskBudget};
 
 /// Who uses the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -108,7 +107,7 @@ impl Core {
         &self.claims.budget
     }
 
-    fn demand(&self) -> Demand {
+    pub(super) fn demand(&self) -> Demand {
         Demand {
             has_producers: self.has_producers(),
             is_stopping: self.disk.is_stopping(),
@@ -123,32 +122,11 @@ impl Core {
             frame_bytes: self.journal.mean_frame_bytes(),
         }
     }
-}
 
-impl Log {
-    /// Ends an interval in which this core had these users, and gives the load of the whole node.
-    /// Background work is paced while any core has producers.
-    pub fn exchange_load(&self, users: DiskUsers) -> DiskLoad {
-        let now = self.rt.now();
-        let load = self.with(|c| {
-            let slow_flush = c.recent_flushes.take_slow(c.flushes.running, now);
-            c.claims.loads.exchange(DiskLoad { users, slow_flush })
-        });
-        self.update_scheduler(now);
-        load
-    }
-
-    /// Passes the log's state to the scheduler. Call it when somebody may have begun to wait.
-    pub(crate) fn update_scheduler(&self, now: Monotonic) {
-        self.scheduler.set_demand(self.with(|c| c.demand()), now);
-    }
-
-    /// The metrics of background work since the last call, in the order of [`WorkKind::ALL`].
-    pub fn take_work_samples(&self) -> [WorkSample; WorkKind::ALL.len()] {
-        let mut samples = self.scheduler.take_samples();
-        // Groups wait to be settled in their own queue, and not as jobs.
-        samples[WorkKind::Settling as usize].backlog_bytes = self.with(|c| c.due_bytes());
-        samples
+    /// Publishes this core's load in the interval that ends now, and returns the node's load.
+    pub(crate) fn exchange_load(&mut self, users: DiskUsers, now: Monotonic) -> DiskLoad {
+        let slow_flush = self.recent_flushes.take_slow(self.flushes.running, now);
+        self.claims.loads.exchange(DiskLoad { users, slow_flush })
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the broker is told: corruption that was found, logs that were set aside, and statistics.
+//! Reports to the broker: corruption, failed writes, logs that were set aside, and statistics.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use corelog_base::{GroupId, Offset, TopicId};
 use super::core::Core;
 use crate::codec::{count, count_u32};
 use crate::segment::map::SegmentMap;
-use crate::{CoreStats, Error, Event, FlushTimes, Kind, Log};
+use crate::{CoreStats, Error, Event, Kind, Log};
 
 impl Log {
     /// Tells the broker of offsets for which the disk gives nothing, unless the segment went meanwhile.
@@ -71,30 +71,30 @@ impl Log {
         self.with(|c| c.kept.insert(topic));
     }
 
-    /// The topics of which something may have been set aside since the last call.
-    pub fn take_kept_topics(&self) -> Vec<TopicId> {
-        self.with(|c| std::mem::take(&mut c.kept).into_iter().collect())
-    }
-
-    /// The flushes that have ended since the last call, and the one that runs.
-    pub fn take_flush_times(&self) -> FlushTimes {
-        self.with(|c| c.flushes.take())
-    }
-
-    pub fn core_stats(&self) -> CoreStats {
-        self.with(|c| CoreStats {
-            groups: count(c.groups.len()),
-            unsettled_bytes: c.memory.unsettled_bytes,
-            tail_cache_bytes: c.memory.cached_bytes,
-            block_cache_bytes: c.cache.block_bytes(),
-            journal_files: count_u32(c.journal.file_count()),
-            disk_full: c.disk.is_full(),
-            lacks_headroom: c.lacks_headroom(),
-            disk_bytes: c.disk.space.map_or(0, |space| space.total_bytes),
-            disk_free_bytes: c.disk.space.map_or(0, |space| space.free_bytes),
-            disk_reserve_bytes: c.options.disk_reserve_bytes,
-            ..c.stats
+    /// The name of its folder, until the owner has told a better one.
+    pub(crate) fn name(&self, group: GroupId) -> String {
+        self.with(|c| match c.groups.get(&group) {
+            _ if group == GroupId::METADATA => "metadata".to_owned(),
+            Some(state) => match &state.name {
+                Some(name) => name.to_string(),
+                None => format!("{}/{}", state.topic, state.partition),
+            },
+            None => "deleted".to_owned(),
         })
+    }
+
+    /// What follows from a failed write: a wait for space, or the fence.
+    pub(crate) fn failed(&self, what: &str, error: &Error) {
+        self.with(|c| {
+            if error.kind == Kind::DiskFull {
+                c.note_full(what, error);
+                c.disk.settle_stalled = true;
+            } else {
+                c.fence(format!("{what}: {error}"));
+            }
+        });
+        self.wake.events.notify();
+        self.wake.monitor.notify();
     }
 }
 
@@ -108,10 +108,32 @@ impl Core {
                 continue;
             };
             let first = state.missing_first();
-            let missing = std::mem::take(&mut state.repair.missing);
+            let missing = state.repair.take_unreported_missing();
             let missing = first.into_iter().chain(missing);
             let told = missing.map(|range| Event::Unreadable { group, range });
             self.events.extend(told);
         }
+    }
+
+    /// Returns the core's counters, with the present use of memory and disk.
+    pub(crate) fn core_stats(&self) -> CoreStats {
+        CoreStats {
+            groups: count(self.groups.len()),
+            unsettled_bytes: self.memory.unsettled_bytes,
+            tail_cache_bytes: self.memory.cached_bytes,
+            block_cache_bytes: self.cache.block_bytes(),
+            journal_files: count_u32(self.journal.file_count()),
+            disk_full: self.disk.is_full(),
+            lacks_headroom: self.lacks_headroom(),
+            disk_bytes: self.disk.space.map_or(0, |space| space.total_bytes),
+            disk_free_bytes: self.disk.space.map_or(0, |space| space.free_bytes),
+            disk_reserve_bytes: self.options.disk_reserve_bytes,
+            ..self.stats
+        }
+    }
+
+    /// Returns the topics of which a log may have been set aside since the last call.
+    pub(crate) fn take_kept_topics(&mut self) -> Vec<TopicId> {
+        std::mem::take(&mut self.kept).into_iter().collect()
     }
 }

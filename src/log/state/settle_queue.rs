@@ -161,7 +161,7 @@ impl Core {
     }
 
     /// The committed and unsettled bytes of the groups that are queued or held.
-    pub(super) fn due_bytes(&self) -> u64 {
+    pub(crate) fn due_bytes(&self) -> u64 {
         let queued = self
             .settle_queue
             .due

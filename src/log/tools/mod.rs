@@ -1,7 +1,7 @@
 //! What `corelog log` does with the files of a stopped node. A running broker uses none of this.
 
 mod aside_check;
-mod offline;
+pub(crate) mod offline;
 pub(crate) mod salvage;
 mod unsettled_check;
 pub(crate) mod verify;

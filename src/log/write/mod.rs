@@ -3,9 +3,7 @@
 //! Owns the tasks that write frames and prewrite journal files. An entry is reported as persisted only when it is as
 //! durable as its group asks.
 
-mod appends;
 pub(crate) mod bulk_writer;
-mod disk_probe;
 pub(crate) mod journal_writer;
-mod owned_entries;
+pub(crate) mod owned_entries;
 mod run_layout;

@@ -1,8 +1,8 @@
-//! The calls by which the broker appends and commits entries.
+//! Appends and commits entries.
 
 use corelog_base::{Entry, GroupId, HardState, Key, LogIndex};
 
-use super::owned_entries::own;
+use crate::write::owned_entries::own;
 use crate::{Error, Kind, Log};
 
 impl Log {
@@ -61,6 +61,33 @@ impl Log {
     pub fn commit(&self, group: impl Into<Key>, index: LogIndex) {
         if self.with(|c| c.commit(group.into(), index)) {
             self.wake.settle.notify();
+        }
+    }
+
+    /// How much of the budget for unsettled entries is free.
+    pub fn unsettled_bytes_free(&self) -> u64 {
+        self.with(|c| c.unsettled_bytes_free())
+    }
+
+    /// Whether a follower takes entries behind the one at `after`. If not, its leader sends them again. The
+    /// budget of a follower is twice that of [`Log::admit`], so that what is led here never fills it.
+    pub fn may_follow(&self, group: GroupId, after: LogIndex) -> bool {
+        let may = self.with(|c| c.may_follow(group, after));
+        if !may {
+            self.wake.settle.notify();
+        }
+        may
+    }
+
+    /// To be called once a second while the node has peers. From the first call on, [`Log::close`] does it too.
+    pub fn journal_commits(&self) {
+        let has_work = self.with(|c| {
+            c.track_commits();
+            c.journal_commits();
+            c.journal.has_carried()
+        });
+        if has_work {
+            self.wake.write.notify();
         }
     }
 }

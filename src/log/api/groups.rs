@@ -1,9 +1,14 @@
-//! Creates groups, changes their settings, and answers questions about them from memory.
+//! Creates, configures, inspects and removes groups, and stores their aside files.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LogIndex, LogStart, Offset, PartitionIndex, Slot, Term, TopicId};
 
+use crate::aside_files::AsideFiles;
 use crate::codec::count_u32;
+use crate::repair::former_log::FormerLog;
+use crate::settle::removal::remove_held_group;
 use crate::state::group::Group;
 use crate::{CorruptRange, Error, GroupConfig, GroupStats, Kind, Log, Position, TermStart};
 
@@ -81,7 +86,7 @@ impl Log {
             self.wake.write.notify();
         }
         if !has_lost_state && self.with(|c| c.forget_former(group)) {
-            self.drop_former(group);
+            FormerLog::new(self, group).set_aside_in_background();
         }
     }
 
@@ -176,8 +181,9 @@ impl Log {
     pub fn stats(&self, group: GroupId) -> Option<GroupStats> {
         self.with(|c| {
             let state = c.groups.get(&group)?;
-            let copied = state.repair.copied.iter().flat_map(|copied| &copied.list);
+
             // A move shows its progress by these.
+            let copied = state.repair.copied_segments().iter();
             let copied_bytes: u64 = copied.map(|segment| segment.bytes).sum();
             Some(GroupStats {
                 bytes: copied_bytes.max(state.segments.bytes() + state.settleable_bytes),
@@ -186,5 +192,97 @@ impl Log {
                 segments: count_u32(state.segments.list().len()),
             })
         })
+    }
+
+    /// Log lines use this name from now on. It is not stored.
+    pub fn set_name(&self, group: GroupId, name: String) {
+        self.with(|c| {
+            if let Some(state) = c.groups.get_mut(&group) {
+                state.name = Some(name.into());
+            }
+        });
+    }
+
+    /// Everything below is in segments; 0 if the group is unknown.
+    pub fn settled_upto(&self, group: GroupId) -> Offset {
+        self.with(|c| {
+            let state = c.groups.get(&group);
+            state.map_or(Offset(0), |g| g.flushed_settled().next_offset)
+        })
+    }
+
+    /// After the deletion committed, or a quorum has confirmed the records: drops the entries and unlinks the folder. Fine if the group is
+    /// unknown. Idempotent, and called again at boot for deletions that were cut short.
+    ///
+    /// # Errors
+    /// `Io` if the folder cannot be removed.
+    pub async fn remove_group(
+        &self,
+        group: GroupId,
+        topic: TopicId,
+        partition: PartitionIndex,
+    ) -> Result<(), Error> {
+        let hold = self.hold(group).await;
+        let removed = remove_held_group(self, &hold, topic, partition).await;
+        self.release_hold(hold);
+        self.wake.release.notify();
+        removed
+    }
+}
+
+/// Files that a group's owner stores beside its segments.
+impl Log {
+    /// Durable when Ok. Replaces what has this name already. Only for a group with settled entries,
+    /// which has a folder.
+    ///
+    /// # Errors
+    /// `NoSuchGroup`, or `Io`: nothing was put aside.
+    pub async fn put_aside(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
+        AsideFiles::new(self, group).put(name, data).await
+    }
+
+    /// The names of all that was put aside, ascending: [`Log::read_aside`] reads it.
+    ///
+    /// # Errors
+    /// `Corrupt` if a file is missing that the owner names; `NoSuchGroup` or `Io`.
+    pub async fn aside(&self, group: GroupId) -> Result<Vec<Offset>, Error> {
+        AsideFiles::new(self, group).names().await
+    }
+
+    /// Puts something aside for the log that is to take the group's place: see [`Log::begin_copy`].
+    ///
+    /// # Errors
+    /// As [`Log::put_aside`].
+    pub async fn copy_aside(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
+        AsideFiles::new(self, group)
+            .put_for_snapshot(name, data)
+            .await
+    }
+
+    /// What was put aside under this name. None if it can't be read, and the name lies below the log start or in a
+    /// compacted segment: no record is left that it told of.
+    ///
+    /// # Errors
+    /// `Corrupt` if the file is missing or corrupt: the broker is told. `OutOfRange` in its place if the owner names no
+    /// such file. `NoSuchGroup`, `Io`.
+    pub async fn read_aside(&self, group: GroupId, name: Offset) -> Result<Option<Bytes>, Error> {
+        AsideFiles::new(self, group).read(name).await
+    }
+
+    /// Reads the files that tell of these offsets. The broker is told of each that is missing or corrupt.
+    ///
+    /// # Errors
+    /// `Corrupt` for the first such file; `NoSuchGroup`, `Closed`, `Io`.
+    pub async fn check_aside(&self, group: GroupId, offsets: Range<Offset>) -> Result<(), Error> {
+        AsideFiles::new(self, group).check(offsets).await
+    }
+
+    /// Removes everything whose name is `upto` or below, and lies below the log start or in a compacted segment. What is
+    /// left after a failure goes with the next call, or with the group.
+    ///
+    /// # Errors
+    /// `NoSuchGroup` or `Io`.
+    pub async fn drop_aside(&self, group: GroupId, upto: Offset) -> Result<(), Error> {
+        AsideFiles::new(self, group).remove_through(upto).await
     }
 }

@@ -2,29 +2,42 @@
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
-use super::pass;
-use super::plan::Due;
+use super::pass::CompactionPass;
+use super::plan::{CompactionPlanner, Due};
+use crate::read::group_reader::GroupReader;
 use crate::scheduler::{Urgency, WorkKind};
+use crate::settle::rollover::roll_if_due;
 use crate::state::compaction_queue::Request;
 use crate::{Kind, Log};
 
-impl Log {
-    /// Compacts a group if it is due for it, in the background. `now` is as for retention; records
-    /// at or above `upto` may belong to open transactions. If there is a start, the leader moves
-    /// the log's index there first, for consensus could still ask for what lies before it: with
-    /// [`Log::set_start`], and asks again later.
-    /// None while the pass waits for another replica that copies the log's segments.
-    pub fn compact(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<LogStart> {
-        self.roll_if_due(group, now);
+/// Queues a core's compaction passes, and runs them one after the other.
+pub(crate) struct Compactor<'a> {
+    log: &'a Log,
+}
+
+impl<'a> Compactor<'a> {
+    pub(crate) fn new(log: &'a Log) -> Self {
+        Self { log }
+    }
+
+    /// Queues a pass over a group if one is due. See [`Log::compact`].
+    pub(crate) fn request_pass(
+        &self,
+        group: GroupId,
+        now: TimestampMs,
+        upto: Offset,
+    ) -> Option<LogStart> {
+        roll_if_due(self.log, group, now);
         match self.compaction_due(group, now, upto)? {
             Due::Nothing => None,
             Due::Start(start) => Some(start),
             Due::Ends => {
-                self.learn_ends(group);
+                GroupReader::new(self.log, group).learn_ends();
                 None
             }
             Due::Pass(plan) => {
                 let job = self
+                    .log
                     .scheduler
                     .job(WorkKind::Compaction, None, Urgency::Background);
                 job.raise_backlog_to(plan.disk_bytes_max());
@@ -40,42 +53,33 @@ impl Log {
     }
 
     fn compaction_due(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<Due> {
-        let clock = self.rt.now();
-        self.with(|c| {
+        let clock = self.log.rt.now();
+        self.log.with(|c| {
             let state = c.groups.get_mut(&group)?;
-            let due = state.compaction_due(group, now, upto);
+            let due = CompactionPlanner::new(state).compaction_due(group, now, upto);
             if matches!(due, Due::Nothing | Due::Ends) || c.disk.is_short() {
                 return Some(due);
             }
             let bytes = state.segments.bytes();
-            let waits = state.repair.loan.holds_back_pass(clock, bytes);
+            let waits = state.loan.holds_back_pass(clock, bytes);
             (!waits).then_some(due)
         })
     }
 
-    /// The end of the segments that are compacted, from the first on: of transactions that were
-    /// aborted and ended below, no record is left.
-    pub fn compacted_upto(&self, group: GroupId) -> Offset {
-        self.with(|c| {
-            c.groups
-                .get(&group)
-                .map_or(Offset(0), |g| g.segments.compacted_upto())
-        })
-    }
-
     fn enqueue_compaction(&self, request: Request) {
-        if self.with(|c| c.compaction.push(request)) {
-            let log = self.clone();
-            self.start_work(
-                WorkKind::Compaction,
-                async move { log.compact_waiting().await },
-            );
+        if self.log.with(|c| c.compaction.push(request)) {
+            let log = self.log.clone();
+            self.log.start_work(WorkKind::Compaction, async move {
+                Compactor::new(&log).compact_waiting().await
+            });
         }
     }
 
     async fn compact_waiting(&self) {
         loop {
-            let next = self.with(|c| c.compaction.next().filter(|_| !c.disk.is_stopping()));
+            let next = self
+                .log
+                .with(|c| c.compaction.next().filter(|_| !c.disk.is_stopping()));
             let Some(request) = next else {
                 return;
             };
@@ -93,21 +97,21 @@ impl Log {
         let Some(Due::Pass(mut plan)) = self.compaction_due(group, now, upto) else {
             return;
         };
-        plan.stamp = self.stamp_at(now);
-        match pass::run(self, &plan, job).await {
-            Ok(()) => self.with(|c| {
+        plan.stamp = self.log.stamp_at(now);
+        match CompactionPass::new(self.log, &plan, job).run().await {
+            Ok(()) => self.log.with(|c| {
                 c.stats.compaction.passes += 1;
                 if let Some(state) = c.groups.get_mut(&group) {
-                    state.repair.loan.note_pass();
+                    state.loan.note_pass();
                 }
             }),
             Err(error) => {
-                self.with(|c| c.stats.compaction.given_up += 1);
+                self.log.with(|c| c.stats.compaction.given_up += 1);
                 match error.kind {
                     // The group was trimmed or removed, or the log ends.
                     Kind::OutOfRange | Kind::NoSuchGroup | Kind::Closed | Kind::Fenced => {}
                     _ => tracing::warn!(
-                        partition = self.name(group),
+                        partition = self.log.name(group),
                         "compaction has failed: {error}"
                     ),
                 }

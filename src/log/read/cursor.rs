@@ -1,0 +1,175 @@
+//! Cursors that move forward through one segment, by batches or by Raft entries.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use corelog_base::{Entry, EntryKind, LogIndex};
+
+use super::segment_reader::{Segment, Stretch};
+use crate::Error;
+use crate::codec::count;
+use crate::segment::framing::{Framing, Unit};
+
+/// Iterates over the units of a segment: its batches, or its metadata records.
+///
+/// Invariant: the unit that was returned last lies wholly in the window, so a caller never sees a
+/// unit of which some bytes are unread or corrupt.
+pub(super) struct SegmentCursor<'a> {
+    segment: &'a Segment,
+    /// The verified bytes that were read last.
+    window: Stretch,
+    /// The position of the unit that was returned last. None unless the last step returned one.
+    unit_position: Option<u64>,
+    /// The position of the next unit.
+    next_position: u64,
+    reads_ahead: bool,
+}
+
+impl<'a> SegmentCursor<'a> {
+    /// Returns a cursor before the unit that begins at `position`.
+    pub(super) fn new(segment: &'a Segment, position: u64) -> Self {
+        Self {
+            segment,
+            window: Stretch::default(),
+            unit_position: None,
+            next_position: position,
+            reads_ahead: false,
+        }
+    }
+
+    /// Sets whether each read from disk also starts to load the bytes that follow it.
+    pub(super) fn with_read_ahead(self, reads_ahead: bool) -> Self {
+        Self {
+            reads_ahead,
+            ..self
+        }
+    }
+
+    /// Moves to the next unit and returns its header, or None at the end of the segment. If the
+    /// window lacks the unit, about `wanted_bytes` are read.
+    ///
+    /// # Errors
+    /// `Corrupt` if a part of the unit fails its checksum, which is reported to the broker. `Io`.
+    /// `OutOfRange` if the segment was deleted meanwhile.
+    pub(super) async fn next_unit(&mut self, wanted_bytes: u64) -> Result<Option<Unit>, Error> {
+        let map = self.segment.map();
+        let position = self.next_position;
+        self.unit_position = None;
+        if position >= map.whole {
+            return Ok(None);
+        }
+        if self.window.unit(map.framing, position).is_none() {
+            let header_bytes = count(map.framing.header_bytes());
+            self.move_window(header_bytes, wanted_bytes).await?;
+        }
+        let Some(unit) = self.window.unit(map.framing, position) else {
+            return Err(self.report_corrupt_unit());
+        };
+        let end = position + unit.bytes;
+        if self.window.slice(position, end).is_none() && end <= map.whole && !self.window.cut {
+            self.move_window(unit.bytes, wanted_bytes).await?;
+        }
+        if self.window.slice(position, end).is_none() {
+            return Err(self.report_corrupt_unit());
+        }
+        self.unit_position = Some(position);
+        self.next_position = end;
+        Ok(Some(unit))
+    }
+
+    /// Returns the bytes of the current unit, including its header.
+    ///
+    /// # Panics
+    /// If the last call of [`Self::next_unit`] returned no unit.
+    pub(super) fn unit_data(&self) -> Bytes {
+        let position = self.unit_position.expect("the cursor is on a unit");
+        let data = self.window.slice(position, self.next_position);
+        data.expect("the window holds the current unit")
+    }
+
+    /// Returns the positions of the bytes in the window.
+    pub(super) fn window_range(&self) -> Range<u64> {
+        self.window.position..self.window.position + count(self.window.bytes.len())
+    }
+
+    /// Returns the positions of the next unit, or of its header, if the window lacks some of them.
+    pub(super) fn next_missing(&self) -> Option<Range<u64>> {
+        self.window
+            .missing(self.segment.map().framing, self.next_position)
+    }
+
+    /// Reads a new window, which should have at least `bytes_min` bytes of the next unit.
+    async fn move_window(&mut self, bytes_min: u64, wanted_bytes: u64) -> Result<(), Error> {
+        let position = self.next_position;
+        let length = wanted_bytes.max(bytes_min);
+        self.window = self
+            .segment
+            .read(position, bytes_min, length, self.reads_ahead)
+            .await?;
+        assert!(self.window.position <= position, "no byte is skipped");
+        Ok(())
+    }
+
+    /// Reports the chunk that keeps the next unit from being read, and returns the error.
+    fn report_corrupt_unit(&self) -> Error {
+        let position = if self.window.cut {
+            self.window_range().end
+        } else {
+            self.next_position
+        };
+        self.segment.corrupt_at(position)
+    }
+}
+
+/// Iterates over the Raft entries of a segment, including those that only its map stores.
+pub(super) struct EntryCursor<'a> {
+    units: SegmentCursor<'a>,
+    next_index: LogIndex,
+}
+
+impl<'a> EntryCursor<'a> {
+    /// Returns a cursor before the entry `next_index`. `units` must be at that entry's position.
+    pub(super) fn new(units: SegmentCursor<'a>, next_index: LogIndex) -> Self {
+        Self { units, next_index }
+    }
+
+    /// Returns the next entry, or None after the last one.
+    ///
+    /// # Errors
+    /// As [`SegmentCursor::next_unit`]. `Corrupt` also if the file and the map disagree.
+    pub(super) async fn next_entry(&mut self, wanted_bytes: u64) -> Result<Option<Entry>, Error> {
+        let segment = self.units.segment;
+        let map = segment.map();
+        let index = self.next_index;
+        if index > map.settled.index {
+            return Ok(None);
+        }
+        self.next_index = index.next();
+        if let Some(entry) = map.bare_at(index) {
+            return Ok(Some(entry.clone()));
+        }
+        let position = self.units.next_position;
+        let Some(unit) = self.units.next_unit(wanted_bytes).await? else {
+            return Err(segment.corrupt_at(position));
+        };
+        let data_position = position + count(unit.data_at);
+        let data = self
+            .units
+            .window
+            .slice(data_position, position + unit.bytes);
+        let (Some(data), Some(term)) = (data, map.term_at(index)) else {
+            return Err(segment.corrupt_at(position));
+        };
+        Ok(Some(Entry {
+            index,
+            term,
+            kind: match map.framing {
+                Framing::Kafka => EntryKind::Batch,
+                Framing::Metadata => EntryKind::Metadata,
+            },
+            base_offset: unit.base_offset,
+            next_offset: unit.next_offset,
+            data,
+        }))
+    }
+}
