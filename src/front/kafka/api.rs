@@ -13,34 +13,36 @@ use super::handlers;
 use crate::access::Needs;
 use crate::connection::{Reply, Started, Task};
 
-/// One row of the [`ApiTable`]: an API, and how it is served.
+/// One row of the [`ApiTable`]: a Kafka API, and how it is served.
 #[derive(Debug)]
-pub struct Api {
+pub struct Api/*>ApiSpec*/ {
     pub key: ApiKey,
-    /// Versions served.
+    /// The request versions that the handler supports.
     pub versions: RangeInclusive<i16>,
-    /// Memory that the handler takes beyond the frame.
+    /// The memory that the handler needs in addition to the request's frame.
     pub estimate: Estimate,
     /// The operations that the ACLs must allow.
     pub needs: Needs,
-    /// The handler, which begins to answer a call.
+    /// The entry point of the handler. Returns the task that processes one request.
     pub start: fn(Call) -> Task<Started>,
-    /// Present if the whole request needs the operation on the cluster. The handler then doesn't
-    /// start without it, and checks nothing.
+    /// Builds the error response for a client that lacks the required ACL on the cluster.
+    ///
+    /// Only APIs whose whole request needs that ACL have it. The ACL is then checked before the
+    /// handler starts, and the handler doesn't check it again.
     pub refusal: Option<RefuseRequest>,
 }
 
-/// Answers a call that the ACLs deny as a whole. The text is the reason.
+/// Builds the response to a request that the ACLs deny as a whole. The string is the reason.
 pub type RefuseRequest = fn(&Call, &str) -> Result<Reply, Malformed>;
 
 /// How much memory a handler reserves before it decodes its request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Estimate {
-    /// So many times the frame's length.
+pub enum Estimate/*>MemoryEstimate*/ {
+    /// This multiple of the length of the request's frame.
     Frames(u64),
-    /// The frame's length, and what the whole metadata takes.
+    /// The frame's length, plus the estimated size of a response that lists all partitions.
     Image,
-    /// The handler takes what it needs once it knows what is asked, and nothing before.
+    /// Nothing in advance. The handler reserves memory itself once it has decoded the request.
     Handler,
 }
 
@@ -49,14 +51,14 @@ pub enum Estimate {
 pub struct ApiTable(Vec<&'static Api>);
 
 impl ApiTable {
-    /// A table of the APIs of producers and consumers, and of `others`.
+    /// Creates a table of the APIs of producers and consumers, and of `other_apis`.
     ///
     /// # Panics
     /// If an API has two rows.
-    pub fn with_client_apis(others: &'static [Api]) -> Self {
-        let mut rows: Vec<&Api> = CLIENT_APIS.iter().chain(others).collect();
+    pub fn with_client_apis(other_apis: &'static [Api]) -> Self {
+        let mut rows: Vec<&Api> = CLIENT_APIS.iter().chain(other_apis).collect();
         rows.cold_sort_by_key(|api| api.key.number());
-        assert!(rows.is_sorted_by(|one, next| one.key != next.key));
+        assert!(rows.is_sorted_by(|previous, next| previous.key != next.key));
         Self(rows)
     }
 
@@ -64,11 +66,13 @@ impl ApiTable {
         &self.0
     }
 
-    /// What ApiVersions lists: exactly what is served, but for Produce, which is listed from
-    /// version 0. Older librdkafka concludes from that which codecs there are; frames of versions
-    /// 0 to 2 are refused.
-    pub fn advertised(&self) -> Vec<ApiVersion> {
-        let row = |api: &&Api| ApiVersion {
+    /// Returns the version ranges that an ApiVersions response lists.
+    ///
+    /// These are exactly the served versions, except that Produce is listed from version 0. Older
+    /// librdkafka infers the supported codecs from that. Produce requests of versions 0 to 2 are
+    /// still refused.
+    pub fn advertised/*>advertised_versions*/(&self) -> Vec<ApiVersion> {
+        let version_range = |api: &&Api| ApiVersion {
             api_key: api.key.number(),
             min_version: match api.key {
                 ApiKey::Produce => 0,
@@ -76,24 +80,27 @@ impl ApiTable {
             },
             max_version: *api.versions.end(),
         };
-        self.0.iter().map(row).collect()
+        self.0.iter().map(version_range).collect()
     }
 
-    /// The API, if it is served at this version.
+    /// Returns the API with this key, if it is served at this version.
     pub(super) fn find(&self, key: i16, version: i16) -> Option<&'static Api> {
-        // Produce and Fetch, which are most of all requests, have the first two rows.
+        // A linear search is enough: most requests are Produce or Fetch, which have the first two
+        // rows.
         self.0.iter().copied().find(|api| api.serves(key, version))
     }
 }
 
 impl Api {
+    /// Whether this row handles requests with this API key and version.
     pub(super) fn serves(&self, key: i16, version: i16) -> bool {
         self.key.number() == key && self.versions.contains(&version)
     }
 }
 
-/// Makes an [`Api::start`] of a handler that answers when it is done, after a first step if it has
-/// one.
+/// Builds an [`Api::start`] from an async function that returns the complete reply.
+///
+/// The optional `after` step runs first, before the handler's memory is reserved.
 #[macro_export]
 macro_rules! handler {
     ($handler:path $(, after $first:path)?) => {
@@ -110,11 +117,11 @@ macro_rules! handler {
     };
 }
 
-/// Makes a slice of [`Api`] rows: `Key versions, estimate, start, needs;`.
+/// Builds a slice of [`Api`] rows, each written as `Key versions, estimate, start, needs;`.
 ///
-/// A row that ends with `=> refusal` has an [`Api::refusal`]. Otherwise the handler gives each
-/// resource to [`Call::rights`]; the cluster is then the resource of some requests only, such as a
-/// Fetch with a replica id. A test of `listeners` tries every row.
+/// A row that ends with `=> refusal` has an [`Api::refusal`]. Otherwise the handler checks each
+/// resource with [`Call::rights`]. The cluster is then a resource of some requests only, such as a
+/// Fetch with a replica id. The `listeners` tests exercise every row.
 #[macro_export]
 macro_rules! api_rows {
     (@refusal) => { None };

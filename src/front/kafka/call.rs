@@ -1,4 +1,4 @@
-//! One request on its way through a handler.
+//! A Kafka request as its handler receives it, and the encoding of the response.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -17,9 +17,9 @@ use crate::connection::{ApiId, Frame, Reply, Response, Session};
 pub use crate::operation::Fault;
 use crate::operation::{Origin, Rights};
 
-/// The body contradicts its format: the connection is closed, as Kafka does.
+/// The error for a request that can't be decoded. The connection is then closed, as in Kafka.
 #[derive(Debug)]
-pub struct Malformed(pub(super) corelog_wire::Error);
+pub struct Malformed/*>MalformedRequest*/(pub(super) corelog_wire::Error);
 
 impl From<corelog_wire::Error> for Malformed {
     fn from(error: corelog_wire::Error) -> Self {
@@ -27,19 +27,28 @@ impl From<corelog_wire::Error> for Malformed {
     }
 }
 
-pub struct Call {
+/// One Kafka request with all that its handler needs: the undecoded frame, the client's session,
+/// and the listener's state.
+pub struct Call/*>KafkaCall*/ {
     pub context: Rc<Context>,
     pub api: &'static Api,
+    /// The API version of the request.
     pub version: i16,
+    /// The client's address.
     pub(super) peer: SocketAddr,
+    /// The state of the client's connection, such as its principal, quotas and memory pools.
     pub session: Session,
+    /// The produce batches of this connection that recently failed with a retriable error.
     pub(super) refused_batches: Shared<RefusedBatches>,
     correlation_id: i32,
-    pub(super) timed: Option<Box<Timed>>,
+    /// The timing of this request, if it is sampled for metrics.
+    pub(super) timed/*>timing*/: Option<Box<Timed>>,
+    /// The request's header and body, without the length prefix.
     frame: BytesMut,
-    body_at: usize,
-    /// For the frame, as long as it is held.
-    credit: Credit,
+    /// The position in `frame` at which the body starts.
+    body_at/*>body_position*/: usize,
+    /// The memory reservation for `frame`.
+    credit/*>frame_credit*/: Credit,
 }
 
 impl Call {
@@ -66,19 +75,21 @@ impl Call {
         }
     }
 
+    /// Returns the encoded request without its header.
     pub fn body(&self) -> &[u8] {
         self.frame.get(self.body_at..).unwrap_or_default()
     }
 
-    /// What the client calls itself; empty if it does not say.
+    /// Returns the client id in the request's header, or an empty string if there is none.
     pub(super) fn client_id(&self) -> &str {
         let header = RequestHeader::decode(&self.frame);
-        let client = header.ok().and_then(|(header, _)| header.client_id);
-        client.unwrap_or_default()
+        let client_id = header.ok().and_then(|(header, _)| header.client_id);
+        client_id.unwrap_or_default()
     }
 
-    /// What the client may do, by this API's row of the table.
-    pub fn rights(&self) -> Rights<'_> {
+    /// Returns the authorizer that checks this client's ACLs for the operations that this API
+    /// requires.
+    pub fn rights/*>authorizer*/(&self) -> Rights<'_> {
         Rights {
             broker: &self.context.broker,
             access: &self.context.access,
@@ -88,11 +99,12 @@ impl Call {
         }
     }
 
-    /// Takes the body out, to be split without a copy, and the memory reserved for it.
+    /// Splits the call into the state for sending the response, the body, and the body's memory
+    /// reservation. The owned body can be split into batches without a copy.
     pub(super) fn take_body(self) -> (Caller, BytesMut, Credit) {
         let mut body = self.frame;
         body.advance(self.body_at.min(body.len()));
-        let caller = Caller {
+        let responder = Caller {
             context: self.context,
             api: self.api,
             version: self.version,
@@ -101,45 +113,42 @@ impl Call {
             refused_batches: self.refused_batches,
             correlation_id: self.correlation_id,
         };
-        (caller, body, self.credit)
+        (responder, body, self.credit)
     }
 
-    /// Waits for the memory that the handler needs beyond the frame.
+    /// Reserves the memory that the handler needs in addition to the frame. Waits until that memory
+    /// is free.
     pub async fn admit(&self) -> Credit {
-        let frame = self.frame.len() as u64;
+        let frame_bytes = self.frame.len() as u64;
         let bytes = match self.api.estimate {
-            Estimate::Frames(times) => frame * times,
-            Estimate::Image => frame + self.image_bytes(),
+            Estimate::Frames(multiple) => frame_bytes * multiple,
+            Estimate::Image => frame_bytes + self.image_bytes(),
             Estimate::Handler => 0,
         };
         self.session.pools().take_work(bytes).await
     }
 
-    /// About what the whole metadata takes in a response.
-    fn image_bytes(&self) -> u64 {
+    /// Estimates the size of a response that lists all partitions of the cluster.
+    fn image_bytes/*>estimate_metadata_bytes*/(&self) -> u64 {
+        /// The estimated size of one partition in a response.
         const PARTITION_BYTES: u64 = 96;
+        /// The estimated size of a response without any partitions.
         const BASE_BYTES: u64 = 16 << 10;
-        let partitions = self.context.broker.image(|image| image.partition_count());
-        BASE_BYTES + partitions * PARTITION_BYTES
+        let partition_count = self.context.broker.image(|image| image.partition_count());
+        BASE_BYTES + partition_count * PARTITION_BYTES
     }
 
+    /// Encodes `message` as the response to this request.
     pub fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        let context = &self.context;
-        let session = &self.session;
-        encode(
-            context,
-            session,
-            self.api,
-            (self.version, self.correlation_id),
-            message,
-        )
+        encode(&self.context, &self.session, self.api, self.version, self.correlation_id, message)
     }
 
+    /// Logs a malformed request, and returns the reply that closes the connection.
     pub fn refuse(&self, malformed: &Malformed) -> Reply {
         let peer = self.peer;
         let version = self.version;
         let error = &malformed.0;
-        tracing::warn!(%peer, api = %self.api.key, version, %error, "a malformed request: closed");
+        tracing::warn!(%peer, api = %self.api.key, version, %error, "closing the connection after a malformed request");
         Reply::Close
     }
 }
@@ -158,36 +167,35 @@ impl Origin for Call {
     }
 }
 
-/// What is left of a call whose body was taken.
-pub(super) struct Caller {
+/// The part of a [`Call`] that is needed to send the response after the body has been taken.
+pub(super) struct Caller/*>Responder*/ {
     pub(super) context: Rc<Context>,
     pub(super) api: &'static Api,
+    /// The API version of the request.
     pub(super) version: i16,
+    /// The client's address.
     pub(super) peer: SocketAddr,
     pub(super) session: Session,
+    /// The produce batches of this connection that recently failed with a retriable error.
     pub(super) refused_batches: Shared<RefusedBatches>,
     correlation_id: i32,
 }
 
 impl Caller {
+    /// Encodes `message` as the response to the request.
     pub(super) fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        let context = &self.context;
-        let session = &self.session;
-        encode(
-            context,
-            session,
-            self.api,
-            (self.version, self.correlation_id),
-            message,
-        )
+        encode(&self.context, &self.session, self.api, self.version, self.correlation_id, message)
     }
 }
 
-fn encode<'m>(
+/// Encodes a response, counts its first error code in the metrics, and applies the client's quotas
+/// to it. Closes the connection if the encoding fails.
+fn encode/*>encode_reply*/<'m>(
     context: &Context,
     session: &Session,
     api: &Api,
-    (version, correlation_id): (i16, i32),
+    version: i16,
+    correlation_id: i32,
     message: &impl Message<'m>,
 ) -> Reply {
     let mut encoder = Encoder::answer(api.key, version, correlation_id);
@@ -213,22 +221,25 @@ fn encode<'m>(
     }
 }
 
-/// What a frame's header says.
+/// The fixed fields of a request's header, and the position of its body. Unlike [`RequestHeader`],
+/// it doesn't borrow the frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Head {
-    pub(super) key: i16,
+pub(super) struct Head/*>ParsedHeader*/ {
+    pub(super) key/*>api_key*/: i16,
     pub(super) version: i16,
     pub(super) correlation_id: i32,
-    body_at: usize,
+    /// The position in the frame at which the body starts.
+    body_at/*>body_position*/: usize,
 }
 
 impl Head {
-    /// Where the body begins in the frame.
-    pub(super) fn body_at(self) -> usize {
+    /// Returns the position in the frame at which the body starts.
+    pub(super) fn body_at/*>body_position*/(self) -> usize {
         self.body_at
     }
 
-    pub(super) fn of(frame: &[u8]) -> Result<Head, Malformed> {
+    /// Decodes the request header at the start of `frame`.
+    pub(super) fn of/*>parse*/(frame: &[u8]) -> Result<Head, Malformed> {
         let (header, body) = RequestHeader::decode(frame)?;
         Ok(Head {
             key: header.key,

@@ -1,4 +1,4 @@
-//! What the handlers of one core share.
+//! The state that the handlers of one listener share on one core, and the brokers' addresses.
 
 use std::collections::BTreeSet;
 
@@ -18,29 +18,33 @@ use crate::connection::Meter;
 use crate::operation::RollCalls;
 use crate::quota::Ledger;
 
-/// One a core, shared by its connections.
-pub struct Context {
+/// The state that all connections of one Kafka listener share on one core.
+pub struct Context/*>KafkaContext*/ {
+    /// The node's authorization settings and audit log.
     pub access: Access,
     pub broker: Broker,
     pub(super) apis: &'static ApiTable,
-    /// None where no housekeeping thread runs.
+    /// The provider of the cluster's status. `None` if no housekeeping thread runs.
     pub status: Option<Box<dyn StatusSource>>,
-    pub(super) sessions: Shared<Sessions>,
-    pub(super) shares: Shared<ShareSessions>,
-    pub(super) ledger: Ledger,
-    pub(super) roll_calls: RollCalls,
+    pub(super) sessions/*>fetch_sessions*/: Shared<Sessions>,
+    pub(super) shares/*>share_sessions*/: Shared<ShareSessions>,
+    /// The node's quota buckets, which all cores share.
+    pub(super) ledger/*>quota_ledger*/: Ledger,
+    /// Checks which other nodes are alive before a response names leaders.
+    pub(super) roll_calls/*>liveness_probe*/: RollCalls,
+    /// Counts this core's requests and errors for metrics.
     pub(super) meter: Meter,
-    /// `socket.request.max.bytes`: decompressed batches are bounded by it too.
+    /// The value of `socket.request.max.bytes`. It also limits the size of a decompressed batch.
     pub(super) request_bytes_max: u32,
-    /// By which the clients of these handlers have come.
+    /// The name and addresses of the listener that these clients have connected to.
     pub(super) listener: Listener,
     /// The listener's name in the audit log.
-    pub(super) label: String,
+    pub(super) label/*>audit_label*/: String,
 }
 
-/// Where a broker can be reached.
+/// The address and rack of a broker, as they are advertised to clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Endpoint {
+pub struct Endpoint/*>BrokerEndpoint*/ {
     pub node: NodeId,
     pub host: String,
     pub port: u16,
@@ -48,6 +52,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// Converts the endpoint to its form in Kafka's responses.
     pub(super) fn to_wire(&self) -> NodeEndpoint<'_> {
         NodeEndpoint {
             node_id: self.node.0,
@@ -59,24 +64,25 @@ impl Endpoint {
 }
 
 impl Context {
-    /// Where clients of this listener can go, by id: to the brokers that are up.
-    pub fn endpoints(&self) -> Vec<Endpoint> {
-        let all = self.registered();
-        let up = all
+    /// Returns the endpoints of the brokers that are up, sorted by node id. Returns all registered
+    /// brokers unless more than half of them are up.
+    pub fn endpoints/*>live_endpoints*/(&self) -> Vec<Endpoint> {
+        let registered = self.registered();
+        let live = registered
             .iter()
             .filter(|endpoint| self.broker.is_up(endpoint.node));
-        let up: Vec<Endpoint> = up.cloned().collect();
-        // A broker that misses half of the others may be cut off itself. Its clients may still reach them, and would
-        // not find them without being told.
-        if up.len() > all.len() / 2 { up } else { all }
+        let live: Vec<Endpoint> = live.cloned().collect();
+        // A broker that reaches no majority may itself be cut off. Its clients may still reach the
+        // other brokers, but only if the response lists them.
+        if live.len() > registered.len() / 2 { live } else { registered }
     }
 
-    /// The brokers that are registered, by id, as clients of this listener reach them. As in Kafka, one that
-    /// has no listener of this name is left out.
-    pub fn registered(&self) -> Vec<Endpoint> {
-        let me = self.broker.node();
+    /// Returns the endpoints of all registered brokers for clients of this listener, sorted by node
+    /// id. As in Kafka, a broker without a listener of this name is left out.
+    pub fn registered/*>registered_endpoints*/(&self) -> Vec<Endpoint> {
+        let local_node = self.broker.node();
         let endpoint = |node: &Node| {
-            let (host, port) = if node.id == me {
+            let (host, port) = if node.id == local_node {
                 (self.listener.host.as_str(), self.listener.port)
             } else {
                 told(node, &self.listener.name)?
@@ -92,29 +98,30 @@ impl Context {
             .image(|image| image.nodes().filter_map(endpoint).collect())
     }
 
-    /// The brokers among `nodes`, each once.
+    /// Returns the entries of [`Context::endpoints`] that belong to `nodes`, without duplicates.
     pub(super) fn endpoints_of(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<Endpoint> {
-        let wanted: BTreeSet<NodeId> = nodes.collect_tree();
-        if wanted.is_empty() {
+        let node_ids: BTreeSet<NodeId> = nodes.collect_tree();
+        if node_ids.is_empty() {
             return Vec::new();
         }
         let mut endpoints = self.endpoints();
-        endpoints.retain(|endpoint| wanted.contains(&endpoint.node));
+        endpoints.retain(|endpoint| node_ids.contains(&endpoint.node));
         endpoints
     }
 }
 
-/// What clients of a listener are told of another node; none if it has several, and none of this name.
-fn told<'n>(node: &'n Node, listener: &str) -> Option<(&'n str, u16)> {
-    let first = (node.host.as_str(), node.port);
-    let all = node.listeners.iter();
-    let mut all = all.map(|listener| (&listener.name, (listener.host.as_str(), listener.port)));
-    if let Some((_, same)) = all.clone().find(|(name, _)| *name == listener) {
-        return Some(same);
+/// Returns the host and port that another node advertises for the listener with this name. Returns
+/// `None` if all of its listeners have other names.
+fn told/*>advertised_address*/<'n>(node: &'n Node, listener: &str) -> Option<(&'n str, u16)> {
+    let first_address = (node.host.as_str(), node.port);
+    let named_addresses = node.listeners.iter();
+    let mut named_addresses = named_addresses.map(|listener| (&listener.name, (listener.host.as_str(), listener.port)));
+    if let Some((_, matching)) = named_addresses.clone().find(|(name, _)| *name == listener) {
+        return Some(matching);
     }
-    // Otherwise the first listener has no name, and may be the one that is meant.
-    let is_first_named = all.any(|(_, address)| address == first);
-    (!is_first_named).then_some(first)
+    // If the node's first listener has no name, it may be the requested one.
+    let is_first_named = named_addresses.any(|(_, address)| address == first_address);
+    (!is_first_named).then_some(first_address)
 }
 
 #[cfg(test)]
@@ -124,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_told_no_address_of_another_listener() {
+    fn clients_are_told_no_address_of_another_listener/*>clients_get_no_address_of_another_listener*/() {
         let check = |names: &[&str], listener: &str, expected: Option<&str>| {
             let address = |name: &&str| ListenerAddress {
                 name: (*name).to_owned(),
@@ -137,8 +144,8 @@ mod tests {
                 listeners: names.iter().map(address).collect(),
                 ..Node::default()
             };
-            let found = told(&node, listener).map(|(host, _)| host);
-            assert_eq!(found, expected, "{names:?} {listener}");
+            let advertised_host = told(&node, listener).map(|(host, _)| host);
+            assert_eq!(advertised_host, expected, "{names:?} {listener}");
         };
         check(&["INSIDE", "OUTSIDE"], "INSIDE", Some("inside"));
         check(&["INSIDE", "OUTSIDE"], "OUTSIDE", Some("outside"));

@@ -1,4 +1,4 @@
-//! The listener of one core.
+//! Opens a Kafka listener on one core, and defines how its requests are framed.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,12 +19,15 @@ use crate::connection::{ApiId, Budget, Door, Framing, Labels, Options, Prefix, S
 use crate::login::{Guarded, Logins};
 use crate::operation::RollCalls;
 
-/// Key, version and correlation id: no request is shorter.
+/// The size of the length prefix before each frame.
+pub(super) const LENGTH_PREFIX_BYTES: usize = 4;
+
+/// The smallest possible request: API key, version and correlation id.
 const FRAME_BYTES_MIN: u32 = 8;
 
-/// A length of 4 bytes, big-endian, then that many.
+/// Kafka's framing: a big-endian length, followed by that many bytes.
 pub(crate) const FRAMING: Framing = Framing {
-    prefix_bytes: 4,
+    prefix_bytes: LENGTH_PREFIX_BYTES,
     prefix: Prefix::Dropped,
     measure,
     labels: Labels {
@@ -40,7 +43,8 @@ pub(crate) const FRAMING: Framing = Framing {
     },
 };
 
-/// A bare token of a login may be shorter than any request.
+/// The framing during a SASL login. It accepts any length above 0, because a raw SASL token may be
+/// shorter than the smallest request.
 const LOGIN_FRAMING: Framing = Framing {
     measure: |prefix, _| {
         let length = prefix.first_chunk().map(|bytes| u32::from_be_bytes(*bytes));
@@ -51,30 +55,34 @@ const LOGIN_FRAMING: Framing = Framing {
     ..FRAMING
 };
 
-fn measure(prefix: &[u8], bytes_max: u32) -> Result<u32, String> {
-    let length = prefix.first_chunk().map_or(-1, |b| i32::from_be_bytes(*b));
-    let known = u32::try_from(length).ok();
-    let known = known.filter(|n| (FRAME_BYTES_MIN..=bytes_max).contains(n));
-    known.ok_or_else(|| format!("invalid request size {length}: see socket.request.max.bytes"))
-}
-
-/// Where clients come in, and what they are told of this broker there.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listener {
-    /// As Kafka's listeners have: `PLAINTEXT` unless somebody gave another.
-    pub name: String,
-    pub at: SocketAddr,
-    pub host: String,
-    pub port: u16,
-}
-
-/// Listens and starts to serve the broker's core.
+/// Returns the frame length in a length prefix.
 ///
 /// # Errors
-/// What listening says.
+/// A message for the log if the length is below [`FRAME_BYTES_MIN`] or above `bytes_max`.
+fn measure/*>parse_frame_length*/(prefix: &[u8], bytes_max: u32) -> Result<u32, String> {
+    let length = prefix.first_chunk().map_or(-1, |bytes| i32::from_be_bytes(*bytes));
+    let valid_length = u32::try_from(length).ok();
+    let valid_length = valid_length.filter(|size| (FRAME_BYTES_MIN..=bytes_max).contains(size));
+    valid_length.ok_or_else(|| format!("invalid request size {length}: see socket.request.max.bytes"))
+}
+
+/// The name of a Kafka listener, the address that it binds, and the address that it advertises.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listener/*>KafkaListenerConfig*/ {
+    /// The listener's name, as in Kafka's `listeners` setting. The default is `PLAINTEXT`.
+    pub name: String,
+    pub at/*>bind_address*/: SocketAddr,
+    pub host/*>advertised_host*/: String,
+    pub port/*>advertised_port*/: u16,
+}
+
+/// Binds a Kafka listener, and starts to serve its clients on the broker's core.
+///
+/// # Errors
+/// If the socket can't listen on the address.
 ///
 /// # Panics
-/// If three quarters of the memory cannot hold one frame of the largest size.
+/// If three quarters of the memory budget cannot hold one frame of the largest size.
 pub fn open(
     broker: Broker,
     apis: &'static ApiTable,
@@ -104,8 +112,8 @@ pub fn open(
             label,
         });
         let services: Services = Box::new(move |session| {
-            let handlers = Box::new(Requests::new(Rc::clone(&context), session.clone()));
-            Guarded::<KafkaLogin>::around(handlers, logins.as_ref(), session, LOGIN_FRAMING)
+            let service = Box::new(Requests::new(Rc::clone(&context), session.clone()));
+            Guarded::<KafkaLogin>::around(service, logins.as_ref(), session, LOGIN_FRAMING)
         });
         Door::listen(rt, address, options, budget, FRAMING, services).await
     })

@@ -1,7 +1,9 @@
-//! The login in Kafka's protocol: SaslHandshake, then the mechanism's tokens (KIP-43, KIP-152, KIP-368).
+//! SASL authentication in Kafka's protocol: SaslHandshake, then the mechanism's tokens (KIP-43,
+//! KIP-152, KIP-368).
 //!
-//! After a handshake of version 1 the tokens travel in SaslAuthenticate. After one of version 0 they are bare, each behind
-//! its length. There is no room for an error then, so a refusal only closes the connection.
+//! After a handshake of version 1, tokens are sent in SaslAuthenticate. After a handshake of
+//! version 0, each token is sent raw with only a length prefix. A raw token can't carry an error,
+//! so a failed login then only closes the connection.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,18 +22,19 @@ use super::recovering::encode;
 use crate::connection::{Frame, Reply, Response};
 use crate::login::{Dialect, Login, Refusal, Route, Step};
 
+/// Recognizes and handles the SASL frames of one Kafka connection.
 #[derive(Default)]
 pub(super) struct KafkaLogin {
-    /// The last handshake was of version 0.
-    is_bare: Cell<bool>,
+    /// Whether the last handshake had version 0, so that tokens come without a request header.
+    is_bare/*>expects_raw_tokens*/: Cell<bool>,
 }
 
 impl Dialect for KafkaLogin {
     const HAS_STREAMS: bool = false;
 
     fn route(&self, login: &Rc<Login>, frame: Frame) -> Route {
-        let is_running = login.running().is_some();
-        if is_running && self.is_bare.get() {
+        let is_logging_in = login.running().is_some();
+        if is_logging_in && self.is_bare.get() {
             return Route::Answer(Box::pin(bare(Rc::clone(login), frame)));
         }
         let key = frame
@@ -40,49 +43,54 @@ impl Dialect for KafkaLogin {
             .and_then(|key| ApiKey::of(i16::from_be_bytes(*key)));
         match key {
             Some(ApiKey::SaslHandshake) => {}
-            Some(ApiKey::SaslAuthenticate) if is_running => {}
-            Some(ApiKey::ApiVersions) if !is_running && !login.has_logged_in() => {
+            Some(ApiKey::SaslAuthenticate) if is_logging_in => {}
+            // Clients negotiate versions before they log in.
+            Some(ApiKey::ApiVersions) if !is_logging_in && !login.has_logged_in() => {
                 return Route::Public(frame);
             }
-            _ if is_running => return out_of_turn(Rc::clone(login)),
+            _ if is_logging_in => return out_of_turn(Rc::clone(login)),
             _ => return Route::Handler(frame),
         }
-        let head = Head::of(&frame.bytes).ok();
-        let api_of = |head: Head| {
+        let header = Head::of(&frame.bytes).ok();
+        let api_of = |header: Head| {
             CLIENT_APIS
                 .iter()
-                .find(|api| api.serves(head.key, head.version))
+                .find(|api| api.serves(header.key, header.version))
         };
-        let Some((head, api)) = head.and_then(|head| Some((head, api_of(head)?))) else {
+        let Some((header, api)) = header.and_then(|header| Some((header, api_of(header)?))) else {
             return out_of_turn(Rc::clone(login));
         };
         let login = Rc::clone(login);
         if api.key == ApiKey::SaslHandshake {
-            self.is_bare.set(head.version == 0);
+            self.is_bare.set(header.version == 0);
         }
         Route::Answer(Box::pin(async move {
-            let body = frame.bytes.get(head.body_at()..).unwrap_or_default();
+            let body = frame.bytes.get(header.body_at()..).unwrap_or_default();
             match api.key {
-                ApiKey::SaslHandshake => handshake(&login, head, body).await,
-                _ => authenticate(&login, head, body).await,
+                ApiKey::SaslHandshake => handshake(&login, header, body).await,
+                _ => authenticate(&login, header, body).await,
             }
         }))
     }
 }
 
-fn out_of_turn(login: Rc<Login>) -> Route {
+/// Fails the login and closes the connection, because a frame is not valid at this step of the
+/// login.
+fn out_of_turn/*>close_on_unexpected_frame*/(login: Rc<Login>) -> Route {
     Route::Answer(Box::pin(async move {
         login.out_of_turn().await;
         Reply::Close
     }))
 }
 
-async fn handshake(login: &Login, head: Head, body: &[u8]) -> Reply {
-    let begun = match SaslHandshakeRequest::decode(head.version, body) {
+/// Handles SaslHandshake: starts a login with the requested mechanism, and lists the enabled
+/// mechanisms.
+async fn handshake/*>handle_handshake*/(login: &Login, header: Head, body: &[u8]) -> Reply {
+    let result = match SaslHandshakeRequest::decode(header.version, body) {
         Ok(request) => login.begin(request.mechanism).await,
         Err(_) => Err(login.out_of_turn().await),
     };
-    let error_code = match begun {
+    let error_code = match result {
         Ok(()) => ErrorCode::NONE,
         Err(Refusal::Mechanism) => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
         Err(Refusal::Needless | Refusal::OutOfTurn) => ErrorCode::ILLEGAL_SASL_STATE,
@@ -95,11 +103,13 @@ async fn handshake(login: &Login, head: Head, body: &[u8]) -> Reply {
         error_code,
         mechanisms: mechanisms.collect(),
     };
-    send(encode(ApiKey::SaslHandshake, head, &response))
+    send(encode(ApiKey::SaslHandshake, header, &response))
 }
 
-async fn authenticate(login: &Login, head: Head, body: &[u8]) -> Reply {
-    let step = match SaslAuthenticateRequest::decode(head.version, body) {
+/// Handles SaslAuthenticate: passes the client's token to the mechanism, and replies with the
+/// server's token or the error.
+async fn authenticate/*>handle_authenticate*/(login: &Login, header: Head, body: &[u8]) -> Reply {
+    let step = match SaslAuthenticateRequest::decode(header.version, body) {
         Ok(request) => login.step(request.auth_bytes).await,
         Err(_) => Err(login.out_of_turn().await),
     };
@@ -109,9 +119,9 @@ async fn authenticate(login: &Login, head: Head, body: &[u8]) -> Reply {
             session_lifetime_ms: i64::try_from(*lifetime_ms).unwrap_or(i64::MAX),
             ..Default::default()
         },
-        Err(Refusal::Credentials(why)) => SaslAuthenticateResponse {
+        Err(Refusal::Credentials(reason)) => SaslAuthenticateResponse {
             error_code: ErrorCode::SASL_AUTHENTICATION_FAILED,
-            error_message: Some(why),
+            error_message: Some(reason),
             ..Default::default()
         },
         Err(Refusal::Needless) => SaslAuthenticateResponse {
@@ -121,10 +131,12 @@ async fn authenticate(login: &Login, head: Head, body: &[u8]) -> Reply {
         },
         Err(_) => return Reply::Close,
     };
-    send(encode(ApiKey::SaslAuthenticate, head, &response))
+    send(encode(ApiKey::SaslAuthenticate, header, &response))
 }
 
-async fn bare(login: Rc<Login>, frame: Frame) -> Reply {
+/// Passes a token without a request header to the mechanism, and replies with the server's token.
+/// Closes the connection if the login fails.
+async fn bare/*>handle_raw_token*/(login: Rc<Login>, frame: Frame) -> Reply {
     let Ok(Step { token, .. }) = login.step(&frame.bytes).await else {
         return Reply::Close;
     };
@@ -132,7 +144,8 @@ async fn bare(login: Rc<Login>, frame: Frame) -> Reply {
     send(Some(vec![[&length[..], &token].concat().into()]))
 }
 
-fn send(parts: Option<Vec<Bytes>>) -> Reply {
+/// Returns a reply that sends the encoded response, or closes the connection if there is none.
+fn send/*>send_or_close*/(parts: Option<Vec<Bytes>>) -> Reply {
     let response = |parts| Response {
         parts,
         credit: None,

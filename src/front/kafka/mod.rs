@@ -1,21 +1,21 @@
-//! The Kafka listener: sockets on one side, the broker's operations on the other.
+//! The Kafka listener, which translates between Kafka's protocol and the broker's operations.
 //!
-//! It lives on every core, with its own accept loop. It owns connections, their order, their caps
-//! and the translation of requests, answers and errors. It decides nothing about records: a
-//! handler decodes, asks the broker and encodes.
+//! It runs on every core, with its own accept loop. It owns the connections, their request order
+//! and their limits, and it translates requests, responses and errors. It decides nothing about
+//! records: a handler decodes the request, calls the broker and encodes the response.
 
 mod api;
 mod call;
 mod context;
-mod door;
+mod door/*>listener*/;
 mod error;
 pub mod handlers;
 mod login;
 mod quotas;
 pub mod recovering;
 mod refused_batches;
-mod requests;
-mod sessions;
+mod requests/*>service*/;
+mod sessions/*>fetch_sessions*/;
 pub mod share_sessions;
 mod status_source;
 

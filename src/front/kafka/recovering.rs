@@ -1,9 +1,10 @@
-//! The listener while the node recovers: it says so, with an error that clients retry.
+//! Serves the Kafka port while the node recovers its logs, with errors that clients retry.
 //!
-//! Only a single node answers so: a client takes the list of brokers for the whole cluster.
+//! Only a single-node cluster responds like this, because a client takes the list of brokers in the
+//! response for the whole cluster.
 //!
-//! Answered are ApiVersions, Metadata of named
-//! topics and Produce; who asks for anything else is closed, and comes again.
+//! ApiVersions, Produce, and Metadata for named topics get a response. Any other request closes the
+//! connection, and the client reconnects.
 
 use std::time::Duration;
 
@@ -18,26 +19,28 @@ use corelog_wire::kafka::{
 
 use super::api::ApiTable;
 use super::call::Head;
+use super::door::LENGTH_PREFIX_BYTES;
 use super::handlers::api_versions;
 use super::requests::unsupported;
 use crate::connection::Reply;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
 use crate::tls::ListenerTls;
 
-/// Who answers.
+/// A minimal Kafka server that replies with retriable errors while the node recovers.
 #[derive(Clone)]
-pub struct Recovering {
+pub struct Recovering/*>KafkaRecoveryResponder*/ {
     /// The APIs that the node will serve. Clients keep this list for the connection.
     pub apis: &'static ApiTable,
     pub cluster: ClusterId,
+    /// The local node, which Metadata lists as the only broker.
     pub node: Node,
-    /// How long a client may take for the next frame, and to receive its answer.
-    pub wait: Duration,
+    /// How long a client may take to send its next frame, and to receive the response.
+    pub wait/*>client_timeout*/: Duration,
     pub tls: Option<ListenerTls>,
 }
 
 impl Answers for Recovering {
-    const PREFIX_BYTES: usize = 4;
+    const PREFIX_BYTES: usize = LENGTH_PREFIX_BYTES;
 
     fn frame_bytes(&self, prefix: &[u8]) -> Option<usize> {
         let bytes = frame_bytes(*prefix.first_chunk()?, FRAME_BYTES_MAX);
@@ -50,48 +53,52 @@ impl Answers for Recovering {
 }
 
 impl Recovering {
-    /// Answers until it is dropped; every connection ends with it.
-    pub async fn answer(self, rt: &Runtime, listener: Listener) {
+    /// Accepts and serves connections until the future is dropped, which closes all of them.
+    pub async fn answer/*>serve*/(self, rt: &Runtime, listener: Listener) {
         let tls = self.tls.clone();
-        let wait = self.wait;
-        answer(rt, self, listener, tls, wait).await;
+        let client_timeout = self.wait;
+        answer(rt, self, listener, tls, client_timeout).await;
     }
 
-    /// None if the connection is to be closed.
+    /// Returns the encoded response to a request, or `None` if the connection must be closed.
     fn reply_to(&self, frame: &[u8]) -> Option<Vec<Bytes>> {
-        let head = Head::of(frame).ok()?;
-        let Some(api) = self.apis.find(head.key, head.version) else {
-            return match unsupported(head) {
-                Reply::Send(response) if head.key == ApiKey::ApiVersions.number() => {
+        let header = Head::of(frame).ok()?;
+        let Some(api) = self.apis.find(header.key, header.version) else {
+            return match unsupported(header) {
+                Reply::Send(response) if header.key == ApiKey::ApiVersions.number() => {
                     Some(response.parts)
                 }
                 _ => None,
             };
         };
-        let body = frame.get(head.body_at()..)?;
+        let body = frame.get(header.body_at()..)?;
         match api.key {
-            ApiKey::ApiVersions => self.versions(head, body),
-            ApiKey::Metadata => self.metadata(head, body),
-            ApiKey::Produce => produce(head, body),
+            ApiKey::ApiVersions => self.versions(header, body),
+            ApiKey::Metadata => self.metadata(header, body),
+            ApiKey::Produce => produce(header, body),
             _ => None,
         }
     }
 
-    fn versions(&self, head: Head, body: &[u8]) -> Option<Vec<Bytes>> {
-        let request = ApiVersionsRequest::decode(head.version, body).ok()?;
+    /// Returns an encoded ApiVersions response with the APIs that the node will serve after
+    /// recovery.
+    fn versions/*>handle_api_versions*/(&self, header: Head, body: &[u8]) -> Option<Vec<Bytes>> {
+        let request = ApiVersionsRequest::decode(header.version, body).ok()?;
         let mut response = ApiVersionsResponse::default();
-        match api_versions::check(&request, head.version, Some(self.cluster), self.node.id) {
+        match api_versions::check(&request, header.version, Some(self.cluster), self.node.id) {
             Ok(()) => response.api_keys = self.apis.advertised().into(),
             Err(code) => response.error_code = code,
         }
-        encode(ApiKey::ApiVersions, head, &response)
+        encode(ApiKey::ApiVersions, header, &response)
     }
 
-    fn metadata(&self, head: Head, body: &[u8]) -> Option<Vec<Bytes>> {
-        let request = MetadataRequest::decode(head.version, body).ok()?;
-        // A list of all topics would be taken for the truth.
-        let asked = request.topics.filter(|topics| !topics.is_empty())?;
-        let topics: Vec<_> = asked
+    /// Returns an encoded Metadata response with LEADER_NOT_AVAILABLE for each requested topic.
+    /// Returns `None` if the request names no topic.
+    fn metadata/*>handle_metadata*/(&self, header: Head, body: &[u8]) -> Option<Vec<Bytes>> {
+        let request = MetadataRequest::decode(header.version, body).ok()?;
+        // The topics are not known yet, and a client would take an empty list as complete.
+        let requested_topics = request.topics.filter(|topics| !topics.is_empty())?;
+        let topics: Vec<_> = requested_topics
             .iter()
             .map(|topic| MetadataResponseTopic {
                 error_code: ErrorCode::LEADER_NOT_AVAILABLE,
@@ -115,12 +122,16 @@ impl Recovering {
             topics: topics.into(),
             ..Default::default()
         };
-        encode(ApiKey::Metadata, head, &response)
+        encode(ApiKey::Metadata, header, &response)
     }
 }
 
-fn produce(head: Head, body: &[u8]) -> Option<Vec<Bytes>> {
-    let request = ProduceRequest::decode(head.version, body).ok()?;
+/// Returns an encoded Produce response with LEADER_NOT_AVAILABLE for each partition. Returns `None`
+/// if the connection must be closed.
+fn produce/*>handle_produce*/(header: Head, body: &[u8]) -> Option<Vec<Bytes>> {
+    let request = ProduceRequest::decode(header.version, body).ok()?;
+    // With acks=0 there is no response, so closing the connection is the only way to report an
+    // error.
     if request.acks == 0 {
         return None;
     }
@@ -147,16 +158,18 @@ fn produce(head: Head, body: &[u8]) -> Option<Vec<Bytes>> {
         responses: responses.into(),
         ..Default::default()
     };
-    encode(ApiKey::Produce, head, &response)
+    encode(ApiKey::Produce, header, &response)
 }
 
-pub(super) fn encode<'m>(
+/// Encodes a response frame without counting it in metrics or quotas. Returns `None` if the
+/// encoding fails.
+pub(super) fn encode/*>encode_response*/<'m>(
     key: ApiKey,
-    head: Head,
+    header: Head,
     message: &impl Message<'m>,
 ) -> Option<Vec<Bytes>> {
-    let mut encoder = Encoder::answer(key, head.version, head.correlation_id);
-    message.encode(head.version, &mut encoder);
+    let mut encoder = Encoder::answer(key, header.version, header.correlation_id);
+    message.encode(header.version, &mut encoder);
     encoder.finish().ok()
 }
 

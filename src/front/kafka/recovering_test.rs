@@ -1,4 +1,4 @@
-//! A client that comes while the node recovers.
+//! Tests of the responses that a client gets while the node recovers.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,20 +21,21 @@ use corelog_rt::{Runtime, Stream as _};
 use corelog_tls::testing::TestAuthority;
 use corelog_tls::{Acceptor, ClientOptions, Connector, ServerOptions, is_alert, server_name};
 
-const WAIT: Duration = Duration::from_secs(1);
+const WAIT/*>CLIENT_TIMEOUT*/: Duration = Duration::from_secs(1);
 
-fn with_door<F: Future<Output = ()>>(check: impl FnOnce(SocketAddr) -> F) {
+fn with_door/*>with_plaintext_listener*/<F: Future<Output = ()>>(check: impl FnOnce(SocketAddr) -> F) {
     with_tls(None, check);
 }
 
-fn with_tls<F: Future<Output = ()>>(tls: Option<ListenerTls>, check: impl FnOnce(SocketAddr) -> F) {
+/// Runs `check` with the address of a recovering node's listener.
+fn with_tls/*>with_listener*/<F: Future<Output = ()>>(tls: Option<ListenerTls>, check: impl FnOnce(SocketAddr) -> F) {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(Default::default());
     runtime.expect("a runtime").block_on(async {
         let rt = Runtime::housekeeping();
-        let any = "127.0.0.1:0".parse().expect("an address");
-        let listener = rt.listen(any).await.expect("a port");
+        let any_port = "127.0.0.1:0".parse().expect("an address");
+        let listener = rt.listen(any_port).await.expect("a port");
         let address = listener.local_addr().expect("bound");
         let recovering = Recovering {
             apis: Box::leak(Box::new(ApiTable::with_client_apis(&[]))),
@@ -54,15 +55,16 @@ fn with_tls<F: Future<Output = ()>>(tls: Option<ListenerTls>, check: impl FnOnce
     });
 }
 
-/// The response's body; None if the connection was closed.
-async fn ask<'m>(
+/// Sends a request and returns the response's body, or `None` if the connection was closed.
+async fn ask/*>send_request*/<'m>(
     stream: &mut TcpStream,
-    (key, version): (ApiKey, i16),
+    key: ApiKey,
+    version: i16,
     request: &impl Message<'m>,
 ) -> Option<Vec<u8>> {
     let mut encoder = Encoder::request(key, version, 11, Some("test"));
     request.encode(version, &mut encoder);
-    let frame = encoder.finish().expect("it is small").concat();
+    let frame = encoder.finish().expect("the request fits in a frame").concat();
     stream.write_all(&frame).await.expect("sent");
     let mut prefix = [0; 4];
     stream.read_exact(&mut prefix).await.ok()?;
@@ -70,14 +72,14 @@ async fn ask<'m>(
     stream
         .read_exact(&mut body)
         .await
-        .expect("a whole response");
+        .expect("a complete response");
     let (header, rest) = ResponseHeader::decode(key, version, &body).expect("a header");
     assert_eq!(header.correlation_id, 11);
     Some(rest.to_vec())
 }
 
 #[test]
-fn it_says_that_it_is_not_ready() {
+fn it_says_that_it_is_not_ready/*>a_recovering_node_replies_with_leader_not_available*/() {
     with_door(|address| async move {
         let mut stream = TcpStream::connect(address).await.expect("connected");
         let hello = ApiVersionsRequest {
@@ -85,9 +87,9 @@ fn it_says_that_it_is_not_ready() {
             client_software_version: "1",
             ..Default::default()
         };
-        let body = ask(&mut stream, (ApiKey::ApiVersions, 4), &hello).await;
-        let body = body.expect("an answer");
-        let versions = ApiVersionsResponse::decode(4, &body).expect("sound");
+        let body = ask(&mut stream, ApiKey::ApiVersions, 4, &hello).await;
+        let body = body.expect("a response");
+        let versions = ApiVersionsResponse::decode(4, &body).expect("a valid response");
         assert_eq!(versions.error_code, ErrorCode::NONE);
         assert!(
             versions
@@ -106,15 +108,15 @@ fn it_says_that_it_is_not_ready() {
             ),
             ..Default::default()
         };
-        let body = ask(&mut stream, (ApiKey::Metadata, 12), &named).await;
-        let body = body.expect("an answer");
-        let metadata = MetadataResponse::decode(12, &body).expect("sound");
+        let body = ask(&mut stream, ApiKey::Metadata, 12, &named).await;
+        let body = body.expect("a response");
+        let metadata = MetadataResponse::decode(12, &body).expect("a valid response");
         let topic = metadata.topics.iter().next().expect("the topic");
         assert_eq!(
             (topic.name, topic.error_code),
             (Some("t"), ErrorCode::LEADER_NOT_AVAILABLE)
         );
-        let broker = metadata.brokers.iter().next().expect("itself");
+        let broker = metadata.brokers.iter().next().expect("the local broker");
         assert_eq!((broker.node_id, broker.host, broker.port), (3, "here", 9));
 
         let produce = ProduceRequest {
@@ -132,34 +134,34 @@ fn it_says_that_it_is_not_ready() {
             .into(),
             ..Default::default()
         };
-        let body = ask(&mut stream, (ApiKey::Produce, 9), &produce).await;
-        let body = body.expect("an answer");
-        let produced = ProduceResponse::decode(9, &body).expect("sound");
+        let body = ask(&mut stream, ApiKey::Produce, 9, &produce).await;
+        let body = body.expect("a response");
+        let produced = ProduceResponse::decode(9, &body).expect("a valid response");
         let topic = produced.responses.iter().next().expect("the topic");
         let partition = topic
             .partition_responses
             .iter()
             .next()
             .expect("the partition");
-        let found = (partition.index, partition.error_code);
-        assert_eq!(found, (2, ErrorCode::LEADER_NOT_AVAILABLE));
+        let result = (partition.index, partition.error_code);
+        assert_eq!(result, (2, ErrorCode::LEADER_NOT_AVAILABLE));
     });
 }
 
 #[test]
-fn it_closes_on_what_it_cannot_answer() {
+fn it_closes_on_what_it_cannot_answer/*>other_requests_close_the_connection*/() {
     with_door(|address| async move {
-        let all = MetadataRequest::default();
+        let all_topics = MetadataRequest::default();
         let fetch = FetchRequest::default();
         let mut stream = TcpStream::connect(address).await.expect("connected");
         assert!(
-            ask(&mut stream, (ApiKey::Metadata, 12), &all)
+            ask(&mut stream, ApiKey::Metadata, 12, &all_topics)
                 .await
                 .is_none()
         );
         let mut stream = TcpStream::connect(address).await.expect("connected");
         assert!(
-            ask(&mut stream, (ApiKey::Fetch, 12), &fetch)
+            ask(&mut stream, ApiKey::Fetch, 12, &fetch)
                 .await
                 .is_none()
         );
@@ -172,25 +174,26 @@ fn it_closes_on_what_it_cannot_answer() {
     });
 }
 
-/// Few are answered at a time, and neither who sends slowly nor who reads nothing keeps a place.
+/// Few connections are served at a time, so a client that sends slowly or never reads must not keep
+/// its slot.
 #[test]
-fn who_takes_too_long_is_closed() {
+fn who_takes_too_long_is_closed/*>a_slow_client_is_disconnected*/() {
     with_door(|address| async move {
         let mut stream = TcpStream::connect(address).await.expect("connected");
         stream.write_all(&[0, 0]).await.expect("sent");
         assert_eq!(stream.read(&mut [0]).await.expect("closed"), 0);
         let mut stream = TcpStream::connect(address).await.expect("connected");
-        let key = (ApiKey::ApiVersions, 0);
-        let encoder = Encoder::request(key.0, key.1, 11, Some("test"));
-        let frame = encoder.finish().expect("it is small").concat();
-        let many = frame.repeat(1000);
-        // Neither side's buffers hold the answers, so at some time nothing more is read.
-        while stream.write_all(&many).await.is_ok() {}
+        let encoder = Encoder::request(ApiKey::ApiVersions, 0, 11, Some("test"));
+        let frame = encoder.finish().expect("the request fits in a frame").concat();
+        let frames = frame.repeat(1000);
+        // The unread responses fill the socket buffers of both sides, and the node then stops
+        // reading.
+        while stream.write_all(&frames).await.is_ok() {}
     });
 }
 
 #[test]
-fn a_listener_with_tls_has_it_meanwhile() {
+fn a_listener_with_tls_has_it_meanwhile/*>a_tls_listener_requires_tls_during_recovery*/() {
     let authority = TestAuthority::new("root");
     let server = ServerOptions::new(authority.issue("broker", &["here"]).identity());
     let client = ClientOptions {

@@ -12,12 +12,12 @@ use corelog_base::{ProducerEpoch, ProducerId, TopicId, crc32c};
 use corelog_record::ProducerState;
 use corelog_wire::kafka::ErrorCode;
 
-/// The batches that can be in flight behind a refused one. A later gap has another cause.
+/// The maximum number of batches in flight behind a refused one. A later gap has another cause.
 const LATER_BATCHES_MAX: u8 = 4;
 
-/// The refusals in one generation of [`RefusedBatches`]. Both generations take about 50 KiB when
-/// they are full. librdkafka has five requests of one partition each in flight.
-const GENERATION_MAX: usize = 256;
+/// The maximum number of refusals in one generation of [`RefusedBatches`]. Both generations take
+/// about 50 KiB when they are full. librdkafka has five requests of one partition each in flight.
+const GENERATION_MAX/*>GENERATION_ENTRIES_MAX*/: usize = 256;
 
 /// The latest retriable refusal of each producer and partition on one connection.
 ///
@@ -25,7 +25,9 @@ const GENERATION_MAX: usize = 256;
 /// `newer` is full, it replaces `older`.
 #[derive(Default)]
 pub(super) struct RefusedBatches {
+    /// The current generation of refusals, which receives all inserts.
     newer: BTreeMap<SequenceKey, Refused>,
+    /// The previous generation of refusals, which is dropped when `newer` is full.
     older: BTreeMap<SequenceKey, Refused>,
 }
 
@@ -36,25 +38,28 @@ pub(super) struct SequenceKey {
     producer: ProducerId,
     epoch: ProducerEpoch,
     topic_id: TopicId,
-    /// Names may be long. A collision only delays a true report of a gap by four batches.
+    /// The checksum of the topic's name, which may be too long to store. A collision only delays a
+    /// true report of a gap by four batches.
     topic_name_crc: u32,
 }
 
-struct Refused {
+/// The retriable error of a refused batch, which the producer's following batches get too.
+struct Refused/*>RetriableRefusal*/ {
     code: ErrorCode,
     /// The base sequence of the earliest batch that was refused.
     base_sequence: i32,
+    /// How many more of the following batches may get this error instead of a sequence gap.
     later_batches_left: u8,
 }
 
 impl SequenceKey {
-    pub(super) fn new(name: &str, id: TopicId, partition: i32, producer: ProducerState) -> Self {
+    pub(super) fn new(topic_name: &str, topic_id: TopicId, partition: i32, producer: ProducerState) -> Self {
         Self {
             partition,
             producer: producer.id,
             epoch: producer.epoch,
-            topic_id: id,
-            topic_name_crc: crc32c(name.as_bytes()),
+            topic_id,
+            topic_name_crc: crc32c(topic_name.as_bytes()),
         }
     }
 }
@@ -64,10 +69,10 @@ impl RefusedBatches {
         self.newer.is_empty() && self.older.is_empty()
     }
 
-    /// Notes the outcome of a batch. Call it in the order of the connection's requests.
+    /// Records the outcome of a batch. Call it in the order of the connection's requests.
     ///
     /// Returns the error to send instead, if the outcome is a gap that an earlier refusal has made.
-    pub(super) fn note(
+    pub(super) fn note/*>record_outcome*/(
         &mut self,
         key: SequenceKey,
         base_sequence: i32,
@@ -85,6 +90,7 @@ impl RefusedBatches {
             self.keep(key, refused);
             return None;
         }
+        // A stored batch clears the refusal.
         let mut earlier = earlier.filter(|_| !code.is_none())?;
         let is_gap = code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
         let replacement = is_gap.then_some(earlier.code);
@@ -95,7 +101,8 @@ impl RefusedBatches {
         replacement
     }
 
-    fn keep(&mut self, key: SequenceKey, refused: Refused) {
+    /// Stores a refusal, and first starts a new generation if the current one is full.
+    fn keep/*>insert*/(&mut self, key: SequenceKey, refused: Refused) {
         if self.newer.len() >= GENERATION_MAX {
             self.older = std::mem::take(&mut self.newer);
         }
@@ -105,7 +112,7 @@ impl RefusedBatches {
 
 /// Whether `sequence` is later than `earlier`. Sequences wrap to 0 after `i32::MAX`, so "later"
 /// means ahead by less than half of their range.
-fn follows(sequence: i32, earlier: i32) -> bool {
+fn follows/*>is_later_sequence*/(sequence: i32, earlier: i32) -> bool {
     let distance = sequence.wrapping_sub(earlier) & i32::MAX;
     (1..=i32::MAX / 2).contains(&distance)
 }
@@ -114,6 +121,7 @@ fn follows(sequence: i32, earlier: i32) -> bool {
 mod tests {
     use super::*;
 
+    /// The code of OUT_OF_ORDER_SEQUENCE_NUMBER.
     const GAP: i16 = 45;
 
     fn key(partition: i32) -> SequenceKey {
@@ -123,10 +131,10 @@ mod tests {
     /// Each step has a base sequence, the batch's own error, and the error that the client gets.
     fn check(steps: &[(i32, i16, i16)]) {
         let mut refused = RefusedBatches::default();
-        for (step, &(sequence, own, expected)) in steps.iter().enumerate() {
-            let replacement = refused.note(key(0), sequence, ErrorCode(own));
+        for (step, &(sequence, batch_code, expected)) in steps.iter().enumerate() {
+            let replacement = refused.note(key(0), sequence, ErrorCode(batch_code));
             assert_eq!(
-                replacement.map_or(own, |code| code.0),
+                replacement.map_or(batch_code, |code| code.0),
                 expected,
                 "step {step}"
             );

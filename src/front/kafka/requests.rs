@@ -1,4 +1,4 @@
-//! The way from a connection's frame to its handler.
+//! Dispatches the request frames of a connection to their handlers.
 
 use std::future::ready;
 use std::net::SocketAddr;
@@ -15,12 +15,13 @@ use super::{handlers, quotas};
 use crate::connection::{Frame, Order, Reply, Response, Service, Session, Started, Task};
 use crate::operation::{Lookups, Throttle};
 
-/// What one connection's requests are given to.
-pub(super) struct Requests {
+/// Dispatches the requests of one Kafka connection, and holds the state that they share.
+pub(super) struct Requests/*>KafkaService*/ {
     context: Rc<Context>,
+    /// The client's address.
     peer: SocketAddr,
     session: Session,
-    lookups: Shared<Lookups>,
+    lookups/*>cut_off_lookups*/: Shared<Lookups>,
     throttle: Throttle,
     refused_batches: Shared<RefusedBatches>,
 }
@@ -37,8 +38,9 @@ impl Requests {
         }
     }
 
-    /// Whether the client should ask another node: see `operation/stranded.rs`.
-    fn sends_away(&self, api: ApiKey) -> bool {
+    /// Records a request, and returns whether to close the connection so that the client tries
+    /// another node. This only happens on a node that is cut off: see [`Lookups`].
+    fn sends_away/*>should_disconnect*/(&self, api: ApiKey) -> bool {
         let broker = &self.context.broker;
         match api {
             ApiKey::Metadata | ApiKey::FindCoordinator => {
@@ -52,38 +54,40 @@ impl Requests {
         }
     }
 
-    fn refuse(&self, head: Option<Head>) -> Reply {
-        match head {
-            Some(head) if head.key == ApiKey::ApiVersions.number() => unsupported(head),
-            Some(head) => {
-                let key = head.key;
-                let version = head.version;
-                tracing::warn!(peer = %self.peer, key, version, "an API that is not served: closed");
+    /// Handles a request whose header is malformed, or whose API or version is not served.
+    /// ApiVersions gets an error response. Any other request closes the connection.
+    fn refuse/*>reject_unsupported*/(&self, header: Option<Head>) -> Reply {
+        match header {
+            Some(header) if header.key == ApiKey::ApiVersions.number() => unsupported(header),
+            Some(header) => {
+                let key = header.key;
+                let version = header.version;
+                tracing::warn!(peer = %self.peer, key, version, "closing the connection: unsupported API or version");
                 Reply::Close
             }
             None => {
-                tracing::warn!(peer = %self.peer, "a request without a header: closed");
+                tracing::warn!(peer = %self.peer, "closing the connection: malformed request header");
                 Reply::Close
             }
         }
     }
 }
 
-/// The answer to ApiVersions at a version that is not served: at version 0, with the range that
-/// is. Clients try again with it (KIP-511).
-pub(super) fn unsupported(head: Head) -> Reply {
+/// Builds the response to an ApiVersions request of an unsupported version. The response has
+/// version 0 and lists the supported range, so that the client can retry (KIP-511).
+pub(super) fn unsupported/*>unsupported_version_reply*/(header: Head) -> Reply {
     let versions = ApiKey::ApiVersions.versions();
-    let own = [ApiVersion {
+    let supported = [ApiVersion {
         api_key: ApiKey::ApiVersions.number(),
         min_version: *versions.start(),
         max_version: *versions.end(),
     }];
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION,
-        api_keys: own[..].into(),
+        api_keys: supported[..].into(),
         ..Default::default()
     };
-    let mut encoder = Encoder::response(ApiKey::ApiVersions, 0, head.correlation_id);
+    let mut encoder = Encoder::response(ApiKey::ApiVersions, 0, header.correlation_id);
     response.encode(0, &mut encoder);
     match encoder.finish() {
         Ok(parts) => Reply::Send(Response {
@@ -95,20 +99,23 @@ pub(super) fn unsupported(head: Head) -> Reply {
     }
 }
 
-/// A consumer sends these to follow a new leader or coordinator, also on a connection where its Fetch waits for other
-/// partitions. That Fetch is then answered at once.
+/// Whether this request should end the wait of an earlier Fetch on its connection.
+///
+/// A consumer sends these requests to follow a new leader or coordinator, even on a connection
+/// where its Fetch waits for other partitions.
 fn is_urgent(frame: &[u8]) -> bool {
-    let urgent = [
+    let urgent_apis = [
         ApiKey::Metadata,
         ApiKey::FindCoordinator,
         ApiKey::OffsetForLeaderEpoch,
         ApiKey::ListOffsets,
     ];
     let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
-    urgent.iter().any(|api| Some(api.number()) == key)
+    urgent_apis.iter().any(|api| Some(api.number()) == key)
 }
 
-/// Starts a call on a node that enforces ACLs.
+/// Starts a request's handler on a node that enforces ACLs. Replies with an error instead if the
+/// whole request needs an ACL on the cluster that the client lacks.
 fn start_if_allowed(call: Call) -> Task<Started> {
     call.session.grants(|grants| grants.begin_request());
     let api = call.api;
@@ -129,9 +136,9 @@ fn start_if_allowed(call: Call) -> Task<Started> {
 
 impl Service for Requests {
     fn order(&self, frame: &[u8]) -> Order {
-        let appends = [ApiKey::Produce.number(), ApiKey::MirrorAppend.number()];
+        let append_keys = [ApiKey::Produce.number(), ApiKey::MirrorAppend.number()];
         match frame.first_chunk() {
-            Some(key) if appends.contains(&i16::from_be_bytes(*key)) => Order::Overlaps,
+            Some(key) if append_keys.contains(&i16::from_be_bytes(*key)) => Order::Overlaps,
             _ => Order::Alone,
         }
     }
@@ -146,8 +153,8 @@ impl Service for Requests {
         self.throttle.is_on()
     }
 
-    fn pause(&self, head: &[u8]) -> Duration {
-        quotas::pause(&self.throttle, &self.session, head)
+    fn pause(&self, frame_start: &[u8]) -> Duration {
+        quotas::pause(&self.throttle, &self.session, frame_start)
     }
 
     fn is_answered(&self, frame: &[u8]) -> bool {
@@ -162,25 +169,25 @@ impl Service for Requests {
         if is_urgent(&frame.bytes) {
             self.session.hurry().note_started();
         }
-        let head = Head::of(&frame.bytes).ok();
+        let header = Head::of(&frame.bytes).ok();
         let apis = self.context.apis;
-        let served = head.and_then(|head| Some((head, apis.find(head.key, head.version)?)));
+        let served = header.and_then(|header| Some((header, apis.find(header.key, header.version)?)));
         match served {
             Some((_, api)) if self.sends_away(api.key) => {
-                tracing::debug!(peer = %self.peer, "this node is cut off, and the client keeps asking: closed");
+                tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
                 Box::pin(ready(Started::Done(Reply::Close)))
             }
-            Some((head, api)) => {
+            Some((header, api)) => {
                 let context = Rc::clone(&self.context);
-                let refused = self.refused_batches.clone();
-                let call = Call::new(context, self.session.clone(), refused, api, head, frame);
+                let refused_batches = self.refused_batches.clone();
+                let call = Call::new(context, self.session.clone(), refused_batches, api, header, frame);
                 self.throttle.timed(if self.context.access.is_enforced() {
                     start_if_allowed(call)
                 } else {
                     (api.start)(call)
                 })
             }
-            None => Box::pin(ready(Started::Done(self.refuse(head)))),
+            None => Box::pin(ready(Started::Done(self.refuse(header)))),
         }
     }
 

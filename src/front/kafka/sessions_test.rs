@@ -9,37 +9,37 @@ fn key(partition: i32) -> Key {
     }
 }
 
-fn want(partition: i32, offset: i64) -> (Key, Wanted) {
-    let wanted = Wanted {
+fn want/*>fetch_at*/(partition: i32, offset: i64) -> (Key, Wanted) {
+    let params = Wanted {
         offset: Offset(offset),
         leader_epoch: None,
         bytes_max: 1,
     };
-    (key(partition), wanted)
+    (key(partition), params)
 }
 
-fn told(high_watermark: i64) -> Option<Told> {
+fn told/*>reported_offsets*/(high_watermark: i64) -> Option<Told> {
     Some(Told {
         high_watermark: Offset(high_watermark),
         log_start: Offset(0),
     })
 }
 
-fn asked(id: i32, epoch: i32, wanted: Vec<(Key, Wanted)>) -> Asked {
+fn asked/*>session_request*/(id: i32, epoch: i32, partitions: Vec<(Key, Wanted)>) -> Asked {
     Asked {
         owner: None,
         id,
         epoch,
-        wanted,
+        wanted: partitions,
         forgotten: Vec::new(),
     }
 }
 
-/// A session of partitions 0, 1 and 2, with its first answer given.
-fn opened() -> (Sessions, i32) {
+/// Returns a cache and the id of its session of partitions 0, 1 and 2, after the first response.
+fn opened/*>open_session*/() -> (Sessions, i32) {
     let mut sessions = Sessions::default();
-    let wanted = (0..3).map(|n| want(n, 0)).collect();
-    let plan = sessions.plan(asked(0, 0, wanted), NOW, 5).unwrap();
+    let partitions = (0..3).map(|n| want(n, 0)).collect();
+    let plan = sessions.plan(asked(0, 0, partitions), NOW, 5).unwrap();
     assert_eq!(plan.membership, Membership::New { id: 5 });
     assert_eq!(plan.parts.len(), 3);
     for n in 0..3 {
@@ -56,15 +56,15 @@ fn an_increment_holds_what_changed() {
         .unwrap();
     assert_eq!(plan.membership, Membership::Incremental { id });
     assert_eq!(plan.parts, [want(0, 0), want(1, 9), want(2, 0)]);
-    let mut tell = |n, told, records| sessions.tell(plan.membership, &key(n), told, records);
-    assert!(!tell(0, told(0), false), "nothing new");
-    assert!(tell(1, told(3), false), "the high watermark moved");
-    assert!(tell(2, None, false), "an error");
-    assert!(tell(0, told(0), true), "records");
+    let mut is_included = |n, reported, records| sessions.tell(plan.membership, &key(n), reported, records);
+    assert!(!is_included(0, told(0), false), "nothing new");
+    assert!(is_included(1, told(3), false), "the high watermark moved");
+    assert!(is_included(2, None, false), "an error");
+    assert!(is_included(0, told(0), true), "records");
 }
 
 #[test]
-fn a_forgotten_partition_is_not_read_and_a_new_one_is_told_once() {
+fn a_forgotten_partition_is_not_read_and_a_new_one_is_told_once/*>a_forgotten_partition_is_not_read_and_a_new_one_is_reported_once*/() {
     let (mut sessions, id) = opened();
     let request = Asked {
         forgotten: vec![key(0), key(1)],
@@ -89,7 +89,7 @@ fn a_partition_that_had_records_is_read_last() {
 #[test]
 fn unknown_ids_wrong_epochs_and_mixed_names_are_refused() {
     let (mut sessions, id) = opened();
-    let mut refused = |asked| sessions.plan(asked, NOW, 0).unwrap_err();
+    let mut refused = |request| sessions.plan(request, NOW, 0).unwrap_err();
     assert_eq!(refused(asked(id + 1, 1, vec![])), SessionError::NotFound);
     assert_eq!(refused(asked(0, 1, vec![])), SessionError::NotFound);
     assert_eq!(refused(asked(id, 2, vec![])), SessionError::WrongEpoch);
@@ -97,8 +97,8 @@ fn unknown_ids_wrong_epochs_and_mixed_names_are_refused() {
         topic: TopicRef::Name("t".into()),
         partition: PartitionIndex(0),
     };
-    let wanted = vec![(named, want(0, 0).1)];
-    assert_eq!(refused(asked(id, 1, wanted)), SessionError::TopicIds);
+    let partitions = vec![(named, want(0, 0).1)];
+    assert_eq!(refused(asked(id, 1, partitions)), SessionError::TopicIds);
 }
 
 #[test]
@@ -169,8 +169,8 @@ fn another_principal_neither_uses_a_session_nor_ends_it() {
     let refused = sessions.plan(other(1), NOW, 6);
     assert_eq!(refused.unwrap_err(), SessionError::NotFound);
     sessions.plan(other(-1), NOW, 6).unwrap();
-    let own = sessions.plan(asked(id, 1, Vec::new()), NOW, 6).unwrap();
-    assert_eq!(own.membership, Membership::Incremental { id });
+    let owner_plan = sessions.plan(asked(id, 1, Vec::new()), NOW, 6).unwrap();
+    assert_eq!(owner_plan.membership, Membership::Incremental { id });
 }
 
 #[test]

@@ -1,9 +1,11 @@
-//! Sessions of share consumers (KIP-932): which partitions a member fetches, so that it need not
-//! name them each time. One table a core; a member that comes back over another connection may find
-//! another core, is told that it has no session there, and opens one.
+//! Share sessions (KIP-932): the partitions that each share consumer fetches, so that it need not
+//! list them in every request.
 //!
-//! A session ends with its connection, and what the member got through that connection is free at
-//! once: nobody is left to acknowledge it.
+//! Each core has its own cache. A member that reconnects may reach another core. It then gets
+//! SHARE_SESSION_NOT_FOUND, and opens a new session.
+//!
+//! A session ends with its connection. The records that the member acquired through that connection
+//! are released at once, because nobody is left to acknowledge them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,104 +14,115 @@ use corelog_base::{Principal, TopicId};
 use corelog_coordinator::shares::ConnectionId;
 use corelog_wire::kafka::ErrorCode;
 
-/// Sessions of one core; Kafka's default for a broker.
+/// The maximum number of share sessions per core. It is Kafka's default for a broker.
 const SESSIONS_MAX: usize = 2_000;
-/// Sessions of one connection, so that it leaves some to others. A client needs one.
+/// The maximum number of sessions per connection, so that some are left for others. A client needs
+/// one.
 const CONNECTION_SESSIONS_MAX: usize = SESSIONS_MAX / 2;
-/// Sessions of one principal, where ACLs are enforced.
+/// The maximum number of sessions per principal if ACLs are enforced. A quarter is left for other
+/// principals.
 const PRINCIPAL_SESSIONS_MAX: usize = SESSIONS_MAX / 4 * 3;
-/// Partitions of one session.
-const PARTITIONS_MAX: usize = 10_000;
+const PARTITIONS_MAX/*>SESSION_PARTITIONS_MAX*/: usize = 10_000;
 
-/// The epoch that opens a session, and the one that closes it.
-pub(super) const OPEN: i32 = 0;
-pub(super) const CLOSE: i32 = -1;
+/// The session epoch with which a request opens its share session.
+pub(super) const OPEN/*>INITIAL_EPOCH*/: i32 = 0;
+/// The session epoch with which a request closes its share session.
+pub(super) const CLOSE/*>FINAL_EPOCH*/: i32 = -1;
 
-pub type Place = (TopicId, i32);
+/// A topic id and a partition index.
+pub type Place/*>TopicIdPartition*/ = (TopicId, i32);
 
-/// A member of a group.
-pub(super) type Member = (String, String);
+/// The group id and the member id of a share consumer.
+pub(super) type Member/*>ShareMemberKey*/ = (String, String);
 
+/// The state that is kept between the requests of one share consumer.
 #[derive(Default)]
-struct Session {
-    /// It has opened the session. None if ACLs are not enforced.
+struct Session/*>ShareSession*/ {
+    /// The principal that opened the session, or `None` if ACLs are not enforced.
     owner: Option<Principal>,
-    /// Of the next request.
-    epoch: i32,
-    places: BTreeSet<Place>,
-    /// Where the next fetch begins, so that every partition has its turn.
-    turn: usize,
-    /// By which the last request came.
+    /// The epoch that the next request must have.
+    epoch/*>next_epoch*/: i32,
+    places/*>partitions*/: BTreeSet<Place>,
+    /// The counter that selects the partition to read first, so that no partition starves.
+    turn/*>rotation*/: usize,
+    /// The connection on which the last request arrived.
     connection: Option<ConnectionId>,
 }
 
-/// A connection by which share consumers have asked.
-struct Connection {
+/// A client connection that share consumers have used.
+struct Connection/*>ShareConnection*/ {
     id: ConnectionId,
-    /// Where each of its members may hold records that came this way.
-    holds: BTreeMap<Member, BTreeSet<Place>>,
+    /// The partitions in which each member may hold records that it acquired through this
+    /// connection.
+    holds/*>acquired_partitions*/: BTreeMap<Member, BTreeSet<Place>>,
 }
 
+/// The share sessions of one listener on one core, and the connections that they use.
 #[derive(Default)]
-pub(super) struct ShareSessions {
-    open: BTreeMap<Member, Session>,
-    /// By the address of the client.
+pub(super) struct ShareSessions/*>ShareSessionCache*/ {
+    open/*>sessions*/: BTreeMap<Member, Session>,
+    /// The connections by the client's address.
     connections: BTreeMap<SocketAddr, Connection>,
 }
 
-/// What a request does to its session.
-pub(super) struct Entry<'a> {
+/// The changes that a ShareFetch or ShareAcknowledge request makes to its session.
+pub(super) struct Entry/*>ShareSessionUpdate*/<'a> {
+    /// The request's session epoch: [`OPEN`], [`CLOSE`], or its number in the session.
     pub(super) epoch: i32,
-    pub(super) adds: &'a [Place],
-    pub(super) forgets: &'a [Place],
+    /// The partitions to add to the session.
+    pub(super) adds/*>added*/: &'a [Place],
+    /// The partitions to remove from the session.
+    pub(super) forgets/*>forgotten*/: &'a [Place],
 }
 
 impl ShareSessions {
-    /// As [`ShareSessions::enter`], for a request that opens a session where ACLs are enforced.
+    /// Opens a session for `owner` like [`ShareSessions::enter`], but also applies the limit per
+    /// principal. It is used if ACLs are enforced.
     pub(super) fn open_as(
         &mut self,
         owner: Principal,
         member: &Member,
         peer: SocketAddr,
         random: u64,
-        entry: &Entry<'_>,
+        update: &Entry<'_>,
     ) -> Result<ConnectionId, ErrorCode> {
         let owner = Some(owner);
-        let own = self
+        let other_owned = self
             .open
             .iter()
             .filter(|(other, session)| session.owner == owner && *other != member);
-        if own.count() >= PRINCIPAL_SESSIONS_MAX {
+        if other_owned.count() >= PRINCIPAL_SESSIONS_MAX {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
-        let connection = self.enter(member, peer, random, entry)?;
+        let connection = self.enter(member, peer, random, update)?;
         if let Some(session) = self.open.get_mut(member) {
             session.owner = owner;
         }
         Ok(connection)
     }
 
-    /// Takes a request of a session. `random` names the connection if it is new here.
+    /// Opens or advances a member's session, and returns the id of the connection from `peer`.
+    /// `random` becomes that id if the connection is new.
     ///
     /// # Errors
-    /// 122, 123 and 133.
-    pub(super) fn enter(
+    /// `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH` or `SHARE_SESSION_LIMIT_REACHED`.
+    pub(super) fn enter/*>apply_update*/(
         &mut self,
         member: &Member,
         peer: SocketAddr,
         random: u64,
-        entry: &Entry<'_>,
+        update: &Entry<'_>,
     ) -> Result<ConnectionId, ErrorCode> {
-        let epoch = entry.epoch;
+        let epoch = update.epoch;
         if epoch == OPEN {
-            let own = self
+            let members = self
                 .connections
                 .get(&peer)
                 .map(|connection| &connection.holds);
-            let has_its_share = own.is_some_and(|own| {
-                own.len() >= CONNECTION_SESSIONS_MAX && !own.contains_key(member)
+            let is_connection_full = members.is_some_and(|members| {
+                members.len() >= CONNECTION_SESSIONS_MAX && !members.contains_key(member)
             });
-            if has_its_share || self.open.len() >= SESSIONS_MAX && !self.open.contains_key(member) {
+            if is_connection_full || self.open.len() >= SESSIONS_MAX && !self.open.contains_key(member) {
                 return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
             }
             self.open.insert(member.clone(), Session::default());
@@ -119,11 +132,11 @@ impl ShareSessions {
         if epoch != CLOSE && epoch != session.epoch {
             return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         }
-        // At the end of its numbers, an epoch begins again with 1.
+        // The epoch wraps to 1, because 0 would open a new session.
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);
-        session.places.extend(entry.adds.iter().copied());
-        for place in entry.forgets {
-            session.places.remove(place);
+        session.places.extend(update.adds.iter().copied());
+        for partition in update.forgets {
+            session.places.remove(partition);
         }
         if session.places.len() > PARTITIONS_MAX {
             self.open.remove(member);
@@ -140,64 +153,70 @@ impl ShareSessions {
         Ok(connection.id)
     }
 
-    /// The partitions of a session, each time another one first.
-    pub(super) fn places(&mut self, member: &Member) -> Vec<Place> {
+    /// Returns the partitions of a member's session. Each call starts one partition later.
+    pub(super) fn places/*>rotate_partitions*/(&mut self, member: &Member) -> Vec<Place> {
         let Some(session) = self.open.get_mut(member) else {
             return Vec::new();
         };
-        let mut places: Vec<Place> = session.places.iter().copied().collect();
+        let mut partitions: Vec<Place> = session.places.iter().copied().collect();
         session.turn = session.turn.wrapping_add(1);
-        if !places.is_empty() {
-            let first = session.turn % places.len();
-            places.rotate_left(first);
+        if !partitions.is_empty() {
+            let first = session.turn % partitions.len();
+            partitions.rotate_left(first);
         }
-        places
+        partitions
     }
 
-    /// The member is about to get records of a place. Beyond the bound it is not noted: then the
-    /// locks end by themselves.
-    pub(super) fn hold(&mut self, member: &Member, peer: SocketAddr, place: Place) {
+    /// Records that the member is about to acquire records of a partition, so that they can be
+    /// released when the connection closes.
+    ///
+    /// Nothing is recorded beyond [`PARTITIONS_MAX`]. Those acquisition locks just expire.
+    pub(super) fn hold/*>record_acquisition*/(&mut self, member: &Member, peer: SocketAddr, partition: Place) {
         let connection = self.connections.get_mut(&peer);
-        let held = connection.and_then(|connection| connection.holds.get_mut(member));
-        if let Some(held) = held.filter(|held| held.len() < PARTITIONS_MAX) {
-            held.insert(place);
+        let acquired = connection.and_then(|connection| connection.holds.get_mut(member));
+        if let Some(acquired) = acquired.filter(|acquired| acquired.len() < PARTITIONS_MAX) {
+            acquired.insert(partition);
         }
     }
 
     /// Whether a member's last request came through this connection.
-    pub(super) fn is_own(&self, member: &Member, peer: SocketAddr) -> bool {
+    pub(super) fn is_own/*>is_current_connection*/(&self, member: &Member, peer: SocketAddr) -> bool {
         let session = self.open.get(member);
         let connection = self.connections.get(&peer);
         let both = session.zip(connection);
         both.is_some_and(|(session, connection)| session.connection == Some(connection.id))
     }
 
-    /// Ends a session; what its member held in these places is the caller's to release.
+    /// Removes a member's session. Returns the partitions in which the caller must release the
+    /// member's records.
     pub(super) fn close(&mut self, member: &Member, peer: SocketAddr) -> Vec<Place> {
         let session = self.open.remove(member);
-        let mut places = session.map_or_else(BTreeSet::new, |session| session.places);
+        let mut partitions = session.map_or_else(BTreeSet::new, |session| session.places);
         if let Some(connection) = self.connections.get_mut(&peer) {
-            places.extend(connection.holds.remove(member).unwrap_or_default());
+            partitions.extend(connection.holds.remove(member).unwrap_or_default());
         }
-        places.into_iter().collect()
+        partitions.into_iter().collect()
     }
 
-    /// A connection has ended, and its sessions with it. What came through it is the caller's to
-    /// release; a member that has opened a session elsewhere keeps what it got there.
-    pub(super) fn leave(
+    /// Removes a closed connection and its sessions. Returns its id, and the members and partitions
+    /// whose records the caller must release.
+    ///
+    /// A member that has opened a session on another connection keeps the records that it acquired
+    /// there.
+    pub(super) fn leave/*>remove_connection*/(
         &mut self,
         peer: SocketAddr,
     ) -> Option<(ConnectionId, Vec<(Member, Place)>)> {
-        let Connection { id, holds } = self.connections.remove(&peer)?;
-        let mut left = Vec::new();
-        for (member, places) in holds {
+        let Connection { id, holds: acquired } = self.connections.remove(&peer)?;
+        let mut to_release = Vec::new();
+        for (member, partitions) in acquired {
             let session = self.open.get(&member);
             if session.is_some_and(|session| session.connection == Some(id)) {
                 self.open.remove(&member);
             }
-            left.extend(places.into_iter().map(|place| (member.clone(), place)));
+            to_release.extend(partitions.into_iter().map(|partition| (member.clone(), partition)));
         }
-        Some((id, left))
+        Some((id, to_release))
     }
 }
 
@@ -209,23 +228,23 @@ mod tests {
         ([127, 0, 0, 1], port).into()
     }
 
-    fn place(partition: i32) -> Place {
+    fn place/*>topic_partition*/(partition: i32) -> Place {
         (TopicId([1; 16]), partition)
     }
 
-    fn enter(
+    fn enter/*>send_request*/(
         sessions: &mut ShareSessions,
         member: &Member,
         port: u16,
         epoch: i32,
-        adds: &[Place],
+        added: &[Place],
     ) -> Result<ConnectionId, ErrorCode> {
-        let entry = Entry {
+        let update = Entry {
             epoch,
-            adds,
+            adds: added,
             forgets: &[],
         };
-        sessions.enter(member, peer(port), port.into(), &entry)
+        sessions.enter(member, peer(port), port.into(), &update)
     }
 
     #[test]
@@ -233,21 +252,21 @@ mod tests {
         let mut sessions = ShareSessions::default();
         let member = ("g".to_owned(), "m".to_owned());
         let missing = Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
-        let here = Ok(ConnectionId(1));
+        let accepted = Ok(ConnectionId(1));
         assert_eq!(enter(&mut sessions, &member, 1, 1, &[]), missing);
         let both = [place(0), place(1)];
-        assert_eq!(enter(&mut sessions, &member, 1, OPEN, &both), here);
+        assert_eq!(enter(&mut sessions, &member, 1, OPEN, &both), accepted);
         let wrong = Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         assert_eq!(enter(&mut sessions, &member, 1, 2, &[]), wrong);
-        let entry = Entry {
+        let update = Entry {
             epoch: 1,
             adds: &[place(2)],
             forgets: &[place(0)],
         };
-        assert_eq!(sessions.enter(&member, peer(1), 9, &entry), here);
+        assert_eq!(sessions.enter(&member, peer(1), 9, &update), accepted);
         assert_eq!(sessions.places(&member), [place(2), place(1)]);
         assert_eq!(sessions.places(&member), [place(1), place(2)]);
-        assert_eq!(enter(&mut sessions, &member, 1, CLOSE, &[]), here);
+        assert_eq!(enter(&mut sessions, &member, 1, CLOSE, &[]), accepted);
         assert_eq!(sessions.close(&member, peer(1)), [place(1), place(2)]);
         assert_eq!(enter(&mut sessions, &member, 1, 2, &[]), missing);
     }
@@ -255,7 +274,7 @@ mod tests {
     #[test]
     fn a_principal_leaves_sessions_to_others() {
         let mut sessions = ShareSessions::default();
-        let entry = Entry {
+        let update = Entry {
             epoch: OPEN,
             adds: &[],
             forgets: &[],
@@ -263,7 +282,7 @@ mod tests {
         let mut opens = |user, port: u16| {
             let member = ("g".to_owned(), port.to_string());
             sessions
-                .open_as(Principal::user(user), &member, peer(port), 1, &entry)
+                .open_as(Principal::user(user), &member, peer(port), 1, &update)
                 .is_ok()
         };
         assert_eq!((0..2000).filter(|port| opens("many", *port)).count(), 1500);
@@ -286,10 +305,10 @@ mod tests {
         assert_eq!(enter(&mut sessions, &last, 2, OPEN, &[]), full);
         sessions.hold(&member(3), peer(1), place(1));
         sessions.hold(&member(5), peer(1), place(0));
-        // This one has come back by another connection.
+        // Member 5 has reconnected.
         enter(&mut sessions, &member(5), 2, OPEN, &[place(0)]).unwrap();
-        let left = vec![(member(3), place(1)), (member(5), place(0))];
-        assert_eq!(sessions.leave(peer(1)), Some((ConnectionId(1), left)));
+        let to_release = vec![(member(3), place(1)), (member(5), place(0))];
+        assert_eq!(sessions.leave(peer(1)), Some((ConnectionId(1), to_release)));
         assert_eq!(sessions.leave(peer(1)), None);
         assert_eq!(
             enter(&mut sessions, &member(5), 2, 1, &[]),

@@ -8,7 +8,8 @@ use crate::operation::Fault;
 
 /// Provides the status of the cluster, which `corelog top` requests.
 pub trait StatusSource {
-    /// The status as JSON, as far as the viewer may see it. `rt` is the runtime of the calling core.
+    /// Returns the cluster's status as JSON, limited to what `viewer` may see. `rt` is the runtime
+    /// of the calling core.
     fn status_json<'a>(
         &'a self,
         rt: &'a Runtime,

@@ -1,4 +1,4 @@
-//! The batches of a request that have passed, until they are submitted.
+//! Holds the validated batches of a produce request until they are submitted to the broker.
 
 use std::ops::Range;
 
@@ -12,71 +12,81 @@ use smallvec::SmallVec;
 use super::Fault;
 use super::batch::{Refusal, Rules};
 
-/// A batch that has passed, and where it stands in the body.
-pub(super) struct Accepted {
+/// A validated batch whose bytes are still in the request's body.
+pub(super) struct Accepted/*>AcceptedBatch*/ {
     pub(super) key: PartitionKey,
     pub(super) header: BatchHeader,
-    range: Range<usize>,
-    /// In place of the body's bytes, where the topic has a codec of its own.
+    /// The batch's byte range in the request's body.
+    range/*>body_range*/: Range<usize>,
+    /// The bytes to store instead of those in the body, if the topic requires another codec.
     recompressed: Option<BytesMut>,
+    /// Whether the coordinator has confirmed that the partition is in the batch's transaction.
     pub(super) verified: Verified,
 }
 
-/// For which partition a batch is, and where it stands in the body.
-pub(crate) struct Place {
+/// The target partition of a batch, and the batch's byte range in the request's body.
+pub(crate) struct Place/*>BatchLocation*/ {
     pub(crate) partition: i32,
-    pub(crate) range: Range<usize>,
+    pub(crate) range/*>body_range*/: Range<usize>,
 }
 
-/// In the order of the body.
+/// The validated batches of one produce request, in the order of its body.
 #[derive(Default)]
-pub(crate) struct Batches {
+pub(crate) struct Batches/*>AcceptedBatches*/ {
     pub(super) accepted: SmallVec<[Accepted; 1]>,
-    /// For batches that were recompressed: what a client sends may be a thousandth of them.
-    recompressed: Vec<Credit>,
+    /// The memory reserved for recompressed batches, which may be a thousand times as large as what
+    /// the client sent.
+    recompressed/*>recompression_credits*/: Vec<Credit>,
 }
 
 impl Batches {
-    /// The place of a good batch among those to submit.
+    /// Validates a batch and adds it. Returns its index among the batches to submit.
+    ///
+    /// # Errors
+    /// If the batch breaks the topic's rules, or no memory is free for its recompressed form.
     pub(crate) fn accept(
         &mut self,
-        rules: &Rules,
-        place: Place,
+        validator: &Rules,
+        location: Place,
         bytes: &[u8],
-        records: &Credits,
+        record_memory: &Credits,
     ) -> Result<usize, Refusal> {
-        let checked = rules.check(place.partition, bytes)?;
-        if let Some(batch) = &checked.recompressed {
-            let none = "no memory is free to recompress this batch";
-            let credit = take_from_core(records, batch.len() as u64);
-            // Retriable: others give theirs back once their batches are committed.
-            let credit = credit.ok_or_else(|| Fault::new(ErrorCode::REQUEST_TIMED_OUT, none))?;
+        let validated = validator.check(location.partition, bytes)?;
+        if let Some(batch) = &validated.recompressed {
+            let message = "no memory is free to recompress this batch";
+            let credit = take_from_core(record_memory, batch.len() as u64);
+            // The error is retriable: other requests release their memory once their batches are
+            // committed.
+            let credit = credit.ok_or_else(|| Fault::new(ErrorCode::REQUEST_TIMED_OUT, message))?;
             self.recompressed.push(credit);
         }
         self.accepted.push(Accepted {
-            key: checked.key,
-            header: checked.header,
-            range: place.range,
-            recompressed: checked.recompressed,
+            key: validated.key,
+            header: validated.header,
+            range: location.range,
+            recompressed: validated.recompressed,
             verified: Verified::No,
         });
         Ok(self.accepted.len() - 1)
     }
 
-    /// Takes the batches out of the body, from the last to the first, without a copy, and writes the
-    /// largest timestamp where a client has named another one. The memory is for as long as those that
-    /// were recompressed are held.
-    pub(crate) fn split(&mut self, mut body: BytesMut) -> (Vec<ProducePart>, Vec<Credit>) {
+    /// Splits the batches out of `body` without a copy, and corrects each batch's maximum timestamp
+    /// if the client has sent a wrong one.
+    ///
+    /// Also returns the memory reservations of recompressed batches. The caller must keep them for
+    /// as long as those batches are held.
+    pub(crate) fn split/*>take_parts*/(&mut self, mut body: BytesMut) -> (Vec<ProducePart>, Vec<Credit>) {
         let mut parts = Vec::with_capacity(self.accepted.len());
+        // Split from the back, so that the ranges of the earlier batches stay valid.
         while let Some(accepted) = self.accepted.pop() {
             body.truncate(accepted.range.end);
-            let own = if self.accepted.is_empty() {
+            let original = if self.accepted.is_empty() {
                 body.advance(accepted.range.start);
                 std::mem::take(&mut body)
             } else {
                 body.split_off(accepted.range.start)
             };
-            let mut batch = accepted.recompressed.unwrap_or(own);
+            let mut batch = accepted.recompressed.unwrap_or(original);
             stamp_max_timestamp(&mut batch, accepted.header.max_timestamp);
             parts.push(ProducePart {
                 key: accepted.key,
@@ -90,10 +100,13 @@ impl Batches {
     }
 }
 
-/// Not from the principal's share: its fetches may hold all of that, and a batch can't wait.
-fn take_from_core(records: &Credits, bytes: u64) -> Option<Credit> {
-    let pool = records.whole().unwrap_or_else(|| records.clone());
-    // One that is larger than all that there is takes all of it, as in a read.
+/// Reserves memory from the core's whole pool, without waiting.
+///
+/// It bypasses the principal's share, because that principal's fetches may hold all of the share
+/// and a batch can't wait.
+fn take_from_core/*>try_reserve_from_core_pool*/(record_memory: &Credits, bytes: u64) -> Option<Credit> {
+    let pool = record_memory.whole().unwrap_or_else(|| record_memory.clone());
+    // A batch that is larger than the pool reserves the whole pool, as in a read.
     pool.try_take(bytes.min(pool.total()))
 }
 

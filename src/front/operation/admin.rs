@@ -1,4 +1,4 @@
-//! Changes of the metadata.
+//! Sends the metadata changes of clients to the controller, and creates topics automatically.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,72 +14,82 @@ use super::rights::Rights;
 use crate::access::Needs;
 use crate::quota::Admission;
 
-/// How long a topic that is created on the way may take; the client asks again after it.
-const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long a request waits for the automatic creation of a topic. The client retries afterwards.
+const CREATE_WAIT_MAX/*>AUTO_CREATE_TIMEOUT*/: Duration = Duration::from_secs(10);
 
-/// Asks for changes of the metadata; gives `count` outcomes. Asks nothing if there are none. The caller has
-/// checked the ACLs; this logs who has changed what.
-pub async fn admin<T>(
-    rights: &Rights<'_>,
+/// Sends a metadata change to the controller, and logs who has changed what. The caller must have
+/// checked the ACLs.
+///
+/// Returns one outcome for each of the request's `part_count` parts. Sends nothing if there are no
+/// parts.
+pub async fn admin/*>change_metadata*/<T>(
+    authorizer: &Rights<'_>,
     request: AdminRequest,
-    limit: Duration,
-    count: usize,
-    outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
+    timeout: Duration,
+    part_count: usize,
+    extract_outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
 ) -> Outcomes<T> {
-    if count == 0 {
+    if part_count == 0 {
         return Vec::new();
     }
-    let broker = rights.broker;
-    let sentences = broker.image(|image| changes::of_admin(image, &request));
-    let changes = Changes::new(rights, sentences);
-    let outcomes = match rights.ask_controller(request, limit).await {
-        Ok(reply) => outcomes(reply),
+    let broker = authorizer.broker;
+    let descriptions = broker.image(|image| changes::of_admin(image, &request));
+    let change_log = Changes::new(authorizer, descriptions);
+    let outcomes = match authorizer.ask_controller(request, timeout).await {
+        Ok(reply) => extract_outcomes(reply),
         Err(error) => std::iter::repeat_with(|| Err::<T, Error>(error.clone()))
-            .take(count)
+            .take(part_count)
             .collect(),
     };
-    changes.end(&outcomes);
+    change_log.end(&outcomes);
     outcomes
 }
 
-/// The outcomes of everything but created topics.
-pub fn done(reply: AdminReply) -> Outcomes<()> {
+/// Returns the outcomes in the controller's reply to any change but the creation of topics.
+///
+/// # Panics
+/// If the reply is not [`AdminReply::Done`].
+pub fn done/*>expect_done*/(reply: AdminReply) -> Outcomes<()> {
     match reply {
         AdminReply::Done(outcomes) => outcomes,
-        _ => unreachable!("changes are answered as done"),
+        _ => unreachable!("unexpected reply to a metadata change"),
     }
 }
 
-/// Creates topics that were asked for by name and are not there, if the broker and the ACLs permit it.
-/// Gives why a topic is not there all the same; an empty map if none may be created.
-pub(crate) async fn create_missing<'n>(
-    rights: &Rights<'_>,
+/// Creates the missing topics that a client has named, if the broker's settings, the ACLs and the
+/// quota allow it.
+///
+/// Returns for each topic the error to report if it still doesn't exist. The map is empty if
+/// automatic creation is disabled.
+pub(crate) async fn create_missing/*>auto_create_topics*/<'n>(
+    authorizer: &Rights<'_>,
     names: impl Iterator<Item = &'n str>,
 ) -> BTreeMap<&'n str, ErrorCode> {
-    let broker = rights.broker;
-    let rights = rights.needing(Needs::CREATE);
-    let mut refused = BTreeMap::new();
+    let broker = authorizer.broker;
+    let authorizer = authorizer.needing(Needs::CREATE);
+    let mut errors = BTreeMap::new();
     if !broker.image(|image| image.broker_settings().auto_create_topics) {
-        return refused;
+        return errors;
     }
     let mut missing: BTreeMap<&str, ErrorCode> = BTreeMap::new();
     for name in names {
-        if let Err(denied) = rights.topic(name) {
-            refused.insert(name, denied.code());
+        if let Err(denied) = authorizer.topic(name) {
+            errors.insert(name, denied.code());
             continue;
         }
         match check_topic_name(name) {
-            // Whether it happens may stay open: the client asks again.
+            // The outcome of the creation may stay unknown, so the default is an error that clients
+            // retry.
             Ok(()) => drop(missing.insert(name, ErrorCode::LEADER_NOT_AVAILABLE)),
-            Err(_) => drop(refused.insert(name, ErrorCode::INVALID_TOPIC_EXCEPTION)),
+            Err(_) => drop(errors.insert(name, ErrorCode::INVALID_TOPIC_EXCEPTION)),
         }
     }
-    // The client asks again for the topics that its quota doesn't permit yet.
-    let account = rights.session.account();
+    // Topics beyond the quota keep the retriable error, so the client requests them again.
+    let account = authorizer.session.account();
     let is_beyond_quota = || admit_automatic_topic(broker, account) == Admission::Refused;
-    refused.extend(missing.extract_if(.., |_, _| is_beyond_quota()));
+    errors.extend(missing.extract_if(.., |_, _| is_beyond_quota()));
     if missing.is_empty() {
-        return refused;
+        return errors;
     }
     let topics = missing
         .keys()
@@ -88,26 +98,27 @@ pub(crate) async fn create_missing<'n>(
         topics: topics.collect(),
         validate_only: false,
     };
-    let sentences = broker.image(|image| changes::of_admin(image, &request));
-    let changes = Changes::new(&rights, sentences);
-    match rights.ask_controller(request, CREATE_WAIT_MAX).await {
+    let descriptions = broker.image(|image| changes::of_admin(image, &request));
+    let change_log = Changes::new(&authorizer, descriptions);
+    match authorizer.ask_controller(request, CREATE_WAIT_MAX).await {
         Ok(AdminReply::Created(outcomes)) => {
-            changes.end(&outcomes);
-            for (known, outcome) in missing.values_mut().zip(outcomes) {
+            change_log.end(&outcomes);
+            for (error_code, outcome) in missing.values_mut().zip(outcomes) {
                 match outcome {
-                    // Another connection is quicker, but not yet done: the client asks again.
+                    // Keep the retriable error, also if another connection is still creating the
+                    // topic.
                     Ok(_)
                     | Err(Error::Cluster(PlanError {
                         kind: Kind::TopicExists,
                         ..
                     })) => {}
-                    Err(error) => *known = code(&error),
+                    Err(error) => *error_code = code(&error),
                 }
             }
         }
-        Ok(_) => unreachable!("created topics answer their creation"),
-        Err(error) => changes.end::<()>(&vec![Err(error); missing.len()]),
+        Ok(_) => unreachable!("unexpected reply to the creation of topics"),
+        Err(error) => change_log.end::<()>(&vec![Err(error); missing.len()]),
     }
-    refused.extend(missing);
-    refused
+    errors.extend(missing);
+    errors
 }

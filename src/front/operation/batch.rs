@@ -1,4 +1,4 @@
-//! What a topic asks of a batch before it is submitted.
+//! Validates a produced batch against the settings of its topic.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -14,36 +14,36 @@ use super::Fault;
 use super::error::batch_code;
 use super::rights::Rights;
 
-/// How a client names a topic.
+/// A topic as a request identifies it: by name or by id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TopicRef<'a> {
     Name(&'a str),
     Id(TopicId),
 }
 
-/// Whether a client may send zstd: those that cannot read it may not.
+/// Whether a client may send zstd batches. A client that is too old to read them may not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Zstd {
-    Taken,
+pub(crate) enum Zstd/*>ZstdSupport*/ {
+    Taken/*>Allowed*/,
     Refused,
 }
 
-/// Of the records at fault in a batch, so many are named. Even a small batch may have a million of them, and
-/// the whole batch fails either way.
-const RECORDS_NAMED_MAX: usize = 100;
+/// The maximum number of invalid records that are reported for one batch. Even a small batch may
+/// have a million of them, and the whole batch fails either way.
+const RECORDS_NAMED_MAX/*>RECORD_ERRORS_MAX*/: usize = 100;
 
-/// Why a partition's batch is not submitted.
+/// The reason why a produced batch is rejected, with the records that caused it.
 #[derive(Clone, Debug)]
-pub(crate) struct Refusal {
-    pub(crate) fault: Fault,
-    /// The first records at fault, counted from 0, and what is wrong with each.
-    pub(crate) records: Vec<(i32, &'static str)>,
+pub(crate) struct Refusal/*>BatchRejection*/ {
+    pub(crate) fault/*>error*/: Fault,
+    /// The index in the batch and the reason for each of the first invalid records.
+    pub(crate) records/*>record_errors*/: Vec<(i32, &'static str)>,
 }
 
 impl From<Fault> for Refusal {
-    fn from(fault: Fault) -> Self {
+    fn from(api_error: Fault) -> Self {
         Self {
-            fault,
+            fault: api_error,
             records: Vec::new(),
         }
     }
@@ -60,41 +60,49 @@ impl From<corelog_record::Error> for Refusal {
         let record = error.record.and_then(|record| i32::try_from(record).ok());
         Self {
             fault: Fault::new(batch_code(error.kind), error.to_string()),
-            records: record.map(|r| (r, error.context)).into_iter().collect(),
+            records: record.map(|index| (index, error.context)).into_iter().collect(),
         }
     }
 }
 
-/// A batch that may be submitted, once its largest timestamp is the one in `header`.
+/// A batch that has passed validation. It may be submitted once the maximum timestamp in `header`
+/// has been written to its bytes.
 #[derive(Debug)]
-pub(crate) struct Checked {
+pub(crate) struct Checked/*>ValidatedBatch*/ {
     pub(crate) key: PartitionKey,
     pub(crate) header: BatchHeader,
+    /// The batch in the topic's codec, if the producer has used another one.
     pub(crate) recompressed: Option<BytesMut>,
 }
 
-/// Of one topic, for one request.
-pub(crate) struct Rules {
+/// Validates the batches that one request produces to one topic.
+pub(crate) struct Rules/*>BatchValidator*/ {
     topic: TopicId,
     zstd: Zstd,
+    /// The topic's `max.message.bytes`.
     batch_bytes_max: usize,
+    /// The checks of the records in a batch: keys, timestamps and decompressed size.
     policy: Policy,
-    /// Store with this codec, whatever is sent.
-    codec: Option<Codec>,
+    /// The codec in which the topic stores batches. `None` keeps the producer's codec.
+    codec/*>topic_codec*/: Option<Codec>,
 }
 
 impl Rules {
-    /// The rules of a topic that the client may write. What is decompressed takes `decompressed_bytes_max` at most.
-    pub(crate) fn of(
-        rights: &Rights<'_>,
+    /// Creates the validator for a topic. A decompressed batch may take at most
+    /// `decompressed_bytes_max`.
+    ///
+    /// # Errors
+    /// If the ACLs deny the write, or the topic is unknown or internal.
+    pub(crate) fn of/*>for_topic*/(
+        authorizer: &Rights<'_>,
         topic: TopicRef<'_>,
         zstd: Zstd,
         decompressed_bytes_max: u32,
     ) -> Result<Rules, Refusal> {
-        rights.topic_ref(topic).map_err(Fault::from)?;
-        let broker = rights.broker;
+        authorizer.topic_ref(topic).map_err(Fault::from)?;
+        let broker = authorizer.broker;
         let now = broker.time_range();
-        let cap = decompressed_bytes_max as usize;
+        let decompressed_limit = decompressed_bytes_max as usize;
         broker.image(|image| {
             let topic = match topic {
                 TopicRef::Id(id) => image.topic(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
@@ -103,16 +111,18 @@ impl Rules {
                     .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?,
             };
             if is_internal(&topic.name) {
-                let why = "clients may not write to internal topics";
-                return Err(Fault::new(ErrorCode::INVALID_TOPIC_EXCEPTION, why).into());
+                let message = "clients may not write to internal topics";
+                return Err(Fault::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message).into());
             }
-            let mut rules = Rules::new(topic.id, topic.settings(), zstd, now, cap);
-            rules.policy.walk =
+            let mut validator = Rules::new(topic.id, topic.settings(), zstd, now, decompressed_limit);
+            validator.policy.walk =
                 image.broker_settings().checks_compressed || topic.settings().append_time;
-            Ok(rules)
+            Ok(validator)
         })
     }
 
+    /// Derives the limits from a topic's settings. `now` is the range in which the current time
+    /// lies.
     fn new(
         topic: TopicId,
         settings: &TopicSettings,
@@ -121,7 +131,7 @@ impl Rules {
         decompressed_bytes_max: usize,
     ) -> Rules {
         let millis = |bound: Duration| i64::try_from(bound.as_millis()).unwrap_or(i64::MAX);
-        // A topic that stamps its own time takes any.
+        // A topic with LogAppendTime replaces the timestamps, so it accepts any.
         let bound = |bound: Option<Duration>| bound.filter(|_| !settings.append_time).map(millis);
         let before = bound(settings.timestamp_before_max);
         let after = bound(settings.timestamp_after_max);
@@ -152,17 +162,18 @@ impl Rules {
         }
     }
 
-    /// Checks what was sent for one partition: exactly one good batch of format 2.
-    pub(crate) fn check(&self, partition: i32, bytes: &[u8]) -> Result<Checked, Refusal> {
+    /// Checks that `bytes` is exactly one valid batch of format 2, and recompresses the batch if
+    /// the topic requires another codec.
+    pub(crate) fn check/*>validate*/(&self, partition: i32, bytes: &[u8]) -> Result<Checked, Refusal> {
         check_shape(bytes)?;
         self.check_size(bytes)?;
         let header = validate(bytes, &self.policy).map_err(|error| self.refusal(bytes, error))?;
         let codec = header.attributes.codec()?;
         if codec == Codec::Zstd && self.zstd == Zstd::Refused {
-            let why = "zstd needs Produce version 7 or later";
-            return Err(Fault::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, why).into());
+            let message = "zstd needs Produce version 7 or later";
+            return Err(Fault::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
         }
-        let mut checked = Checked {
+        let mut validated = Checked {
             key: PartitionKey {
                 topic: self.topic,
                 partition: PartitionIndex(partition),
@@ -170,63 +181,71 @@ impl Rules {
             header,
             recompressed: None,
         };
-        if let Some(wanted) = self.codec.filter(|wanted| *wanted != codec) {
-            let batch = recompress(bytes, wanted, self.policy.decompressed_bytes_max)
+        if let Some(topic_codec) = self.codec.filter(|topic_codec| *topic_codec != codec) {
+            let batch = recompress(bytes, topic_codec, self.policy.decompressed_bytes_max)
                 .map_err(|error| self.refusal(bytes, error))?;
-            // What is stored must be within the bound too: consumers size their buffers by it.
+            // The stored batch must be within the limit too, because consumers size their buffers
+            // by it.
             self.check_size(&batch)?;
-            checked.header = BatchHeader {
+            validated.header = BatchHeader {
                 max_timestamp: header.max_timestamp,
                 ..BatchHeader::parse(&batch)?
             };
-            checked.recompressed = Some(batch);
+            validated.recompressed = Some(batch);
         }
-        Ok(checked)
+        Ok(validated)
     }
 
-    /// Names the records at fault, so that a client can send the others again (KIP-467).
-    fn refusal(&self, bytes: &[u8], error: corelog_record::Error) -> Refusal {
+    /// Converts a validation error to a rejection that lists the invalid records, so that the
+    /// client can resend the others (KIP-467).
+    fn refusal/*>build_rejection*/(&self, bytes: &[u8], error: corelog_record::Error) -> Refusal {
         if error.kind == Kind::TooLarge {
-            let why = format!(
+            let message = format!(
                 "{error}: the limit is {} bytes, the smaller of max.decompressed.message.bytes and \
                  socket.request.max.bytes",
                 self.policy.decompressed_bytes_max
             );
-            return Fault::new(batch_code(error.kind), why).into();
+            return Fault::new(batch_code(error.kind), message).into();
         }
-        let mut refusal = Refusal::from(error);
+        let mut rejection = Refusal::from(error);
         if error.record.is_some()
-            && let Ok(all) = refused_records(bytes, &self.policy, RECORDS_NAMED_MAX)
+            && let Ok(invalid_records) = refused_records(bytes, &self.policy, RECORDS_NAMED_MAX)
         {
-            let each = all.iter().filter_map(|error| {
+            let record_errors = invalid_records.iter().filter_map(|error| {
                 let record = i32::try_from(error.record?).ok()?;
                 Some((record, error.context))
             });
-            refusal.records = each.collect();
+            rejection.records = record_errors.collect();
         }
-        refusal
+        rejection
     }
 
+    /// Rejects a batch that is larger than the topic's `max.message.bytes`.
     fn check_size(&self, batch: &[u8]) -> Result<(), Refusal> {
         let bytes = batch.len();
         let bytes_max = self.batch_bytes_max;
         if bytes <= bytes_max {
             return Ok(());
         }
-        let why = format!("the batch has {bytes} bytes, and max.message.bytes is {bytes_max}");
-        Err(Fault::new(ErrorCode::MESSAGE_TOO_LARGE, why).into())
+        let message = format!("the batch has {bytes} bytes, and max.message.bytes is {bytes_max}");
+        Err(Fault::new(ErrorCode::MESSAGE_TOO_LARGE, message).into())
     }
 }
 
-/// Tells what is no single batch of format 2 (87) from what is one and corrupt (2).
-fn check_shape(bytes: &[u8]) -> Result<(), Refusal> {
-    /// Where formats 0, 1 and 2 have their number.
-    const MAGIC_AT: usize = 16;
-    let refuse = |why: &str| Err(Fault::new(ErrorCode::INVALID_RECORD, why).into());
+/// Rejects bytes that hold no batch, several batches, an old message format or an unknown codec.
+///
+/// It runs before the checksum is verified, so that these cases are not reported as
+/// CORRUPT_MESSAGE.
+fn check_shape/*>check_single_batch*/(bytes: &[u8]) -> Result<(), Refusal> {
+    /// The magic byte of the only supported message format.
+    const SUPPORTED_MAGIC: u8 = 2;
+    /// The position of the magic byte, which is the same in message formats 0, 1 and 2.
+    const MAGIC_AT/*>MAGIC_POSITION*/: usize = 16;
+    let refuse = |message: &str| Err(Fault::new(ErrorCode::INVALID_RECORD, message).into());
     if bytes.is_empty() {
         return refuse("a partition needs exactly one batch, and there is none");
     }
-    if bytes.get(MAGIC_AT).is_some_and(|magic| *magic < 2) {
+    if bytes.get(MAGIC_AT).is_some_and(|magic| *magic < SUPPORTED_MAGIC) {
         return refuse("message formats 0 and 1 are not supported: upgrade the client");
     }
     if let Ok(first) = BatchHeader::parse(bytes) {
@@ -236,8 +255,8 @@ fn check_shape(bytes: &[u8]) -> Result<(), Refusal> {
         }
         if let Err(error) = first.attributes.codec() {
             debug_assert_eq!(error.kind, Kind::Codec);
-            let why = error.to_string();
-            return Err(Fault::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, why).into());
+            let message = error.to_string();
+            return Err(Fault::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
         }
     }
     Ok(())

@@ -13,7 +13,8 @@ fn settings() -> TopicSettings {
     Image::default().settings(TOPIC)
 }
 
-fn rules(settings: &TopicSettings, version: i16) -> Rules {
+/// Returns the validator for a Produce request of this version.
+fn rules/*>new_validator*/(settings: &TopicSettings, version: i16) -> Rules {
     let zstd = match version {
         7.. => Zstd::Taken,
         _ => Zstd::Refused,
@@ -30,11 +31,12 @@ fn batch(codec: Codec, timestamp: TimestampMs) -> BytesMut {
     builder.finish()
 }
 
+/// Asserts that the batch is rejected with the expected code.
 #[track_caller]
 fn check(settings: &TopicSettings, version: i16, bytes: &[u8], expected: ErrorCode) -> Refusal {
-    let refusal = rules(settings, version).check(3, bytes).unwrap_err();
-    assert_eq!(refusal.fault.code, expected, "{refusal:?}");
-    refusal
+    let rejection = rules(settings, version).check(3, bytes).unwrap_err();
+    assert_eq!(rejection.fault.code, expected, "{rejection:?}");
+    rejection
 }
 
 #[test]
@@ -49,18 +51,20 @@ fn one_good_batch_passes() {
 
 #[test]
 fn none_two_and_older_formats_are_invalid() {
-    let one = batch(Codec::None, NOW);
-    let two = [&one[..], &one].concat();
-    let mut old = one.clone();
+    let single = batch(Codec::None, NOW);
+    let double = [&single[..], &single].concat();
+    let mut old = single.clone();
+    // Set the magic byte to format 1.
     old[16] = 1;
-    for bytes in [&[][..], &two, &old, &old[..40]] {
+    for bytes in [&[][..], &double, &old, &old[..40]] {
         check(&settings(), 9, bytes, ErrorCode::INVALID_RECORD);
     }
 }
 
-/// Clients repeat a corrupt batch for minutes: only what may have happened on the way is called so.
+/// Clients retry CORRUPT_MESSAGE for minutes, so only errors that can arise in transit get that
+/// code.
 #[test]
-fn damage_is_corruption_and_a_wrong_length_is_not() {
+fn damage_is_corruption_and_a_wrong_length_is_not/*>a_flipped_bit_is_corruption_and_a_wrong_length_is_not*/() {
     let good = batch(Codec::None, NOW);
     let mut flipped = good.clone();
     let last = flipped.len() - 1;
@@ -75,14 +79,13 @@ fn damage_is_corruption_and_a_wrong_length_is_not() {
 #[test]
 fn counts_must_agree_even_where_records_are_not_read() {
     let mut bytes = batch(Codec::Gzip, NOW);
+    // Set the record count to 1.
     bytes[57..61].copy_from_slice(&1i32.to_be_bytes());
-    let crc = corelog_base::crc32c(&bytes[21..]);
-    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
-    check(&settings(), 9, &bytes, ErrorCode::INVALID_RECORD);
+    check(&settings(), 9, &seal(bytes), ErrorCode::INVALID_RECORD);
 }
 
-/// Gives a batch whose header was changed the CRC that it now has.
-fn seal(mut bytes: BytesMut) -> BytesMut {
+/// Recomputes the CRC of a batch whose header was changed.
+fn seal/*>with_valid_crc*/(mut bytes: BytesMut) -> BytesMut {
     let crc = corelog_base::crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     bytes
@@ -92,6 +95,7 @@ fn seal(mut bytes: BytesMut) -> BytesMut {
 fn the_last_delta_must_agree_even_where_records_are_not_read() {
     for codec in [Codec::None, Codec::Zstd] {
         let mut bytes = batch(codec, NOW);
+        // Set the last offset delta to 5.
         bytes[23..27].copy_from_slice(&5i32.to_be_bytes());
         check(&settings(), 9, &seal(bytes), ErrorCode::INVALID_RECORD);
     }
@@ -99,6 +103,7 @@ fn the_last_delta_must_agree_even_where_records_are_not_read() {
 
 #[test]
 fn clients_write_no_control_batches_and_set_no_append_time() {
+    // The attribute bits for a control batch and for LogAppendTime.
     for (bits, expected) in [
         (0x20, ErrorCode::INVALID_RECORD),
         (0x08, ErrorCode::INVALID_TIMESTAMP),
@@ -112,6 +117,7 @@ fn clients_write_no_control_batches_and_set_no_append_time() {
 #[test]
 fn an_unknown_codec_and_an_early_zstd_are_unsupported() {
     let mut bytes = batch(Codec::None, NOW);
+    // The low bits of the attributes hold the codec.
     bytes[22] = 5;
     check(
         &settings(),
@@ -152,8 +158,8 @@ fn a_compacted_topic_names_every_record_without_a_key() {
         for key in [None, Some(&b"k"[..]), None, Some(b"l"), None] {
             builder.push(NOW, key, Some(b"v"), &[]).unwrap();
         }
-        let refusal = check(&settings, 9, &builder.finish(), ErrorCode::INVALID_RECORD);
-        let records: Vec<i32> = refusal.records.iter().map(|(record, _)| *record).collect();
+        let rejection = check(&settings, 9, &builder.finish(), ErrorCode::INVALID_RECORD);
+        let records: Vec<i32> = rejection.records.iter().map(|(record, _)| *record).collect();
         assert_eq!(records, [0, 2, 4]);
     }
 }
@@ -167,8 +173,8 @@ fn of_many_records_at_fault_the_first_are_named() {
     for _ in 0..3 * RECORDS_NAMED_MAX {
         builder.push(NOW, None, Some(b""), &[]).unwrap();
     }
-    let refusal = check(&settings, 9, &builder.finish(), ErrorCode::INVALID_RECORD);
-    assert_eq!(refusal.records.len(), RECORDS_NAMED_MAX);
+    let rejection = check(&settings, 9, &builder.finish(), ErrorCode::INVALID_RECORD);
+    assert_eq!(rejection.records.len(), RECORDS_NAMED_MAX);
 }
 
 #[test]
@@ -232,15 +238,15 @@ fn a_batch_that_is_larger_than_the_pool_when_recompressed_takes_all_of_it() {
     let bytes = builder.finish();
     let mut settings = settings();
     settings.compression = Compression::Uncompressed;
-    let rules = rules(&settings, 9);
-    let records = Credits::new(1000);
+    let validator = rules(&settings, 9);
+    let record_memory = Credits::new(1000);
     let accept = |batches: &mut Batches| {
-        let place = Place {
+        let location = Place {
             partition: 0,
             range: 0..bytes.len(),
         };
-        let accepted = batches.accept(&rules, place, &bytes, &records);
-        accepted.map_err(|refusal| refusal.fault.code)
+        let accepted = batches.accept(&validator, location, &bytes, &record_memory);
+        accepted.map_err(|rejection| rejection.fault.code)
     };
     let mut first = Batches::default();
     assert_eq!(accept(&mut first), Ok(0));

@@ -1,4 +1,5 @@
-//! One line for each change of the metadata that a client has asked for: in the node's log, and in the audit log.
+//! Writes one line to the node's log and to the audit log for each metadata change that a client
+//! has requested.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -13,103 +14,118 @@ use corelog_cluster::{
 use super::rights::Rights;
 use crate::audit::{Event, Line, Outcome, cut, text};
 
-/// No valid change is longer, because its names and values are cut one by one. So padding hides nothing.
+/// The length at which the description of a change is truncated.
+///
+/// No valid change is longer, because its names and values are truncated one by one. So a client
+/// can't hide a change behind padding.
 const CHANGE_BYTES_MAX: usize = 64 << 10;
-/// Of one resource, so many configs are named that don't exist. They change nothing.
+/// The maximum number of unknown config names that are logged per resource. Such configs change
+/// nothing.
 const UNKNOWN_CONFIGS_MAX: usize = 8;
 
-/// Changes that are on their way to the controller, one sentence per part of the request.
+/// Holds the descriptions of metadata changes in flight, and logs them once their outcomes are
+/// known.
 ///
-/// A client may close its connection before the answer. The change happens all the same, so a drop writes the lines too.
-pub struct Changes<'a> {
-    rights: &'a Rights<'a>,
-    sentences: Vec<Sentence>,
+/// A client may close its connection before the response. The changes still happen, so dropping
+/// this value logs them as unconfirmed.
+pub struct Changes/*>PendingChangeLog*/<'a> {
+    /// The source of the client's identity and of the audit log.
+    rights/*>authorizer*/: &'a Rights<'a>,
+    /// One description per part of the request.
+    sentences/*>descriptions*/: Vec<Sentence>,
 }
 
-/// It takes one line per ending, or one line if it has none.
-pub struct Sentence {
-    start: String,
-    endings: Vec<String>,
+/// The log text for one metadata change. It takes one line per detail, or one line if it has no
+/// details.
+pub struct Sentence/*>ChangeDescription*/ {
+    /// The start of each line, such as "changed the configs of topic orders".
+    start/*>summary*/: String,
+    /// The text after the summary on each line, such as "retention.ms=5".
+    endings/*>details*/: Vec<String>,
 }
 
 impl From<String> for Sentence {
-    fn from(start: String) -> Self {
-        let endings = Vec::new();
-        Self { start, endings }
+    fn from(summary: String) -> Self {
+        let details = Vec::new();
+        Self { start: summary, endings: details }
     }
 }
 
 impl<'a> Changes<'a> {
-    pub fn new(rights: &'a Rights<'a>, sentences: Vec<impl Into<Sentence>>) -> Self {
-        let sentences = sentences.into_iter().map(Into::into).collect();
-        Self { rights, sentences }
+    pub fn new(authorizer: &'a Rights<'a>, descriptions: Vec<impl Into<Sentence>>) -> Self {
+        let descriptions = descriptions.into_iter().map(Into::into).collect();
+        Self { rights: authorizer, sentences: descriptions }
     }
 
-    /// The outcomes are in the order of the sentences. A part that was refused has changed nothing, and gets no line.
-    pub fn end<T>(mut self, outcomes: &Outcomes<T>) {
-        let sentences = std::mem::take(&mut self.sentences);
-        for (sentence, outcome) in sentences.iter().zip(outcomes) {
+    /// Logs the changes that have succeeded or may still happen. A refused change gets no line. The
+    /// outcomes must be in the order of the descriptions.
+    pub fn end/*>log_outcomes*/<T>(mut self, outcomes: &Outcomes<T>) {
+        let descriptions = std::mem::take(&mut self.sentences);
+        for (description, outcome) in descriptions.iter().zip(outcomes) {
             match outcome {
-                Ok(_) => self.tell(sentence, Outcome::Done),
-                Err(Error::TimedOut | Error::Stopping) => self.tell(sentence, Outcome::Unknown),
+                Ok(_) => self.tell(description, Outcome::Done),
+                Err(Error::TimedOut | Error::Stopping) => self.tell(description, Outcome::Unknown),
                 Err(_) => {}
             }
         }
     }
 
-    fn tell(&self, sentence: &Sentence, outcome: Outcome) {
-        if sentence.endings.is_empty() {
-            self.write(&sentence.start, outcome);
+    /// Writes all lines of one change.
+    fn tell/*>log_change*/(&self, description: &Sentence, outcome: Outcome) {
+        if description.endings.is_empty() {
+            self.write(&description.start, outcome);
         }
-        for ending in &sentence.endings {
-            self.write(&format!("{}: {ending}", sentence.start), outcome);
+        for detail in &description.endings {
+            self.write(&format!("{}: {detail}", description.start), outcome);
         }
     }
 
-    fn write(&self, sentence: &str, outcome: Outcome) {
-        let rights = self.rights;
-        let change = cut(sentence, CHANGE_BYTES_MAX);
-        let doubt = match outcome {
+    /// Writes one line with the client's identity to the node's log and to the audit log.
+    fn write/*>write_line*/(&self, description: &str, outcome: Outcome) {
+        let authorizer = self.rights;
+        let change = cut(description, CHANGE_BYTES_MAX);
+        let prefix = match outcome {
             Outcome::Done => "",
-            Outcome::Unknown => "asked for, and not confirmed: ",
+            Outcome::Unknown => "requested, but not confirmed: ",
         };
         tracing::info!(
-            principal = text(rights.session.principal().as_str()),
-            address = %rights.session.peer(),
-            client_id = text(&rights.origin.client(rights.session)),
-            "{doubt}{}",
+            principal = text(authorizer.session.principal().as_str()),
+            address = %authorizer.session.peer(),
+            client_id = text(&authorizer.origin.client(authorizer.session)),
+            "{prefix}{}",
             printable(&change)
         );
-        rights.access.audit().put(|| Line {
+        authorizer.access.audit().put(|| Line {
             change: Some(change),
             outcome: Some(outcome),
-            ..rights.line(Event::Change)
+            ..authorizer.line(Event::Change)
         });
     }
 }
 
 impl Drop for Changes<'_> {
     fn drop(&mut self) {
-        for sentence in &self.sentences {
-            self.tell(sentence, Outcome::Unknown);
+        for description in &self.sentences {
+            self.tell(description, Outcome::Unknown);
         }
     }
 }
 
-/// A client's text can neither start a line of the log nor steer a terminal.
-fn printable(sentence: &str) -> String {
-    let mut shown = String::new();
-    for character in sentence.chars() {
+/// Escapes unprintable characters, so that a client's text can neither start a log line nor control
+/// a terminal.
+fn printable/*>escape_unprintable*/(description: &str) -> String {
+    let mut escaped = String::new();
+    for character in description.chars() {
         match character {
-            '"' | '\'' | '\\' => shown.push(character),
-            _ => shown.extend(character.escape_debug()),
+            '"' | '\'' | '\\' => escaped.push(character),
+            _ => escaped.extend(character.escape_debug()),
         }
     }
-    shown
+    escaped
 }
 
-/// There are none for a request that only validates.
-pub(super) fn of_admin(image: &Image, request: &AdminRequest) -> Vec<Sentence> {
+/// Returns one description per part of an admin request, or none if the request only validates.
+pub(super) fn of_admin/*>describe_request*/(image: &Image, request: &AdminRequest) -> Vec<Sentence> {
     let AdminRequest::AlterConfigs {
         resources,
         replace,
@@ -122,17 +138,18 @@ pub(super) fn of_admin(image: &Image, request: &AdminRequest) -> Vec<Sentence> {
             .collect();
     };
     let verb = if *replace { "replaced" } else { "changed" };
-    let sentences = resources.iter().map(|(resource, changes)| Sentence {
+    let descriptions = resources.iter().map(|(resource, changes)| Sentence {
         start: format!("{verb} the configs of {}", text(&owner(resource))),
         endings: distinct(changes, |change| &change.name)
             .map(config)
             .collect(),
     });
-    sentences.collect()
+    descriptions.collect()
 }
 
-/// The last change of each config. Their number is bounded, however long the request is.
-fn distinct<T>(configs: &[T], name: fn(&T) -> &String) -> impl Iterator<Item = &T> {
+/// Returns the last entry for each known config, and then up to [`UNKNOWN_CONFIGS_MAX`] unknown
+/// ones. So the result is bounded, however long the request is.
+fn distinct/*>distinct_configs*/<T>(configs: &[T], name: fn(&T) -> &String) -> impl Iterator<Item = &T> {
     let mut known = BTreeMap::new();
     let mut unknown = Vec::new();
     for config in configs {
@@ -145,7 +162,8 @@ fn distinct<T>(configs: &[T], name: fn(&T) -> &String) -> impl Iterator<Item = &
     known.into_values().chain(unknown)
 }
 
-fn single_lines(image: &Image, request: &AdminRequest) -> Vec<String> {
+/// Returns one log line per part of an admin request other than a change of configs.
+fn single_lines/*>describe_single_line_changes*/(image: &Image, request: &AdminRequest) -> Vec<String> {
     match request {
         AdminRequest::CreateTopics {
             topics,
@@ -176,13 +194,13 @@ fn single_lines(image: &Image, request: &AdminRequest) -> Vec<String> {
         } => vec![format!("finalized feature level {level}")],
         AdminRequest::Policy(request) => of_policy(request),
         AdminRequest::Mirror(parts) => each(parts, |part| mirrored(image, part)),
-        // Nodes ask for all others, never clients.
+        // All other requests only validate, or come from nodes and never from clients.
         _ => Vec::new(),
     }
 }
 
-/// No sentence has a credential.
-fn of_policy(request: &PolicyRequest) -> Vec<String> {
+/// Returns one log line per change of users, ACLs or quotas. No line contains a credential.
+fn of_policy/*>describe_policy_request*/(request: &PolicyRequest) -> Vec<String> {
     match request {
         PolicyRequest::AlterUsers(changes) => each(changes, user),
         PolicyRequest::CreateAcls(acls) => each(acls, |acl| format!("created the ACL: {acl}")),
@@ -203,27 +221,29 @@ fn of_policy(request: &PolicyRequest) -> Vec<String> {
     }
 }
 
-fn each<T>(parts: &[T], sentence: impl Fn(&T) -> String) -> Vec<String> {
-    parts.iter().map(sentence).collect()
+fn each/*>describe_each*/<T>(parts: &[T], describe: impl Fn(&T) -> String) -> Vec<String> {
+    parts.iter().map(describe).collect()
 }
 
-fn created(topic: &TopicSpec) -> String {
-    let mut sentence = format!("created topic {}", topic.name);
+/// Returns the log line for a created topic, with the counts and configs that the client has set.
+fn created/*>describe_new_topic*/(topic: &TopicSpec) -> String {
+    let mut description = format!("created topic {}", topic.name);
     let counts = [
         ("partitions", topic.partitions),
         ("replicas", topic.replication.into()),
     ];
     for (name, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
-        let _ = write!(sentence, ", {name}={count}");
+        let _ = write!(description, ", {name}={count}");
     }
     for (name, value) in distinct(&topic.configs, |(name, _)| name) {
-        let _ = write!(sentence, ", {name}={}", shown(name, value.as_deref()));
+        let _ = write!(description, ", {name}={}", shown(name, value.as_deref()));
     }
-    sentence
+    description
 }
 
-fn mirrored(image: &Image, request: &MirrorRequest) -> String {
-    let (start, target) = match request {
+/// Returns the log line for the creation of a mirror topic or for a change of mirroring.
+fn mirrored/*>describe_mirror_request*/(image: &Image, request: &MirrorRequest) -> String {
+    let (summary, target) = match request {
         MirrorRequest::Create(new, target) => (created(new), target),
         MirrorRequest::Pair(change) => return pair_changed(change),
         MirrorRequest::Set(id, target) => {
@@ -235,10 +255,12 @@ fn mirrored(image: &Image, request: &MirrorRequest) -> String {
     let role = target.role.name();
     let source = target.source;
     let reverse = target.reverse;
-    format!("{start}: role={role}, source={source}, reverse={reverse}")
+    format!("{summary}: role={role}, source={source}, reverse={reverse}")
 }
 
-fn pair_changed(change: &PairChange) -> String {
+/// Returns the log line for a change of mirror patterns, of excluded topics, or of the configs that
+/// follow the source.
+fn pair_changed/*>describe_pair_change*/(change: &PairChange) -> String {
     match change {
         PairChange::SetPattern(stored, _) => {
             format!("stored the mirror pattern {}", text(&stored.pattern))
@@ -249,16 +271,17 @@ fn pair_changed(change: &PairChange) -> String {
         PairChange::Exclude(topic, _) => format!("excluded topic {} from mirroring", text(topic)),
         PairChange::Include(topic) => format!("included topic {} in mirroring", text(topic)),
         PairChange::FollowSettings(update) => {
-            let mut sentence = format!("followed the source of topic {}", text(&update.topic));
+            let mut description = format!("followed the source of topic {}", text(&update.topic));
             for (name, value) in &update.values {
-                sentence += &format!(", {}={}", text(name), shown(name, Some(value)));
+                description += &format!(", {}={}", text(name), shown(name, Some(value)));
             }
-            sentence
+            description
         }
     }
 }
 
-fn owner(resource: &ConfigResource) -> String {
+/// Returns the name of a config resource for the log, such as "topic orders".
+fn owner/*>describe_resource*/(resource: &ConfigResource) -> String {
     match resource {
         ConfigResource::Topic(name) => format!("topic {name}"),
         ConfigResource::Brokers => "all brokers".into(),
@@ -267,7 +290,8 @@ fn owner(resource: &ConfigResource) -> String {
     }
 }
 
-fn config(change: &ConfigChange) -> String {
+/// Formats the change of one config for the log, such as `retention.ms=5`.
+fn config/*>describe_config_change*/(change: &ConfigChange) -> String {
     let name = text(&change.name);
     let value = shown(&change.name, change.value.as_deref());
     match change.operation {
@@ -278,25 +302,28 @@ fn config(change: &ConfigChange) -> String {
     }
 }
 
-/// Only values of known configs are shown. A request that is not confirmed may have had a password under any other name.
-fn shown(name: &str, value: Option<&str>) -> String {
-    let Some(known) = definition(name).filter(|known| known.kind != ConfigType::Password) else {
+/// Returns a config's normalized value for the log, or `[hidden]` for a password or an unknown
+/// config. An unconfirmed request may have a password under any unknown name.
+fn shown/*>loggable_value*/(name: &str, value: Option<&str>) -> String {
+    let Some(config) = definition(name).filter(|config| config.kind != ConfigType::Password) else {
         return "[hidden]".into();
     };
-    // Blanks, leading zeros and repeated elements would push the meaning beyond the cut.
+    // Normalize first. Blanks, leading zeros and repeated elements could push the relevant part
+    // beyond the truncation.
     let value = value.unwrap_or_default();
-    let normal = known
+    let normalized = config
         .parse(value)
         .unwrap_or_else(|_| value.trim().to_owned());
     let mut seen = BTreeSet::new();
-    let elements = normal.split(',').filter(|element| seen.insert(*element));
-    match known.kind {
+    let elements = normalized.split(',').filter(|element| seen.insert(*element));
+    match config.kind {
         ConfigType::List => text(&elements.collect::<Vec<_>>().join(",")),
-        _ => text(&normal),
+        _ => text(&normalized),
     }
 }
 
-fn definition(name: &str) -> Option<&'static Definition> {
+/// Finds the definition of a topic, group or broker config by its name.
+fn definition/*>find_config_definition*/(name: &str) -> Option<&'static Definition> {
     let tables = [
         corelog_cluster::topic_definitions(),
         corelog_cluster::group_definitions(),
@@ -308,7 +335,8 @@ fn definition(name: &str) -> Option<&'static Definition> {
         .find(|config| config.name == name)
 }
 
-fn reassigned(reassignment: &Reassignment) -> String {
+/// Returns the log line for a reassignment that is started or cancelled.
+fn reassigned/*>describe_reassignment*/(reassignment: &Reassignment) -> String {
     let partition = format!("{}-{}", reassignment.topic, reassignment.partition.0);
     match &reassignment.nodes {
         Some(nodes) => {
@@ -319,20 +347,22 @@ fn reassigned(reassignment: &Reassignment) -> String {
     }
 }
 
-fn user(change: &UserChange) -> String {
+/// Returns the log line for a change of a user's credentials. It names only the mechanisms.
+fn user/*>describe_user_change*/(change: &UserChange) -> String {
     let set = change.set.iter();
     let set = set.map(|credential| format!("{} set", credential.mechanism().name()));
     let deleted = change.delete.iter();
     let deleted = deleted.map(|mechanism| format!("{} removed", mechanism.name()));
-    let all: Vec<String> = set.chain(deleted).collect();
+    let mechanisms: Vec<String> = set.chain(deleted).collect();
     format!(
         "changed the credentials of user {}: {}",
         change.name,
-        all.join(", ")
+        mechanisms.join(", ")
     )
 }
 
-fn quota(change: &QuotaChange) -> String {
+/// Returns the log line for a change of one entity's quotas.
+fn quota/*>describe_quota_change*/(change: &QuotaChange) -> String {
     let values = each(&change.values, |(kind, value)| match value {
         Some(value) => format!("{}={value}", kind.key()),
         None => format!("{} removed", kind.key()),
@@ -350,8 +380,8 @@ mod tests {
 
     #[test]
     fn a_clients_text_stays_one_line_and_unknown_values_are_hidden() {
-        let shown = printable("group \"ä\"\nERROR \u{1b}[2J\u{2028}");
-        assert_eq!(shown, r#"group "ä"\nERROR \u{1b}[2J\u{2028}"#);
+        let escaped = printable("group \"ä\"\nERROR \u{1b}[2J\u{2028}");
+        assert_eq!(escaped, r#"group "ä"\nERROR \u{1b}[2J\u{2028}"#);
         let set = |name: &str| {
             config(&ConfigChange {
                 name: name.into(),

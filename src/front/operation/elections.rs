@@ -1,11 +1,13 @@
-//! Holds answers for the moment that a change of leader takes.
+//! Delays responses until a leader election has ended.
 //!
-//! An election takes milliseconds, and a client that is told "no leader" waits much longer. Java's client backs off for
-//! 100 ms. A consumer of librdkafka waits for up to 1 s after such a Metadata, and for 500 ms after such a Fetch or
-//! OffsetForLeaderEpoch. So the answer waits until it can say where to go.
+//! An election takes milliseconds, but a client that receives "no leader" waits much longer. Java's
+//! client backs off for 100 ms. A librdkafka consumer waits for up to 1 s after such a Metadata
+//! response, and for 500 ms after a Fetch or OffsetForLeaderEpoch. So the response waits until it
+//! can name the new leader.
 //!
-//! A held answer holds up the later ones of its connection. So a partition holds answers only while a quorum of its
-//! replicas can be reached, and only for [`LEADER_WAIT_MAX`] per change.
+//! A delayed response also delays the later ones on its connection. So a partition delays responses
+//! only while a quorum of its replicas is reachable, and for at most [`LEADER_WAIT_MAX`] per change
+//! of leader.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,108 +15,125 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_broker::{Broker, Error, LEADER_WAIT_MAX, Outcomes, PartitionKey};
 
-/// A held answer is looked at again after an eighth of the time that it has waited, so about 40 times at most.
-const LOOK_MIN: Duration = Duration::from_millis(1);
-const LOOK_DIVISOR: u32 = 8;
-/// So many parts of a request are asked for again. A request may name one partition a million times.
-const PARTS_MAX: usize = 10_000;
-/// How long the other nodes may take to answer a roll call, or to be found lost.
-const ROLL_CALL_MAX: Duration = Duration::from_millis(50);
-/// No roll call follows for so long on one that a node has missed. A node that hangs is found lost within this time.
-const ROLL_CALL_PAUSE: Duration = Duration::from_secs(2);
+/// The shortest pause between two checks of whether a delayed response can be sent.
+const LOOK_MIN/*>POLL_INTERVAL_MIN*/: Duration = Duration::from_millis(1);
+/// The time waited so far is divided by this to get the next pause. That makes about 40 retries at
+/// most.
+const LOOK_DIVISOR/*>BACKOFF_DIVISOR*/: u32 = 8;
+/// The maximum number of a request's parts that are retried. A request may name one partition a
+/// million times.
+const PARTS_MAX/*>RETRIED_PARTS_MAX*/: usize = 10_000;
+/// How long a liveness probe waits for each other node to reply or to be detected as down.
+const ROLL_CALL_MAX/*>PROBE_TIMEOUT*/: Duration = Duration::from_millis(50);
+/// How long probes are skipped after one has timed out. A node that hangs is detected as down
+/// within this time.
+const ROLL_CALL_PAUSE/*>PROBE_BACKOFF*/: Duration = Duration::from_secs(2);
 
-/// The replica that was asked knows no leader, or is one that has just been elected.
-pub(crate) fn lacks_leader(error: &Error) -> bool {
+/// Whether the error means that the replica knows no leader, or has just been elected and is not
+/// ready.
+pub(crate) fn lacks_leader/*>is_leader_unknown*/(error: &Error) -> bool {
     matches!(error, Error::NotLeader { leader: None, .. })
 }
 
-/// Asks again for the parts that have failed because their leader changes, for at most `limit`. `key_of` gets the place
-/// and the error of a part, and names its partition if a new leader ends that error. `ask` gets the places.
-pub(crate) async fn outlast<T>(
+/// Retries the parts of a request that have failed because their leader is changing, and updates
+/// `outcomes`. Stops after `timeout` or [`LEADER_WAIT_MAX`].
+///
+/// `key_of` receives the index and the error of a part, and returns its partition if a new leader
+/// would resolve that error. `retry` receives the indexes to retry, and returns their new outcomes.
+pub(crate) async fn outlast/*>retry_during_elections*/<T>(
     broker: &Broker,
     outcomes: &mut [Result<T, Error>],
-    limit: Duration,
+    timeout: Duration,
     key_of: impl Fn(usize, &Error) -> Option<PartitionKey>,
-    ask: impl AsyncFn(&[usize]) -> Outcomes<T>,
+    retry: impl AsyncFn(&[usize]) -> Outcomes<T>,
 ) {
     let rt = broker.runtime();
-    let began = rt.now();
-    let limit = limit.min(LEADER_WAIT_MAX);
-    let waits = |place: usize, outcome: &Result<T, Error>| {
-        let key = outcome.as_ref().err().and_then(|why| key_of(place, why));
+    let started = rt.now();
+    let timeout = timeout.min(LEADER_WAIT_MAX);
+    let should_retry = |index: usize, outcome: &Result<T, Error>| {
+        let key = outcome.as_ref().err().and_then(|error| key_of(index, error));
         key.is_some_and(|key| broker.expects_leader(key))
     };
-    let places = (0..outcomes.len()).filter(|place| waits(*place, &outcomes[*place]));
-    let mut places: Vec<usize> = places.take(PARTS_MAX).collect();
-    while !places.is_empty() && rt.now().since(began) < limit {
-        let waited = rt.now().since(began);
+    let indexes = (0..outcomes.len()).filter(|index| should_retry(*index, &outcomes[*index]));
+    let mut indexes: Vec<usize> = indexes.take(PARTS_MAX).collect();
+    while !indexes.is_empty() && rt.now().since(started) < timeout {
+        let waited = rt.now().since(started);
         let pause = LOOK_MIN.max(waited / LOOK_DIVISOR);
-        rt.sleep(pause.min(limit.saturating_sub(waited))).await;
-        for (place, outcome) in places.iter().zip(ask(&places).await) {
-            outcomes[*place] = outcome;
+        rt.sleep(pause.min(timeout.saturating_sub(waited))).await;
+        for (index, outcome) in indexes.iter().zip(retry(&indexes).await) {
+            outcomes[*index] = outcome;
         }
-        places.retain(|place| waits(*place, &outcomes[*place]));
+        indexes.retain(|index| should_retry(*index, &outcomes[*index]));
     }
 }
 
-/// Asks a partition's leader about offsets. A new leader can answer once it knows what is committed.
-pub(crate) async fn ask_leaders<P: Clone, T>(
+/// Runs an offset query on the partitions' leaders, and retries it during elections. A new leader
+/// can reply once it knows what is committed.
+pub(crate) async fn ask_leaders/*>query_leaders*/<P: Clone, T>(
     broker: &Broker,
     parts: Vec<P>,
     key_of: fn(&P) -> PartitionKey,
-    ask: impl AsyncFn(Vec<P>) -> Outcomes<T>,
+    query: impl AsyncFn(Vec<P>) -> Outcomes<T>,
 ) -> Outcomes<T> {
-    let mut outcomes = ask(parts.clone()).await;
-    let key_of = |place: usize, error: &Error| {
-        let is_passing = lacks_leader(error) || matches!(error, Error::OffsetNotAvailable);
-        is_passing.then(|| key_of(&parts[place]))
+    let mut outcomes = query(parts.clone()).await;
+    let key_of = |index: usize, error: &Error| {
+        let is_transient = lacks_leader(error) || matches!(error, Error::OffsetNotAvailable);
+        is_transient.then(|| key_of(&parts[index]))
     };
-    let again = async |places: &[usize]| {
-        ask(places.iter().map(|place| parts[*place].clone()).collect()).await
+    let retry = async |indexes: &[usize]| {
+        query(indexes.iter().map(|index| parts[*index].clone()).collect()).await
     };
-    outlast(broker, &mut outcomes, LEADER_WAIT_MAX, key_of, again).await;
+    outlast(broker, &mut outcomes, LEADER_WAIT_MAX, key_of, retry).await;
     outcomes
 }
 
-/// Waits until this core can name the leaders of these partitions, or expects none.
+/// Waits until this core knows the leaders of these partitions or expects none, for at most
+/// [`LEADER_WAIT_MAX`].
 pub(crate) async fn await_leaders(broker: &Broker, keys: &[PartitionKey]) {
-    let look = |key: &PartitionKey| {
-        let known = broker.route(*key).leadership;
-        known.leader.ok_or(Error::NotLeader {
+    let current_leader = |key: &PartitionKey| {
+        let leadership = broker.route(*key).leadership;
+        leadership.leader.ok_or(Error::NotLeader {
             leader: None,
-            epoch: known.epoch,
+            epoch: leadership.epoch,
         })
     };
-    let mut leaders: Vec<_> = keys.iter().map(look).collect();
-    let key_of = |place: usize, _: &Error| Some(keys[place]);
-    let again = async |places: &[usize]| places.iter().map(|place| look(&keys[*place])).collect();
-    outlast(broker, &mut leaders, LEADER_WAIT_MAX, key_of, again).await;
+    let mut leaders: Vec<_> = keys.iter().map(current_leader).collect();
+    let key_of = |index: usize, _: &Error| Some(keys[index]);
+    let retry = async |indexes: &[usize]| indexes.iter().map(|index| current_leader(&keys[*index])).collect();
+    outlast(broker, &mut leaders, LEADER_WAIT_MAX, key_of, retry).await;
 }
 
-/// Makes sure that no leader is named whose process ended before the client asked.
+/// Probes the other nodes (a roll call), so that a response names no leader whose process ended
+/// before the request arrived.
 ///
-/// The sockets of a killed process close one after the other. A client asks as soon as its own has closed, and this
-/// node may find the loss milliseconds later. Requests share the roll calls, so a core has one under way at most.
+/// The sockets of a killed process close one after the other. A client requests metadata as soon as
+/// its own socket has closed, and this node may detect the failure milliseconds later. Concurrent
+/// requests share a probe, so at most one is in flight.
 #[derive(Default)]
-pub(crate) struct RollCalls {
-    /// When the last one began that has ended.
-    began: Cell<Option<Monotonic>>,
-    /// One is under way until then at the latest. Its request may be dropped, so this is no flag.
-    busy_until: Cell<Monotonic>,
+pub(crate) struct RollCalls/*>LivenessProbe*/ {
+    /// The start time of the last completed probe.
+    began/*>last_probe_start*/: Cell<Option<Monotonic>>,
+    /// The deadline of the probe in flight. A flag would stay set if the request that runs the
+    /// probe were dropped.
+    busy_until/*>in_flight_until*/: Cell<Monotonic>,
+    /// The time until which probes are skipped, because one has timed out.
     paused_until: Cell<Monotonic>,
 }
 
 impl RollCalls {
-    /// Returns once each other node has answered since this call or is known to be lost, or after two roll calls' time.
-    pub(crate) async fn take(&self, broker: &Broker) {
+    /// Waits until each other node has replied since this call or is known to be down. Waits for at
+    /// most twice [`ROLL_CALL_MAX`], and not at all if a recent probe has timed out.
+    pub(crate) async fn take/*>probe*/(&self, broker: &Broker) {
         let rt = broker.runtime();
-        let asked = rt.now();
+        let requested_at = rt.now();
         loop {
             let now = rt.now();
-            let is_late = now.since(asked) > ROLL_CALL_MAX;
-            if is_late || now < self.paused_until.get() || self.began.get() >= Some(asked) {
+            let is_late = now.since(requested_at) > ROLL_CALL_MAX;
+            if is_late || now < self.paused_until.get() || self.began.get() >= Some(requested_at) {
                 return;
             }
+            // Another request's probe is in flight. It only counts for this request if it started
+            // after this call.
             if now < self.busy_until.get() {
                 rt.sleep(LOOK_MIN).await;
                 continue;

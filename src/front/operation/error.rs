@@ -1,11 +1,12 @@
-//! The one place where what the crates below say becomes Kafka's numbers, which both protocols use.
+//! The only mapping from the errors of the lower crates to Kafka's error codes, which both
+//! protocols use.
 
 use corelog_broker::{Error, MirrorRefusal};
 use corelog_cluster::ConfigSource;
 use corelog_wire::kafka::ErrorCode;
 
-/// The code of a broker's refusal.
-pub fn code(error: &Error) -> ErrorCode {
+/// Returns Kafka's error code for an error of the broker.
+pub fn code/*>broker_error_code*/(error: &Error) -> ErrorCode {
     match error {
         Error::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         Error::UnknownTopicId => ErrorCode::UNKNOWN_TOPIC_ID,
@@ -17,7 +18,8 @@ pub fn code(error: &Error) -> ErrorCode {
         Error::OffsetNotAvailable => ErrorCode::OFFSET_NOT_AVAILABLE,
         Error::NotEnoughReplicas => ErrorCode::NOT_ENOUGH_REPLICAS,
         Error::NotEnoughReplicasAfterAppend => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-        // Clients take a storage error for "nothing was appended", and this one for "perhaps".
+        // The batch may have been appended. Clients would take a storage error to mean that it was
+        // not.
         Error::TimedOut | Error::Stalled => ErrorCode::REQUEST_TIMED_OUT,
         Error::ProducerFenced => ErrorCode::INVALID_PRODUCER_EPOCH,
         Error::SequenceGap => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
@@ -27,10 +29,10 @@ pub fn code(error: &Error) -> ErrorCode {
         Error::TransactionsFull => ErrorCode::KAFKA_STORAGE_ERROR,
         Error::InvalidBatch(_) => ErrorCode::INVALID_RECORD,
         Error::TooLarge => ErrorCode::MESSAGE_TOO_LARGE,
-        // Retriable, as a full disk must be: appends go on by themselves once there is room.
+        // The code is retriable, as a full disk requires: appends resume once space is free.
         Error::Storage(_) | Error::ReadOnly(_) | Error::DiskFull => ErrorCode::KAFKA_STORAGE_ERROR,
         Error::NotController { .. } => ErrorCode::NOT_CONTROLLER,
-        // Retriable, and makes the client look for the leader elsewhere.
+        // The code is retriable, and makes the client look for the leader elsewhere.
         Error::Stopping => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         Error::Mirror(MirrorRefusal::Holder) => ErrorCode::FENCED_INSTANCE_ID,
         Error::Mirror(MirrorRefusal::Role) => ErrorCode::INVALID_UPDATE_VERSION,
@@ -40,8 +42,8 @@ pub fn code(error: &Error) -> ErrorCode {
     }
 }
 
-/// The number of where a configuration's value comes from.
-pub fn source_number(source: ConfigSource) -> i8 {
+/// Returns Kafka's number for the source of a config's value, as in DescribeConfigs.
+pub fn source_number/*>config_source_id*/(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::DynamicTopic => 1,
         ConfigSource::DynamicBroker => 2,
@@ -53,7 +55,8 @@ pub fn source_number(source: ConfigSource) -> i8 {
     }
 }
 
-fn cluster_code(kind: corelog_cluster::Kind) -> ErrorCode {
+/// Returns Kafka's error code for a refused metadata change.
+fn cluster_code/*>cluster_error_code*/(kind: corelog_cluster::Kind) -> ErrorCode {
     use corelog_cluster::{Kind, ResourceType};
     match kind {
         Kind::InvalidTopic => ErrorCode::INVALID_TOPIC_EXCEPTION,
@@ -79,13 +82,13 @@ fn cluster_code(kind: corelog_cluster::Kind) -> ErrorCode {
     }
 }
 
-/// The code of a coordinator's refusal.
-pub fn coordinator_code(error: corelog_coordinator::Error) -> ErrorCode {
+/// Returns Kafka's error code for an error of a coordinator.
+pub fn coordinator_code/*>coordinator_error_code*/(error: corelog_coordinator::Error) -> ErrorCode {
     use corelog_coordinator::Error;
     match error {
         Error::Loading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         Error::NotCoordinator => ErrorCode::NOT_COORDINATOR,
-        // As Kafka answers where the append of a coordinator takes too long.
+        // Kafka returns this code too if a coordinator's append times out.
         Error::Unavailable | Error::TimedOut => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         Error::InvalidRequest => ErrorCode::INVALID_REQUEST,
         Error::InvalidGroupId => ErrorCode::INVALID_GROUP_ID,
@@ -118,13 +121,13 @@ pub fn coordinator_code(error: corelog_coordinator::Error) -> ErrorCode {
     }
 }
 
-/// The code of a batch that is refused.
-pub(crate) fn batch_code(kind: corelog_record::Kind) -> ErrorCode {
+/// Returns Kafka's error code for a batch that has failed validation.
+pub(crate) fn batch_code/*>batch_error_code*/(kind: corelog_record::Kind) -> ErrorCode {
     use corelog_record::Kind;
     match kind {
-        // Something on the way has changed the bytes: clients send them again.
+        // The bytes have changed in transit. Clients retry this code.
         Kind::Checksum => ErrorCode::CORRUPT_MESSAGE,
-        // It was sent so, and would be so again.
+        // The client has built the batch like this, so a retry would fail too.
         Kind::Truncated
         | Kind::Length
         | Kind::Magic
@@ -158,7 +161,7 @@ mod tests {
             (Error::SequenceForgotten, 46),
             (Error::ProducerFenced, 47),
             (Error::TooLarge, 10),
-            (Error::Storage("damaged".into()), 56),
+            (Error::Storage("corrupt".into()), 56),
             (Error::DiskFull, 56),
             (Error::Stalled, 7),
             (Error::EpochFenced, 74),

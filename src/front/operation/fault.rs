@@ -1,13 +1,14 @@
-//! What a client is told of a failure.
+//! The error that a client receives.
 
 use corelog_wire::kafka::ErrorCode;
 
 use super::error::{code, coordinator_code};
 
-/// An error and what a person may be told of it.
+/// A Kafka error code with an optional message, as a response carries them.
 #[derive(Clone, Debug)]
-pub struct Fault {
+pub struct Fault/*>ApiError*/ {
     pub code: ErrorCode,
+    /// The explanation for people. Programs use only the code.
     pub message: Option<String>,
 }
 

@@ -5,7 +5,8 @@ use corelog_wire::native::Api;
 
 use crate::connection::ApiId;
 
-/// The same in both protocols where both have such an API.
+/// Returns the name of an API for metrics, or "Unknown". An API that both protocols have has the
+/// same name in both.
 pub fn api_name(api: ApiId) -> String {
     let kafka = api.kafka_key().and_then(ApiKey::of);
     let native = api.native_number().and_then(Api::from_number);
@@ -14,7 +15,7 @@ pub fn api_name(api: ApiId) -> String {
     name.unwrap_or_else(|| "Unknown".to_owned())
 }
 
-/// As in Kafka's documentation.
+/// Returns the name of an error code as in Kafka's documentation, or its number if it is unknown.
 pub fn error_name(code: i16) -> String {
     let name = ErrorCode(code).name();
     name.map_or_else(|| code.to_string(), str::to_owned)

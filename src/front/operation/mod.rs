@@ -1,25 +1,27 @@
-//! What both listeners do with a broker: the checks of ACLs and of batches, the memory of reads, changes of the
-//! metadata, requests to coordinators, and the numbers of errors. Nothing here knows a protocol's messages; the numbers are
-//! Kafka's, which both protocols use.
+//! The operations that both listeners share: ACL checks, batch validation, reads within a memory
+//! budget, metadata changes, requests to coordinators, and error codes.
+//!
+//! Nothing here depends on a protocol's messages. The error codes are Kafka's, which both protocols
+//! use.
 
-mod accept;
+mod accept/*>accepted_batches*/;
 mod admin;
 mod batch;
-mod changes;
+mod changes/*>change_log*/;
 mod elections;
 mod envelope;
 mod error;
-mod fault;
+mod fault/*>api_error*/;
 pub mod groups;
-mod labels;
+mod labels/*>metric_labels*/;
 mod mutations;
 pub mod offsets;
 mod read;
-mod rights;
-mod stranded;
+mod rights/*>authorizer*/;
+mod stranded/*>cut_off*/;
 mod throttle;
 pub mod transactions;
-mod turn;
+mod turn/*>time_slice*/;
 mod verification;
 
 pub(crate) use accept::{Batches, Place};

@@ -4,7 +4,7 @@ use corelog_base::TopicId;
 use corelog_broker::Broker;
 use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::{
-    CommitPartition, CommitTopic, Committed, Fetch, FetchedTopic, Membership, Reply as Answer,
+    CommitPartition, CommitTopic, Committed, Fetch, FetchedTopic, Membership, Reply as GroupReply,
     Request,
 };
 use corelog_wire::kafka::ErrorCode;
@@ -14,57 +14,65 @@ use super::error::coordinator_code;
 use super::groups::{ask, codes};
 use super::rights::Rights;
 
-/// Of the names in the records of one commit. Each record repeats those of its group and its topic, so the size of the
-/// request is no bound.
-const NAMES_BYTES_MAX: usize = 32 << 20;
+/// The maximum total size of the group and topic names in the records of one commit. Each record
+/// repeats both names, so the size of the request is no bound.
+const NAMES_BYTES_MAX/*>COMMIT_NAMES_BYTES_MAX*/: usize = 32 << 20;
 
-/// What of a commit its coordinator is not given.
+/// Removes the partitions from an offset commit that must not reach the coordinator, and keeps
+/// their errors for the response.
 #[derive(Default)]
-pub(crate) struct Refusals {
-    /// One per partition, in the order of the request. None is for the coordinator to say.
-    places: Vec<Option<ErrorCode>>,
+pub(crate) struct Refusals/*>OffsetCommitFilter*/ {
+    /// The error of each partition, in the order of the request. `None` if the partition is passed
+    /// to the coordinator.
+    places/*>errors*/: Vec<Option<ErrorCode>>,
+    /// The size of the names in the records accepted so far, up to [`NAMES_BYTES_MAX`].
     names_bytes: usize,
 }
 
-/// What is asked of a topic. One without a name has an id that nobody knows.
-pub(crate) struct Wanted {
+/// The partitions of one topic whose committed offsets a client requests.
+pub(crate) struct Wanted/*>TopicOffsetsRequest*/ {
+    /// The topic's name, or `None` if the topic was requested by an unknown id.
     pub(crate) name: Option<String>,
+    /// The topic's id, or zero if the topic was requested by name.
     id: TopicId,
     pub(crate) partitions: Vec<i32>,
 }
 
-/// What is told of a topic.
-pub(crate) struct Told {
+/// A group's committed offsets in one topic, as they are returned to the client.
+pub(crate) struct Told/*>TopicOffsetsResult*/ {
     pub(crate) name: String,
+    /// The topic's id, or zero if the response identifies topics by name.
     pub(crate) id: TopicId,
+    /// The index and the result of each partition. `Ok(None)` means that no offset is committed.
     pub(crate) partitions: Vec<(i32, Result<Option<Committed>, ErrorCode>)>,
 }
 
 impl Refusals {
-    /// Takes the next topic of a request, and gives what of it exists, is allowed and fits.
-    pub(crate) fn sift(
+    /// Checks the next topic of a commit, and returns it with only the partitions that exist.
+    /// Returns `None` if the topic is denied or unknown, or would make the commit too large.
+    pub(crate) fn sift/*>filter_topic*/(
         &mut self,
-        rights: &Rights<'_>,
+        authorizer: &Rights<'_>,
         group: &str,
         topic: TopicRef<'_>,
         partitions: impl Iterator<Item = CommitPartition>,
     ) -> Option<CommitTopic> {
-        let (id, name, count) = match look_up(rights, group, topic) {
-            Ok(found) => found,
+        let (id, name, partition_count) = match look_up(authorizer, group, topic) {
+            Ok(resolved) => resolved,
             Err(code) => {
                 self.places.extend(partitions.map(|_| Some(code)));
                 return None;
             }
         };
         let first = self.places.len();
-        let mut known = Vec::new();
-        for asked in partitions {
-            let exists = u32::try_from(asked.partition).is_ok_and(|index| index < count);
+        let mut existing = Vec::new();
+        for commit in partitions {
+            let exists = u32::try_from(commit.partition).is_ok_and(|index| index < partition_count);
             self.places
                 .push((!exists).then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-            known.extend(exists.then_some(asked));
+            existing.extend(exists.then_some(commit));
         }
-        let bytes = known.len().saturating_mul(group.len() + name.len());
+        let bytes = existing.len().saturating_mul(group.len() + name.len());
         if bytes > NAMES_BYTES_MAX - self.names_bytes {
             self.places[first..].fill(Some(ErrorCode::INVALID_COMMIT_OFFSET_SIZE));
             return None;
@@ -73,39 +81,42 @@ impl Refusals {
         Some(CommitTopic {
             name,
             id,
-            partitions: known,
+            partitions: existing,
         })
     }
 
-    /// One code per partition, with the coordinator's answer to those that it was given.
-    pub(crate) fn merge(self, answer: Result<Answer, ErrorCode>) -> Vec<ErrorCode> {
-        let mut codes = codes(answer, self.places.len()).into_iter();
-        let all = self.places.into_iter();
-        all.map(|refused| refused.or_else(|| codes.next()).unwrap_or_default())
+    /// Returns one error code per requested partition: the filter's error, or else the
+    /// coordinator's.
+    pub(crate) fn merge/*>merge_reply*/(self, reply: Result<GroupReply, ErrorCode>) -> Vec<ErrorCode> {
+        let mut codes = codes(reply, self.places.len()).into_iter();
+        let errors = self.places.into_iter();
+        errors.map(|refused| refused.or_else(|| codes.next()).unwrap_or_default())
             .collect()
     }
 }
 
-/// A topic's id, name and number of partitions.
-fn look_up(
-    rights: &Rights<'_>,
+/// Checks the ACLs of the group and the topic, and returns the topic's id, name and partition
+/// count.
+fn look_up/*>authorize_and_resolve_topic*/(
+    authorizer: &Rights<'_>,
     group: &str,
     topic: TopicRef<'_>,
 ) -> Result<(TopicId, String, u32), ErrorCode> {
-    rights.group(group)?;
-    rights.topic_ref(topic)?;
-    rights.broker.image(|image| {
-        let found = match topic {
+    authorizer.group(group)?;
+    authorizer.topic_ref(topic)?;
+    authorizer.broker.image(|image| {
+        let resolved = match topic {
             TopicRef::Id(id) => image.topic(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
             TopicRef::Name(name) => image
                 .topic_named(name)
                 .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         };
-        found.map(|topic| (topic.id, topic.name.clone(), topic.partition_count()))
+        resolved.map(|topic| (topic.id, topic.name.clone(), topic.partition_count()))
     })
 }
 
 impl Wanted {
+    /// Creates the request for a topic that the client identifies by name.
     pub(crate) fn by_name(name: &str, partitions: Vec<i32>) -> Self {
         Self {
             name: Some(name.to_owned()),
@@ -114,6 +125,7 @@ impl Wanted {
         }
     }
 
+    /// Creates the request for a topic that the client identifies by id, and looks up its name.
     pub(crate) fn by_id(broker: &Broker, id: TopicId, partitions: Vec<i32>) -> Self {
         Self {
             name: broker.image(|image| image.topic(id).map(|topic| topic.name.clone())),
@@ -123,42 +135,49 @@ impl Wanted {
     }
 }
 
-/// Offsets are stored with the id of their topic. So this comes before a name is looked up for them. Clients retry the
-/// error.
-pub async fn confirm_names(broker: &Broker) -> Result<(), ErrorCode> {
+/// Confirms that no topic name in this core's metadata has passed to a newer topic. Offsets are
+/// stored with their topic's id, so call this before resolving a name for them.
+///
+/// # Errors
+/// `COORDINATOR_NOT_AVAILABLE`, which clients retry.
+pub async fn confirm_names/*>confirm_topic_names*/(broker: &Broker) -> Result<(), ErrorCode> {
     let are_current = broker.confirm_names().await;
     are_current
         .then_some(())
         .ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
 }
 
-/// Comes before the topics of a fetch are looked up. An offset counts only for the topic that has its name now, and a
-/// consumer that is told of none resets its position.
-pub(crate) async fn prepare_fetch(broker: &Broker) -> Result<(), ErrorCode> {
+/// Brings this node's metadata up to date before the topics of an offset fetch are resolved.
+///
+/// An offset is only valid for the topic that has its name now, and a consumer that receives no
+/// offset resets its position.
+pub(crate) async fn prepare_fetch/*>prepare_offset_fetch*/(broker: &Broker) -> Result<(), ErrorCode> {
     broker.catch_up_metadata().await;
     confirm_names(broker).await
 }
 
-/// The offsets of these topics, or without ids those of all that the client may see. `confirmed` is from
-/// [`prepare_fetch`].
-pub(crate) async fn fetch(
-    rights: &Rights<'_>,
+/// Returns a group's committed offsets in the requested topics. If `requested` is `None`, returns
+/// those of all topics that the client may see, without topic ids.
+///
+/// `names_confirmed` is the result of [`prepare_fetch`].
+pub(crate) async fn fetch/*>fetch_committed_offsets*/(
+    authorizer: &Rights<'_>,
     group: &str,
     member: Option<Membership>,
-    wanted: &Option<Vec<Wanted>>,
+    requested: &Option<Vec<Wanted>>,
     require_stable: bool,
-    confirmed: Result<(), ErrorCode>,
+    names_confirmed: Result<(), ErrorCode>,
 ) -> Result<Vec<Told>, ErrorCode> {
-    rights.group(group)?;
-    confirmed?;
-    let refusals = wanted.iter().flatten().map(|topic| match &topic.name {
-        Some(name) => rights.topic(name).err().map(ErrorCode::from),
+    authorizer.group(group)?;
+    names_confirmed?;
+    let refusals = requested.iter().flatten().map(|topic| match &topic.name {
+        Some(name) => authorizer.topic(name).err().map(ErrorCode::from),
         None => Some(ErrorCode::UNKNOWN_TOPIC_ID),
     });
     let refusals: Vec<Option<ErrorCode>> = refusals.collect();
-    let topics = wanted.as_ref().map(|wanted| {
-        let all = wanted.iter().zip(&refusals);
-        all.filter_map(|(topic, refusal)| refusal.is_none().then_some(topic))
+    let topics = requested.as_ref().map(|requested| {
+        let checked = requested.iter().zip(&refusals);
+        checked.filter_map(|(topic, refusal)| refusal.is_none().then_some(topic))
             .filter_map(|topic| Some((topic.name.clone()?, topic.partitions.clone())))
             .collect()
     });
@@ -168,20 +187,20 @@ pub(crate) async fn fetch(
         topics,
         require_stable,
     };
-    let found = ask(rights, group, Request::Fetch(fetch)).await;
-    let found = match found? {
-        Answer::Fetched(found) => found,
-        _ => unreachable!("offsets are answered by offsets"),
+    let fetched = ask(authorizer, group, Request::Fetch(fetch)).await;
+    let fetched = match fetched? {
+        GroupReply::Fetched(fetched) => fetched,
+        _ => unreachable!("unexpected reply to an offset fetch"),
     };
-    let mut found = found.into_iter().map(told);
-    let Some(wanted) = wanted else {
-        let sees = |told: &Told| {
-            let broker = rights.broker;
-            broker.image(|image| rights.sees(image, ResourceType::Topic, &told.name))
+    let mut fetched = fetched.into_iter().map(told);
+    let Some(requested) = requested else {
+        let is_visible = |offsets: &Told| {
+            let broker = authorizer.broker;
+            broker.image(|image| authorizer.sees(image, ResourceType::Topic, &offsets.name))
         };
-        return Ok(found.filter(sees).collect());
+        return Ok(fetched.filter(is_visible).collect());
     };
-    // No version tells both the name and the id.
+    // The name or the id may be missing, because no version of the response has both.
     let refused = |topic: &Wanted, code| Told {
         name: topic.name.clone().unwrap_or_default(),
         id: topic.id,
@@ -191,28 +210,30 @@ pub(crate) async fn fetch(
             .map(|index| (*index, Err(code)))
             .collect(),
     };
-    let all = wanted
+    let results = requested
         .iter()
         .zip(refusals)
         .map(|(topic, refusal)| match refusal {
             None => Told {
                 id: topic.id,
-                ..found
+                ..fetched
                     .next()
                     .unwrap_or_else(|| refused(topic, ErrorCode::UNKNOWN_TOPIC_ID))
             },
             Some(code) => refused(topic, code),
         });
-    Ok(all.collect())
+    Ok(results.collect())
 }
 
-fn told(topic: FetchedTopic) -> Told {
+/// Converts the coordinator's offsets of one topic to a result with Kafka's error codes and no
+/// topic id.
+fn told/*>to_topic_result*/(topic: FetchedTopic) -> Told {
     let partitions = topic.partitions.into_iter();
     Told {
         name: topic.name,
         id: TopicId::ZERO,
         partitions: partitions
-            .map(|(index, found)| (index, found.map_err(coordinator_code)))
+            .map(|(index, result)| (index, result.map_err(coordinator_code)))
             .collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! Reading records within the memory that all connections share.
+//! Reads records for fetches, within the memory budget that all connections of a core share.
 
 use std::time::Duration;
 
@@ -12,72 +12,88 @@ use super::elections::{lacks_leader, outlast};
 use super::rights::{Denied, Rights, WATCH_EVERY};
 use crate::connection::Session;
 
-/// The most that one response carries, whatever the client permits; less where memory is short.
+/// The maximum size of the records in one response, whatever the client permits. A response is
+/// smaller if memory is short.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
-/// What every response may carry without asking the pool: the connection's own.
-pub(crate) const OWN_BYTES: u64 = 64 << 10;
+/// The size of the records that any response may carry without a reservation from the shared pool.
+/// They count as the connection's own memory.
+pub(crate) const OWN_BYTES/*>UNRESERVED_BYTES_MAX*/: u64 = 64 << 10;
 
-/// A request of this size, decoded, is the connection's own memory too while it waits: four times
-/// its length. A larger one, for hundreds of partitions, waits on memory that all share.
-const OWN_REQUEST_BYTES: u64 = 16 << 10;
-const LARGE_WAIT_MAX: Duration = Duration::from_millis(100);
-/// A long poll waits at most this, so that nothing is held for hours by a client's mistake.
-const WAIT_MAX: Duration = Duration::from_secs(300);
+/// The largest fetch request that waits for records without holding shared memory.
+///
+/// A decoded request takes four times its length, which counts as the connection's own memory. A
+/// larger request has hundreds of partitions.
+const OWN_REQUEST_BYTES/*>SMALL_REQUEST_BYTES_MAX*/: u64 = 16 << 10;
+/// The longest wait of a fetch request that holds shared memory while it waits.
+const LARGE_WAIT_MAX/*>LARGE_REQUEST_WAIT_MAX*/: Duration = Duration::from_millis(100);
+/// The longest wait of any fetch, so that a client's mistake holds no resources for hours.
+const WAIT_MAX/*>FETCH_WAIT_MAX*/: Duration = Duration::from_secs(300);
 
-/// Who reads, and the memory for records on their way out.
-pub(crate) struct Memory<'a> {
+/// The broker to read from, and the memory pool for the records of responses.
+pub(crate) struct Memory/*>ReadResources*/<'a> {
     pub(crate) broker: &'a Broker,
-    pub(crate) records: &'a Credits,
+    /// The pool that limits the bytes of records that have been read but not yet sent.
+    pub(crate) records/*>record_memory*/: &'a Credits,
 }
 
-fn bytes_of(found: &Outcomes<Fetched>) -> u64 {
-    found.iter().flatten().map(Fetched::bytes).sum()
+/// Returns the total size of the batches read from all partitions.
+fn bytes_of/*>fetched_bytes*/(outcomes: &Outcomes<Fetched>) -> u64 {
+    outcomes.iter().flatten().map(Fetched::bytes).sum()
 }
 
-/// Whether more is there than this read was permitted.
-fn is_cut(found: &Outcomes<Fetched>) -> bool {
-    found.iter().flatten().any(|fetched| fetched.is_cut)
+/// Whether any partition has more records than the read's size limit allowed.
+fn is_cut/*>is_any_truncated*/(outcomes: &Outcomes<Fetched>) -> bool {
+    outcomes.iter().flatten().any(|fetched| fetched.is_cut)
 }
 
-pub(crate) struct Read {
+/// A client's read from a set of partitions, which may wait for records. Both protocols use it.
+pub(crate) struct Read/*>FetchOperation*/ {
+    /// The replicas that may serve the read.
     pub(crate) source: Source,
     pub(crate) isolation: Isolation,
+    /// The partitions to read, in the order of the response. An error marks a partition that is
+    /// already refused.
     pub(crate) parts: Vec<Result<FetchPart, Error>>,
+    /// How long to wait for `bytes_min` bytes of records.
     pub(crate) wait_max: Duration,
+    /// The size of records at which the wait ends.
     pub(crate) bytes_min: u64,
+    /// The client's size limit for the records of all partitions.
     pub(crate) bytes_max: u64,
 }
 
 impl Read {
-    /// As [`Read::run`], of the topics that the client may read. A change of the ACLs ends the wait, and nothing that
-    /// was read by the old ones is given.
-    pub(crate) async fn run_for(
+    /// Runs the fetch like [`Read::run`], but only on the topics that the client may read.
+    ///
+    /// A change of the ACLs ends the wait. Records that were read under the old ACLs are discarded.
+    pub(crate) async fn run_for/*>run_authorized*/(
         &mut self,
-        rights: &Rights<'_>,
-        memory: &Memory<'_>,
+        authorizer: &Rights<'_>,
+        resources: &Memory<'_>,
         wait_limit: Duration,
     ) -> (Outcomes<Fetched>, Option<Credit>) {
-        if !rights.access.is_enforced() {
-            return self.run_in(rights.session, memory, wait_limit).await;
+        if !authorizer.access.is_enforced() {
+            return self.run_in(authorizer.session, resources, wait_limit).await;
         }
         // Boxed, so that the future of a node without ACLs doesn't grow.
         Box::pin(async {
             loop {
-                let revision = rights.revision();
-                self.judge(rights);
+                let revision = authorizer.revision();
+                self.judge(authorizer);
                 // A short wait ends by itself, and needs no second timer.
                 let watched = revision.filter(|_| self.wait_max > WATCH_EVERY);
-                let changed = async {
-                    rights.changed(watched).await;
+                let acls_changed = async {
+                    authorizer.changed(watched).await;
                     None
                 };
-                let found = or(
-                    async { Some(self.run_in(rights.session, memory, wait_limit).await) },
-                    changed,
+                let result = or(
+                    async { Some(self.run_in(authorizer.session, resources, wait_limit).await) },
+                    acls_changed,
                 )
                 .await;
-                match found.filter(|_| rights.revision() == revision) {
-                    Some(found) => return found,
+                match result.filter(|_| authorizer.revision() == revision) {
+                    Some(result) => return result,
+                    // The ACLs have changed. Authorize and read again, without another wait.
                     None => self.wait_max = Duration::ZERO,
                 }
             }
@@ -85,168 +101,190 @@ impl Read {
         .await
     }
 
-    /// A connection whose last read found little is at the end of its logs, so its next one waits at once.
-    async fn run_in(
+    /// Runs the fetch, and records in the session whether the client has caught up.
+    ///
+    /// A connection whose last read returned little is at the end of its logs, so its next fetch
+    /// starts with the wait.
+    async fn run_in/*>run_for_session*/(
         &self,
         session: &Session,
-        memory: &Memory<'_>,
+        resources: &Memory<'_>,
         wait_limit: Duration,
     ) -> (Outcomes<Fetched>, Option<Credit>) {
-        let is_plain = !self.parts.is_empty()
+        let can_wait_first = !self.parts.is_empty()
             && self.parts.iter().all(Result::is_ok)
             && self.bytes_min <= OWN_BYTES;
-        let (found, credit) = if session.is_at_end().get() && is_plain {
-            self.follow(memory, wait_limit).await
+        let (outcomes, credit) = if session.is_at_end().get() && can_wait_first {
+            self.follow(resources, wait_limit).await
         } else {
-            self.run(memory, wait_limit).await
+            self.run(resources, wait_limit).await
         };
         session
             .is_at_end()
-            .set(bytes_of(&found) <= OWN_BYTES / 2 && !is_cut(&found));
-        (found, credit)
+            .set(bytes_of(&outcomes) <= OWN_BYTES / 2 && !is_cut(&outcomes));
+        (outcomes, credit)
     }
 
-    fn judge(&mut self, rights: &Rights<'_>) {
-        let mut allowed = None;
+    /// Replaces each part whose topic the client may not read with an error.
+    fn judge/*>authorize_parts*/(&mut self, authorizer: &Rights<'_>) {
+        // Consecutive partitions of one topic need only one check.
+        let mut last_allowed = None;
         for part in &mut self.parts {
             let topic = part.as_ref().ok().map(|part| part.key.topic);
-            if let Some(topic) = topic.filter(|topic| allowed != Some(*topic)) {
-                match rights.topic_id(topic).map_err(Denied::of_topic) {
-                    Ok(()) => allowed = Some(topic),
+            if let Some(topic) = topic.filter(|topic| last_allowed != Some(*topic)) {
+                match authorizer.topic_id(topic).map_err(Denied::of_topic) {
+                    Ok(()) => last_allowed = Some(topic),
                     Err(error) => *part = Err(error),
                 }
             }
         }
     }
 
-    /// Reads what is there; if that is too little, waits for more, and reads again. Who waits holds
-    /// no memory that others need.
+    /// Reads the available records. If they are too few, waits for at most `wait_limit` and reads
+    /// again. No shared memory is held during the wait.
+    ///
+    /// Returns one outcome per part, and the memory reservation for the records.
     pub(crate) async fn run(
         &self,
-        memory: &Memory<'_>,
+        resources: &Memory<'_>,
         wait_limit: Duration,
     ) -> (Outcomes<Fetched>, Option<Credit>) {
-        let (found, allowance) = self.read_now(memory).await;
-        let bytes = bytes_of(&found);
-        let is_enough = bytes >= self.bytes_min.min(allowance.bytes) || is_cut(&found);
-        // A leader that isn't ready says the same as a replica that knows no leader. Only the former lets the read wait.
+        let (outcomes, allowance) = self.read_now(resources).await;
+        let bytes = bytes_of(&outcomes);
+        let is_enough = bytes >= self.bytes_min.min(allowance.bytes) || is_cut(&outcomes);
+        // A leader that isn't ready returns the same error as a replica that knows no leader. Only
+        // the former lets the read wait.
         let has_failed = |outcome: &Result<Fetched, Error>| {
             !matches!(outcome, Ok(_) | Err(Error::NotLeader { leader: None, .. }))
         };
-        let is_final = self.parts.is_empty() || found.iter().any(has_failed);
+        let is_final = self.parts.is_empty() || outcomes.iter().any(has_failed);
         if is_enough || is_final || self.wait_max.is_zero() {
-            self.count_delivered(memory, &found);
-            return (found, allowance.credit);
+            self.count_delivered(resources, &outcomes);
+            return (outcomes, allowance.credit);
         }
-        drop((found, allowance));
-        self.follow(memory, wait_limit).await
+        // Release the records and their memory before the wait.
+        drop((outcomes, allowance));
+        self.follow(resources, wait_limit).await
     }
 
-    /// As [`Read::run`], for who expects that nothing is there yet: it waits at once.
-    pub(crate) async fn follow(
+    /// Waits for records and returns them. It skips the first read of [`Read::run`], for callers
+    /// that expect no records yet.
+    pub(crate) async fn follow/*>wait_then_read*/(
         &self,
-        memory: &Memory<'_>,
+        resources: &Memory<'_>,
         wait_limit: Duration,
     ) -> (Outcomes<Fetched>, Option<Credit>) {
         let wait_max = self.wait_max.min(wait_limit);
         if self.bytes_min <= OWN_BYTES {
+            // A small result needs no reservation, so one request can both wait and read. A larger
+            // result is read again below.
             let allowance = Allowance::own(self.bytes_max);
-            let found = self.read(memory, wait_max, &allowance).await;
-            if bytes_of(&found) <= OWN_BYTES && !is_cut(&found) {
-                self.count_delivered(memory, &found);
-                return (found, None);
+            let outcomes = self.read(resources, wait_max, &allowance).await;
+            if bytes_of(&outcomes) <= OWN_BYTES && !is_cut(&outcomes) {
+                self.count_delivered(resources, &outcomes);
+                return (outcomes, None);
             }
         } else {
             let bytes_max = self.bytes_max.min(RESPONSE_BYTES_MAX);
             let request = self.request(self.sound_parts(), wait_max, bytes_max);
-            memory.broker.wait_for_bytes(request).await;
+            resources.broker.wait_for_bytes(request).await;
         }
-        let (found, allowance) = self.read_now(memory).await;
-        self.count_delivered(memory, &found);
-        (found, allowance.credit)
+        let (outcomes, allowance) = self.read_now(resources).await;
+        self.count_delivered(resources, &outcomes);
+        (outcomes, allowance.credit)
     }
 
-    /// A partition whose leader changes gets that leader's name, or its offsets if it can be read here then. It gets no
-    /// records, because the other partitions may have filled the response.
-    pub(crate) async fn outlast_elections(
+    /// Waits for the elections of the partitions that had no leader, and updates their outcomes.
+    ///
+    /// Such a partition then reports its new leader, or its offsets if it can be read on this node.
+    /// It gets no records, because the other partitions may have filled the response.
+    pub(crate) async fn outlast_elections/*>retry_leaderless*/(
         &self,
         broker: &Broker,
         outcomes: &mut [Result<Fetched, Error>],
-        limit: impl FnOnce() -> Duration,
+        timeout: impl FnOnce() -> Duration,
     ) {
-        if !outcomes.iter().any(|o| o.as_ref().is_err_and(lacks_leader)) {
+        if !outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(lacks_leader)) {
             return;
         }
-        let part = |place: usize| self.parts[place].as_ref().ok().copied();
-        let key_of = |place, error: &Error| Some(part(place).filter(|_| lacks_leader(error))?.key);
-        let ask = async |places: &[usize]| {
-            let parts = places.iter().filter_map(|place| part(*place));
+        let part = |index: usize| self.parts[index].as_ref().ok().copied();
+        let key_of = |index, error: &Error| Some(part(index).filter(|_| lacks_leader(error))?.key);
+        let retry = async |indexes: &[usize]| {
+            let parts = indexes.iter().filter_map(|index| part(*index));
             let request = self.request(parts, Duration::ZERO, 0);
-            let mut found = broker.fetch(request).await;
-            for fetched in found.iter_mut().flatten() {
+            let mut retried = broker.fetch(request).await;
+            for fetched in retried.iter_mut().flatten() {
                 (fetched.batches, fetched.aborted) = (Vec::new(), Vec::new());
             }
-            found
+            retried
         };
-        Box::pin(outlast(broker, outcomes, limit(), key_of, ask)).await;
+        Box::pin(outlast(broker, outcomes, timeout(), key_of, retry)).await;
     }
 
-    fn count_delivered(&self, memory: &Memory<'_>, found: &Outcomes<Fetched>) {
-        for (part, fetched) in self.parts.iter().zip(found) {
+    /// Counts the returned batches in the metrics of their partitions.
+    fn count_delivered(&self, resources: &Memory<'_>, outcomes: &Outcomes<Fetched>) {
+        for (part, fetched) in self.parts.iter().zip(outcomes) {
             if let (Ok(part), Ok(fetched)) = (part, fetched) {
-                memory.broker.count_delivered(part.key, &fetched.batches);
+                resources.broker.count_delivered(part.key, &fetched.batches);
             }
         }
     }
 
-    async fn read_now(&self, memory: &Memory<'_>) -> (Outcomes<Fetched>, Allowance) {
-        let allowance = Allowance::take(memory.records, self.bytes_max.min(RESPONSE_BYTES_MAX));
-        self.read_covered(memory, allowance).await
+    /// Reads the available records into as much memory as is free, without waiting for new records.
+    async fn read_now(&self, resources: &Memory<'_>) -> (Outcomes<Fetched>, Allowance) {
+        let allowance = Allowance::take(resources.records, self.bytes_max.min(RESPONSE_BYTES_MAX));
+        self.read_covered(resources, allowance).await
     }
 
-    /// Reads what the allowance permits. Where the first batch is larger and comes all the same,
-    /// it is let go, and read again once there is memory for it: it would be held for as long as
-    /// the client pleases.
-    async fn read_covered(
+    /// Reads as much as the allowance permits, and returns the allowance that covers the result.
+    ///
+    /// The broker returns the first batch even if it is too large. That batch is dropped, and read
+    /// again once memory is reserved for it. Otherwise a slow client could hold unreserved memory
+    /// indefinitely.
+    async fn read_covered/*>read_within_allowance*/(
         &self,
-        memory: &Memory<'_>,
+        resources: &Memory<'_>,
         allowance: Allowance,
     ) -> (Outcomes<Fetched>, Allowance) {
-        let found = self.read(memory, Duration::ZERO, &allowance).await;
-        let bytes = bytes_of(&found);
+        let outcomes = self.read(resources, Duration::ZERO, &allowance).await;
+        let bytes = bytes_of(&outcomes);
         if bytes <= allowance.bytes.max(OWN_BYTES) {
-            return (found, allowance);
+            return (outcomes, allowance);
         }
-        drop((found, allowance));
-        let covered = Allowance::wait(memory.records, bytes).await;
-        let found = self.read(memory, Duration::ZERO, &covered).await;
-        (found, covered)
+        drop((outcomes, allowance));
+        let larger = Allowance::wait(resources.records, bytes).await;
+        let outcomes = self.read(resources, Duration::ZERO, &larger).await;
+        (outcomes, larger)
     }
 
-    async fn read(
+    /// Fetches the valid parts from the broker. Returns one outcome per part, including the parts
+    /// that were already refused.
+    async fn read/*>fetch_from_broker*/(
         &self,
-        memory: &Memory<'_>,
+        resources: &Memory<'_>,
         wait_max: Duration,
         allowance: &Allowance,
     ) -> Outcomes<Fetched> {
         let request = self.request(self.sound_parts(), wait_max, allowance.bytes);
-        let read = memory.broker.fetch(request).await;
-        if read.len() == self.parts.len() {
-            return read;
+        let fetched = resources.broker.fetch(request).await;
+        if fetched.len() == self.parts.len() {
+            return fetched;
         }
-        let mut read = read.into_iter();
+        let mut fetched = fetched.into_iter();
         let outcomes = self.parts.iter().map(|part| match part {
-            Ok(_) => read.next().unwrap_or(Err(Error::Stopping)),
+            Ok(_) => fetched.next().unwrap_or(Err(Error::Stopping)),
             Err(error) => Err(error.clone()),
         });
         outcomes.collect()
     }
 
-    fn sound_parts(&self) -> impl Iterator<Item = FetchPart> {
+    /// Returns the parts that have not been refused.
+    fn sound_parts/*>valid_parts*/(&self) -> impl Iterator<Item = FetchPart> {
         self.parts.iter().flatten().copied()
     }
 
-    fn request(
+    /// Builds the broker's fetch request for these parts and limits.
+    fn request/*>build_request*/(
         &self,
         parts: impl Iterator<Item = FetchPart>,
         wait_max: Duration,
@@ -263,17 +301,19 @@ impl Read {
     }
 }
 
-/// How long a poll may wait for records, and what it holds meanwhile of the memory that all share.
-pub(crate) struct Patience {
+/// How long a fetch may wait for records, and the shared memory that it holds meanwhile.
+pub(crate) struct Patience/*>FetchWaitLimit*/ {
     pub(crate) wait_max: Duration,
-    /// Until the answer is there.
-    _work: Option<Credit>,
+    /// The memory reservation of a large decoded request, which is held until the read ends.
+    _work/*>_request_credit*/: Option<Credit>,
 }
 
 impl Patience {
-    /// A small request waits on the connection's own memory, so that any number of them may; a
-    /// large one holds what others need.
-    pub(crate) fn of(body_bytes: u64, work: Credit) -> Patience {
+    /// Chooses the wait limit by the size of the request.
+    ///
+    /// A small request releases its reservation, so any number of them may wait for long. A large
+    /// request keeps memory that others need, so it waits only briefly.
+    pub(crate) fn of/*>for_request*/(body_bytes: u64, request_credit: Credit) -> Patience {
         match body_bytes {
             ..=OWN_REQUEST_BYTES => Patience {
                 wait_max: WAIT_MAX,
@@ -281,25 +321,27 @@ impl Patience {
             },
             _ => Patience {
                 wait_max: LARGE_WAIT_MAX,
-                _work: Some(work),
+                _work: Some(request_credit),
             },
         }
     }
 }
 
-/// How much a response may carry, and the memory for it. The first batch of a response comes
-/// even if it exceeds this.
-pub(crate) struct Allowance {
+/// The size limit for a response's records, and the memory reserved for them. The first batch is
+/// returned even if it exceeds the limit.
+pub(crate) struct Allowance/*>ReadAllowance*/ {
     pub(crate) bytes: u64,
+    /// The reservation from the shared pool, or `None` if the limit is at most [`OWN_BYTES`].
     pub(crate) credit: Option<Credit>,
 }
 
 impl Allowance {
-    /// As much of `wanted` as is free, never waiting.
-    pub(crate) fn take(records: &Credits, wanted: u64) -> Allowance {
-        let mut bytes = wanted;
+    /// Reserves up to `bytes_max` without waiting. Halves the amount until it is free or needs no
+    /// reservation.
+    pub(crate) fn take/*>reserve_available*/(record_memory: &Credits, bytes_max: u64) -> Allowance {
+        let mut bytes = bytes_max;
         while bytes > OWN_BYTES {
-            if let Some(credit) = records.try_take(bytes) {
+            if let Some(credit) = record_memory.try_take(bytes) {
                 return Allowance {
                     bytes,
                     credit: Some(credit),
@@ -307,21 +349,23 @@ impl Allowance {
             }
             bytes /= 2;
         }
-        Allowance::own(wanted)
+        Allowance::own(bytes_max)
     }
 
-    fn own(wanted: u64) -> Allowance {
+    /// Returns an allowance of at most [`OWN_BYTES`], which needs no reservation.
+    fn own/*>unreserved*/(bytes_max: u64) -> Allowance {
         Allowance {
-            bytes: wanted.min(OWN_BYTES),
+            bytes: bytes_max.min(OWN_BYTES),
             credit: None,
         }
     }
 
-    /// All of `bytes`, or all that there is. Who waits holds no records.
-    pub(crate) async fn wait(records: &Credits, bytes: u64) -> Allowance {
+    /// Waits until it can reserve `bytes`, or the whole pool if that is smaller. The caller must
+    /// hold no records while it waits.
+    pub(crate) async fn wait/*>reserve*/(record_memory: &Credits, bytes: u64) -> Allowance {
         Allowance {
             bytes,
-            credit: Some(records.take(bytes.min(records.total())).await),
+            credit: Some(record_memory.take(bytes.min(record_memory.total())).await),
         }
     }
 }

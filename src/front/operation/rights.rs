@@ -1,7 +1,8 @@
-//! What the client of one request may do. Every check of both protocols passes here.
+//! Authorization of requests. Every ACL check of both protocols goes through [`Rights`].
 //!
-//! A handler names a resource, and the API's row in its protocol's table says which operation that needs. Without an
-//! authorizer each check is one branch. No check may be called while the image is borrowed, unless it takes the image.
+//! A handler names a resource, and the API's row in its protocol's table defines the required
+//! operation. If ACLs are not enforced, each check costs one branch. A check must not be called
+//! while the image is borrowed, unless it takes the image as a parameter.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,47 +19,60 @@ use crate::access::{Access, Ground, Needs, Want};
 use crate::audit::{Event, Line, text};
 use crate::connection::Session;
 
-/// How often a read that waits looks whether the ACLs have changed. Its client is to have the
-/// refusal within a second.
-pub(super) const WATCH_EVERY: Duration = Duration::from_millis(900);
+/// How often a waiting read checks whether the ACLs have changed. A client that has lost access
+/// must get its error within a second.
+pub(super) const WATCH_EVERY/*>ACL_POLL_INTERVAL*/: Duration = Duration::from_millis(900);
 
-/// Where a request came in. It is asked only when a line is written.
-pub(crate) trait Origin {
-    fn listener(&self) -> &str;
-    fn api(&self) -> String;
-    /// The client id, of the request or of its connection.
-    fn client(&self, session: &Session) -> String;
+/// Describes where a request came from. Its methods are called on demand, mostly for audit lines.
+pub(crate) trait Origin/*>RequestOrigin*/ {
+    /// Returns the name of the listener that received the request.
+    fn listener/*>listener_name*/(&self) -> &str;
+    /// Returns the name of the request's API.
+    fn api/*>api_name*/(&self) -> String;
+    /// Returns the client id of the request or of its connection.
+    fn client/*>client_name*/(&self, session: &Session) -> String;
 }
 
-pub struct Rights<'a> {
+/// Checks the ACLs for one request of one client, and writes the decisions to the audit log.
+pub struct Rights/*>Authorizer*/<'a> {
     pub broker: &'a Broker,
+    /// The node's authorization settings and audit log.
     pub(crate) access: &'a Access,
+    /// The client's connection, with its principal and its cache of granted permissions.
     pub(crate) session: &'a Session,
     pub(crate) origin: &'a dyn Origin,
-    pub(crate) needs: Needs,
+    /// The operation that the request's API requires on each type of resource.
+    pub(crate) needs/*>required*/: Needs,
 }
 
-/// Why a request may not go on with a resource. It never names the resource, which may have been asked for by id.
+/// The error of a failed ACL check. It never contains the resource's name, because the client may
+/// know only the id.
 #[derive(Clone, Debug)]
-pub enum Denied {
+pub enum Denied/*>AccessDenied*/ {
+    /// The ACLs don't allow this principal this operation on a resource of this type.
     Operation(Principal, AclOperation, ResourceType),
-    /// Without the topic's name nothing can be allowed. Another node may know the id, so it must not be passed on.
+    /// The topic id is unknown, so there is no name to check. The request must not be forwarded,
+    /// because another node may know the id.
     UnknownTopicId,
 }
 
-pub type Checked = Result<(), Denied>;
+/// The result of an ACL check.
+pub type Checked/*>AuthorizationResult*/ = Result<(), Denied>;
 
 impl Rights<'_> {
-    /// The same client, for something that the request causes on the way.
-    pub fn needing(&self, needs: Needs) -> Self {
+    /// Returns an authorizer for the same client that requires other operations, for example for a
+    /// topic that the request creates automatically.
+    pub fn needing/*>requiring*/(&self, needs: Needs) -> Self {
         Self { needs, ..*self }
     }
 
-    pub fn topic(&self, name: &str) -> Checked {
+    /// Checks that the client may perform the API's operation on this topic.
+    pub fn topic/*>authorize_topic*/(&self, name: &str) -> Checked {
         self.check(ResourceType::Topic, name)
     }
 
-    pub fn topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Checked {
+    /// Checks the ACLs of each topic, and stops at the first denial.
+    pub fn topics/*>authorize_topics*/<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Checked {
         if self.access.is_enforced() {
             names.into_iter().try_for_each(|name| self.topic(name))
         } else {
@@ -66,7 +80,8 @@ impl Rights<'_> {
         }
     }
 
-    pub fn topic_id(&self, id: TopicId) -> Checked {
+    /// Checks the ACLs of the topic with this id. An unknown id is denied if ACLs are enforced.
+    pub fn topic_id/*>authorize_topic_id*/(&self, id: TopicId) -> Checked {
         if !self.access.is_enforced() {
             return Ok(());
         }
@@ -76,28 +91,34 @@ impl Rights<'_> {
         })
     }
 
-    pub(crate) fn topic_ref(&self, topic: TopicRef<'_>) -> Checked {
+    /// Checks the ACLs of a topic that is given by name or by id.
+    pub(crate) fn topic_ref/*>authorize_topic_ref*/(&self, topic: TopicRef<'_>) -> Checked {
         match topic {
             TopicRef::Name(name) => self.topic(name),
             TopicRef::Id(id) => self.topic_id(id),
         }
     }
 
-    pub fn group(&self, name: &str) -> Checked {
+    /// Checks that the client may perform the API's operation on this group.
+    pub fn group/*>authorize_group*/(&self, name: &str) -> Checked {
         self.check(ResourceType::Group, name)
     }
 
-    pub fn transactional_id(&self, name: &str) -> Checked {
+    /// Checks that the client may perform the API's operation on this transactional id.
+    pub fn transactional_id/*>authorize_transactional_id*/(&self, name: &str) -> Checked {
         self.check(ResourceType::TransactionalId, name)
     }
 
-    pub fn cluster(&self) -> Checked {
+    /// Checks that the client may perform the API's operation on the cluster.
+    pub fn cluster/*>authorize_cluster*/(&self) -> Checked {
         self.check(ResourceType::Cluster, CLUSTER_RESOURCE)
     }
 
-    /// For a batch that may be in a transaction. A partition takes such a batch by its producer id alone, so one without
-    /// a transactional id could enter another client's transaction.
-    pub(crate) fn batch(&self, id: Option<&str>, batch: &[u8]) -> Checked {
+    /// Checks the ACLs of the transactional id if the batch is transactional. Other batches pass.
+    ///
+    /// A transactional batch without a transactional id is denied. A partition accepts batches by
+    /// producer id alone, so such a batch could enter another client's transaction.
+    pub(crate) fn batch/*>authorize_transactional_batch*/(&self, transactional_id: Option<&str>, batch: &[u8]) -> Checked {
         let is_transactional = |header: BatchHeader| header.attributes.is_transactional();
         if !self.access.is_enforced() || !BatchHeader::parse(batch).is_ok_and(is_transactional) {
             return Ok(());
@@ -107,14 +128,15 @@ impl Rights<'_> {
             resource_type: ResourceType::TransactionalId,
             name: "",
         };
-        match id {
-            Some(id) => self.transactional_id(id),
+        match transactional_id {
+            Some(transactional_id) => self.transactional_id(transactional_id),
             None => self.conclude(nameless, Ground::Acls(Decision::NoAcl)),
         }
     }
 
-    /// For an idempotent producer's id. Write on any topic is enough, too (KIP-679).
-    pub(crate) fn producer_id(&self) -> Checked {
+    /// Checks that the client may get an idempotent producer's id. That needs IdempotentWrite on
+    /// the cluster, or Write on any topic (KIP-679).
+    pub(crate) fn producer_id/*>authorize_idempotent_producer*/(&self) -> Checked {
         if !self.access.is_enforced() {
             return Ok(());
         }
@@ -123,37 +145,39 @@ impl Rights<'_> {
             let write = AclOperation::Write;
             let acls = image.acls();
             match acls.authorize_any(viewer.requester(), write, ResourceType::Topic) {
-                any if any.is_allowed() => {
-                    let want = Want::of_cluster(AclOperation::IdempotentWrite);
-                    self.conclude(want, Ground::Acls(any))
+                decision if decision.is_allowed() => {
+                    let permission = Want::of_cluster(AclOperation::IdempotentWrite);
+                    self.conclude(permission, Ground::Acls(decision))
                 }
                 _ => self.demand(image, ResourceType::Cluster, CLUSTER_RESOURCE),
             }
         })
     }
 
-    /// Whether a list may have this resource. The client has not named it, so the audit log hears nothing.
-    pub fn sees(&self, image: &Image, resource_type: ResourceType, name: &str) -> bool {
+    /// Whether the ACLs allow a listing to include this resource. The client has not named the
+    /// resource, so no audit line is written.
+    pub fn sees/*>is_visible*/(&self, image: &Image, resource_type: ResourceType, name: &str) -> bool {
         !self.access.is_enforced()
             || self
                 .want(image, resource_type, name)
-                .is_none_or(|want| self.allows(image, want))
+                .is_none_or(|permission| self.allows(image, permission))
     }
 
-    /// Without a line in the audit log.
-    pub(crate) fn allows(&self, image: &Image, want: Want<'_>) -> bool {
+    /// Whether the client has this permission. Writes no audit line.
+    pub(crate) fn allows(&self, image: &Image, permission: Want<'_>) -> bool {
         let viewer = self.session.viewer();
-        self.access.judge(image, &viewer, want).allows()
+        self.access.judge(image, &viewer, permission).allows()
     }
 
-    /// Of the ACLs; None if they are not enforced.
-    pub(crate) fn revision(&self) -> Option<u64> {
+    /// Returns the current revision of the ACLs, or `None` if they are not enforced.
+    pub(crate) fn revision/*>acl_revision*/(&self) -> Option<u64> {
         let revision = || self.broker.image(|image| image.acls().revision());
         self.access.is_enforced().then(revision)
     }
 
-    /// Returns within [`WATCH_EVERY`] once the ACLs have another revision. Without an authorizer it never does.
-    pub(crate) async fn changed(&self, revision: Option<u64>) {
+    /// Waits until the ACLs have another revision, polling every [`WATCH_EVERY`]. Never returns if
+    /// `revision` is `None`.
+    pub(crate) async fn changed/*>wait_for_acl_change*/(&self, revision: Option<u64>) {
         if revision.is_none() {
             return std::future::pending().await;
         }
@@ -162,8 +186,8 @@ impl Rights<'_> {
         }
     }
 
-    /// A line of the audit log that says who asks, and where.
-    pub(super) fn line(&self, event: Event) -> Line {
+    /// Builds an audit line with the client's identity, the listener and the API.
+    pub(super) fn line/*>audit_line*/(&self, event: Event) -> Line {
         let now = self.broker.runtime().wall();
         Line {
             listener: Some(text(self.origin.listener())),
@@ -173,7 +197,8 @@ impl Rights<'_> {
         }
     }
 
-    fn check(&self, resource_type: ResourceType, name: &str) -> Checked {
+    /// Checks a resource against the current ACLs, if they are enforced.
+    fn check/*>authorize*/(&self, resource_type: ResourceType, name: &str) -> Checked {
         if !self.access.is_enforced() {
             return Ok(());
         }
@@ -181,47 +206,56 @@ impl Rights<'_> {
             .image(|image| self.demand(image, resource_type, name))
     }
 
-    /// What has to be allowed for the API to go on with a resource.
-    fn want<'n>(&self, image: &Image, kind: ResourceType, name: &'n str) -> Option<Want<'n>> {
-        let own = self.needs.on(kind, name)?;
-        let instead = self.needs.instead.map(Want::of_cluster);
-        let instead = instead.filter(|want| !self.allows(image, own) && self.allows(image, *want));
-        Some(instead.unwrap_or(own))
+    /// Returns the permission that the API requires for a resource, or `None` if it requires none.
+    ///
+    /// Some APIs accept a permission on the cluster instead. That one is returned if the client has
+    /// it and lacks the permission on the resource.
+    fn want/*>required_permission*/<'n>(&self, image: &Image, kind: ResourceType, name: &'n str) -> Option<Want<'n>> {
+        let on_resource = self.needs.on(kind, name)?;
+        let on_cluster = self.needs.instead.map(Want::of_cluster);
+        let on_cluster = on_cluster.filter(|permission| !self.allows(image, on_resource) && self.allows(image, *permission));
+        Some(on_cluster.unwrap_or(on_resource))
     }
 
-    fn demand(&self, image: &Image, resource_type: ResourceType, name: &str) -> Checked {
-        let Some(want) = self.want(image, resource_type, name) else {
+    /// Checks a resource against the ACLs in `image`, and audits the decision. The connection
+    /// caches granted permissions until the ACLs change.
+    fn demand/*>authorize_in_image*/(&self, image: &Image, resource_type: ResourceType, name: &str) -> Checked {
+        let Some(permission) = self.want(image, resource_type, name) else {
             return Ok(());
         };
         let revision = image.acls().revision();
-        if self.session.grants(|grants| grants.has(revision, want)) {
+        if self.session.grants(|grants| grants.has(revision, permission)) {
             return Ok(());
         }
-        self.conclude(want, self.access.judge(image, &self.session.viewer(), want))?;
-        if !want.is_change() {
-            self.session.grants(|grants| grants.add(revision, want));
+        self.conclude(permission, self.access.judge(image, &self.session.viewer(), permission))?;
+        // Permissions for changes are not cached, because each use gets an audit line.
+        if !permission.is_change() {
+            self.session.grants(|grants| grants.add(revision, permission));
         }
         Ok(())
     }
 
-    pub(super) fn conclude(&self, want: Want<'_>, ground: Ground<'_>) -> Checked {
-        if self.session.grants(|grants| grants.is_news(want)) {
-            let fate = self
+    /// Passes an authorization decision to the audit log, and returns an error if it is a denial.
+    /// An immediate repeat within one request is not logged again.
+    pub(super) fn conclude/*>audit_and_enforce*/(&self, permission: Want<'_>, basis: Ground<'_>) -> Checked {
+        if self.session.grants(|grants| grants.is_news(permission)) {
+            let audit_outcome = self
                 .access
-                .try_tell(want, ground, || self.line(Event::Access));
-            self.session.grants(|grants| grants.note_line(fate));
+                .try_tell(permission, basis, || self.line(Event::Access));
+            self.session.grants(|grants| grants.note_line(audit_outcome));
         }
         let Want {
             operation,
             resource_type,
             ..
-        } = want;
+        } = permission;
         let denied = || Denied::Operation(self.session.principal(), operation, resource_type);
-        ground.allows().then_some(()).ok_or_else(denied)
+        basis.allows().then_some(()).ok_or_else(denied)
     }
 }
 
 impl Denied {
+    /// Returns Kafka's error code for this denial.
     pub fn code(&self) -> ErrorCode {
         match self {
             Denied::Operation(_, _, resource_type) => match resource_type {
@@ -237,8 +271,8 @@ impl Denied {
         }
     }
 
-    /// For a check of a topic, where the broker's errors are expected.
-    pub(crate) fn of_topic(self) -> Error {
+    /// Converts the denial of a topic to the broker's error type.
+    pub(crate) fn of_topic/*>into_topic_error*/(self) -> Error {
         match self {
             Denied::Operation(..) => Error::TopicForbidden,
             Denied::UnknownTopicId => Error::UnknownTopicId,

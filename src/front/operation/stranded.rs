@@ -1,64 +1,76 @@
-//! Sends clients away from a node that is cut off from the others.
+//! Moves clients away from a node that is cut off from the cluster.
 //!
-//! Such a node knows no leaders and no coordinators, and clients keep asking the node that they are connected to. So it
-//! closes the connection of a client that keeps asking, and the client tries another of the brokers that it was told of.
-//! The first answers are still given: the other nodes may really be down, and then this node is all that tools can ask.
+//! Such a node knows no leaders and no coordinators, but clients keep sending their lookups to the
+//! node that they are connected to. So the node closes the connection after repeated lookups, and
+//! the client tries another broker that it knows.
+//!
+//! The first lookups still get a response. The other nodes may really be down, and then tools can
+//! reach only this node.
 
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_broker::Broker;
 
-/// For so long a client may ask in vain.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// The same for a client that also writes or reads here. A partition with one replica needs no other node.
-const BUSY_PATIENCE: Duration = Duration::from_secs(30);
-/// A client that asks less often is content with the answers. Clients that miss a leader ask at least once per second.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How long a client may repeat lookups on a cut-off node before it is disconnected.
+const PATIENCE/*>GRACE_PERIOD*/: Duration = Duration::from_secs(2);
+/// The longer grace period for a client that also produces or fetches on the cut-off node. A
+/// partition with one replica needs no other node.
+const BUSY_PATIENCE/*>BUSY_GRACE_PERIOD*/: Duration = Duration::from_secs(30);
+/// The longest gap between two lookups of one streak. A client that lacks a leader retries at least
+/// once per second, so a slower client isn't stuck.
+const PAUSE_MAX/*>LOOKUP_GAP_MAX*/: Duration = Duration::from_secs(10);
 
-/// One connection's questions for leaders and coordinators since its node was cut off.
+/// Tracks one connection's lookups of leaders and coordinators while this node is cut off, and
+/// decides when to disconnect the client.
 #[derive(Default)]
-pub(crate) struct Lookups(Option<Streak>);
+pub(crate) struct Lookups/*>CutOffLookups*/(Option<Streak>);
 
-struct Streak {
-    first: Monotonic,
-    last: Monotonic,
-    patience: Duration,
+/// A series of closely spaced lookups while this node is cut off.
+struct Streak/*>LookupStreak*/ {
+    first/*>first_lookup*/: Monotonic,
+    last/*>last_lookup*/: Monotonic,
+    /// How long the streak may last before the client is disconnected.
+    patience/*>grace_period*/: Duration,
 }
 
+/// The way to handle a client's lookup of a leader or coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
-enum Verdict {
-    Answer,
-    SendAway,
+enum Verdict/*>LookupDecision*/ {
+    Answer/*>Respond*/,
+    SendAway/*>Disconnect*/,
 }
 
 impl Lookups {
-    /// A Produce or a Fetch has come.
-    pub(crate) fn note_records(&mut self) {
+    /// Extends the grace period of the current streak, because the client also produces or fetches
+    /// on this node.
+    pub(crate) fn note_records/*>record_produce_or_fetch*/(&mut self) {
         if let Some(streak) = &mut self.0 {
             streak.patience = BUSY_PATIENCE;
         }
     }
 
-    /// A Metadata or a FindCoordinator has come. True if the connection is to be closed.
-    pub(crate) fn sends_away(&mut self, broker: &Broker) -> bool {
+    /// Records a Metadata or FindCoordinator request, and returns whether to close the connection.
+    pub(crate) fn sends_away/*>should_disconnect*/(&mut self, broker: &Broker) -> bool {
         self.judge(broker.runtime().now(), broker.is_cut_off()) == Verdict::SendAway
     }
 
-    fn judge(&mut self, now: Monotonic, is_cut_off: bool) -> Verdict {
+    /// Starts, extends or ends the streak, and decides whether the client has exceeded its grace
+    /// period.
+    fn judge/*>record_lookup*/(&mut self, now: Monotonic, is_cut_off: bool) -> Verdict {
         let streak = self.0.take();
         if !is_cut_off {
             return Verdict::Answer;
         }
         let streak = streak.filter(|streak| now.since(streak.last) <= PAUSE_MAX);
-        let (first, patience) = streak.map_or((now, PATIENCE), |s| (s.first, s.patience));
+        let (first, grace_period) = streak.map_or((now, PATIENCE), |current| (current.first, current.patience));
         self.0 = Some(Streak {
             first,
             last: now,
-            patience,
+            patience: grace_period,
         });
-        if now.since(first) >= patience {
+        if now.since(first) >= grace_period {
             Verdict::SendAway
         } else {
             Verdict::Answer
@@ -70,11 +82,12 @@ impl Lookups {
 mod tests {
     use super::*;
 
-    /// Each event has its second: a question while `c`ut off, one while all is `w`ell, or `r`ecords.
+    /// Replays events, each at its second: a lookup while `c`ut off, a lookup while all is `w`ell,
+    /// or `r`ecords.
     #[track_caller]
-    fn check(events: &[(u64, char)], sent_away_at: Option<u64>) {
+    fn check(events: &[(u64, char)], disconnected_at: Option<u64>) {
         let mut lookups = Lookups::default();
-        let found = events.iter().find(|(second, event)| {
+        let disconnect = events.iter().find(|(second, event)| {
             if *event == 'r' {
                 lookups.note_records();
                 return false;
@@ -82,11 +95,11 @@ mod tests {
             let now = Monotonic::default() + Duration::from_secs(*second);
             lookups.judge(now, *event == 'c') == Verdict::SendAway
         });
-        assert_eq!(found.map(|(second, _)| *second), sent_away_at);
+        assert_eq!(disconnect.map(|(second, _)| *second), disconnected_at);
     }
 
     #[test]
-    fn only_a_client_that_keeps_asking_a_node_that_is_cut_off_is_sent_away() {
+    fn only_a_client_that_keeps_asking_a_node_that_is_cut_off_is_sent_away/*>only_repeated_lookups_on_a_cut_off_node_close_the_connection*/() {
         check(&[(0, 'c'), (1, 'c'), (2, 'c')], Some(2));
         check(&[(0, 'w'), (1, 'w'), (2, 'w'), (3, 'c'), (4, 'c')], None);
         check(&[(0, 'c'), (1, 'w'), (2, 'c'), (3, 'c')], None);

@@ -1,4 +1,4 @@
-//! Quotas as both protocols enforce them: what a request is charged, and how long its connection waits then.
+//! Enforces client quotas for both protocols: charges each request, and delays its connection.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -10,24 +10,28 @@ use corelog_cluster::QuotaKind;
 use crate::connection::{Aside, Session, Started, Task};
 use crate::quota::Ledger;
 
-/// Request time is measured in a request's handler. This is added for its socket, and for the cores that own its
-/// partitions.
+/// The fixed time that each request is charged in addition to the measured time of its handler. It
+/// covers the socket, and the cores that own the partitions.
 const REQUEST_OVERHEAD: Duration = Duration::from_micros(10);
-/// A throttled client is looked at so often, because its quota may have been raised.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often the quota of a throttled client is checked, because it may have been raised.
+const LOOK_EVERY/*>QUOTA_RECHECK_INTERVAL*/: Duration = Duration::from_secs(1);
 
-/// Of one connection. Clones share it.
+/// Charges the requests of one connection to its quotas, and computes their delays. Clones share
+/// the same account.
 #[derive(Clone)]
-pub(crate) struct Throttle {
+pub(crate) struct Throttle/*>ConnectionThrottle*/ {
     broker: Broker,
+    /// The node's quota buckets, which all cores share.
     ledger: Ledger,
     session: Session,
 }
 
-/// The reads of a subscription. It waits for its quota by itself, so the other requests of its connection go on.
-pub(crate) struct Pacer {
+/// Paces the reads of one subscription by the fetch quota. Only the subscription waits, so the
+/// other requests of its connection continue.
+pub(crate) struct Pacer/*>SubscriptionPacer*/ {
     throttle: Throttle,
-    next_read: Monotonic,
+    /// The time at which the last read is paid for, and the next one may start.
+    next_read/*>next_read_at*/: Monotonic,
 }
 
 impl Throttle {
@@ -39,34 +43,38 @@ impl Throttle {
         }
     }
 
-    /// False in a cluster without quotas. This is all that a request costs there.
-    pub(crate) fn is_on(&self) -> bool {
-        self.session.account().is_limited() || self.broker.image(|i| !i.quotas().is_empty())
+    /// Whether any quota may apply. In a cluster without quotas, this check is their only cost per
+    /// request.
+    pub(crate) fn is_on/*>is_enabled*/(&self) -> bool {
+        self.session.account().is_limited() || self.broker.image(|image| !image.quotas().is_empty())
     }
 
-    /// Charges a request that starts. `uses` is the quota of bytes or partitions that it needs, if any.
-    pub(crate) fn charge(&self, uses: Option<QuotaKind>, frame_bytes: usize) {
+    /// Charges a starting request: its fixed overhead, and its frame if it produces. `quota` is the
+    /// byte or mutation quota that the request uses, if any.
+    pub(crate) fn charge(&self, quota: Option<QuotaKind>, frame_bytes: usize) {
         let account = self.session.account();
         let now = self.update();
-        if uses == Some(QuotaKind::Produce) {
+        if quota == Some(QuotaKind::Produce) {
             account.charge(now, QuotaKind::Produce, frame_bytes as f64);
         }
         account.charge(now, QuotaKind::Request, REQUEST_OVERHEAD.as_secs_f64());
     }
 
-    /// How long the next request waits before it asks again. Zero if it may start.
-    pub(crate) fn pause(&self, uses: Option<QuotaKind>) -> Duration {
+    /// Returns how long the next request must wait before the quotas are checked again, or zero if
+    /// it may start.
+    pub(crate) fn pause/*>next_delay*/(&self, quota: Option<QuotaKind>) -> Duration {
         let account = self.session.account();
         let now = self.update();
         account.queue_up(now, QuotaKind::Request);
-        if let Some(kind) = uses {
+        if let Some(kind) = quota {
             account.queue_up(now, kind);
         }
         account.delay(now).min(LOOK_EVERY)
     }
 
-    /// Charges the time for which a request holds this core. Waiting for records or for a commit is free.
-    pub(crate) fn timed(&self, request: Task<Started>) -> Task<Started> {
+    /// Wraps a request's task, so that the time for which it occupies this core is charged to the
+    /// request quota. Waiting for records or for a commit is free.
+    pub(crate) fn timed/*>charge_task_time*/(&self, request: Task<Started>) -> Task<Started> {
         if !self.session.account().has(QuotaKind::Request) {
             return request;
         }
@@ -79,8 +87,9 @@ impl Throttle {
         })
     }
 
-    /// The same for a request that has no place in the order.
-    pub(crate) fn timed_aside(&self, request: Aside) -> Aside {
+    /// Charges time like [`Throttle::timed`], for a request whose response may be sent out of
+    /// order.
+    pub(crate) fn timed_aside/*>charge_unordered_task_time*/(&self, request: Aside) -> Aside {
         match request {
             Aside::Later(task) if self.session.account().has(QuotaKind::Request) => {
                 Aside::Later(Box::pin(self.clone().time(task)))
@@ -89,7 +98,8 @@ impl Throttle {
         }
     }
 
-    async fn time<T>(self, mut task: Task<T>) -> T {
+    /// Runs a task, and charges the duration of each poll to the request quota.
+    async fn time/*>run_and_charge*/<T>(self, mut task: Task<T>) -> T {
         let rt = self.broker.runtime();
         let account = self.session.account();
         poll_fn(|cx| {
@@ -102,8 +112,9 @@ impl Throttle {
         .await
     }
 
-    /// Brings the account up to date, and gives the time.
-    fn update(&self) -> Monotonic {
+    /// Updates the connection's account with the current quotas and principal. Returns the current
+    /// time.
+    fn update/*>refresh_account*/(&self) -> Monotonic {
         let account = self.session.account();
         let now = self.broker.runtime().now();
         let principal = self.session.principal();
@@ -114,7 +125,8 @@ impl Throttle {
 }
 
 impl Pacer {
-    /// A new subscription waits for the debt that there is. Otherwise subscribing again would end each wait.
+    /// Creates a pacer whose first read waits for the client's existing debt. Otherwise a client
+    /// could end each wait by subscribing again.
     pub(crate) fn new(throttle: Throttle) -> Self {
         let now = throttle.broker.runtime().now();
         let next_read = now + throttle.session.account().debt(now, QuotaKind::Fetch);
@@ -124,13 +136,14 @@ impl Pacer {
         }
     }
 
-    /// Waits until the last read is paid for, and says how many bytes the next one may have. Cancel-safe.
+    /// Waits until the last read is paid for, and returns the size limit of the next read in bytes.
+    /// Cancel-safe.
     pub(crate) async fn ready(&self) -> u64 {
         let rt = self.throttle.broker.runtime();
         let account = self.throttle.session.account();
         while self.throttle.is_on() {
             let now = self.throttle.update();
-            // A quota that has changed has no debt.
+            // A change of the quota clears the debt, which ends the wait early.
             let debt = account.debt(now, QuotaKind::Fetch);
             let wait = self.next_read.since(now).min(debt).min(LOOK_EVERY);
             if wait.is_zero() {
@@ -142,6 +155,7 @@ impl Pacer {
         account.fetch_bytes_max()
     }
 
+    /// Charges a read to the fetch quota, and delays the next read until this one is paid for.
     pub(crate) fn charge(&mut self, bytes: u64) {
         let account = self.throttle.session.account();
         if account.is_limited() {

@@ -1,23 +1,25 @@
-//! How long the checks of one request hold the core.
+//! Limits how long the validation of one request occupies the core.
 
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_rt::Runtime;
 
-/// A request of 1 MiB may hold dozens of batches that take a tenth of a second each to decompress.
-const TURN: Duration = Duration::from_micros(200);
+/// How long a request runs before it yields. A request of 1 MiB may hold dozens of batches that
+/// take a tenth of a second each to decompress.
+const TURN/*>TIME_SLICE*/: Duration = Duration::from_micros(200);
 
-/// Since others have run.
-pub struct Turn(Monotonic);
+/// Makes a long loop yield to the other tasks of its core. It holds the time of the last yield.
+pub struct Turn/*>TimeSlice*/(Monotonic);
 
 impl Turn {
     pub fn begin(rt: &Runtime) -> Self {
         Self(rt.now())
     }
 
-    /// Between two batches: lets others run if this has taken long.
-    pub async fn next(&mut self, rt: &Runtime) {
+    /// Yields to other tasks if the time slice is used up, and then starts a new slice. Call it
+    /// between two batches.
+    pub async fn next/*>yield_if_expired*/(&mut self, rt: &Runtime) {
         if rt.now().since(self.0) >= TURN {
             rt.yield_now().await;
             self.0 = rt.now();

@@ -1,8 +1,9 @@
-//! AddPartitionsToTxn: one transaction a request from clients, many from version 4 on.
+//! AddPartitionsToTxn. Clients send one transaction per request. From version 4 on, brokers send
+//! many.
 
 use corelog_coordinator::Producer;
 use corelog_coordinator::transactions::{
-    Add, Partitions, Protocol, Reply as Answer, Request, Verify,
+    Add, Partitions, Protocol, Reply as TransactionReply, Request, Verify,
 };
 use corelog_wire::kafka::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -17,18 +18,22 @@ use crate::connection::Reply;
 use crate::operation::groups::outcome_code;
 use crate::operation::transactions::{ask, producer};
 
+/// The first version with several transactions per request, which only brokers send.
 const BATCHED_VERSION_MIN: i16 = 4;
 
-type Topics<'a> = Array<'a, AddPartitionsToTxnTopic<'a>>;
+/// The topics and partitions that a request lists for one transaction.
+type Topics/*>RequestTopics*/<'a> = Array<'a, AddPartitionsToTxnTopic<'a>>;
 
+/// Handles AddPartitionsToTxn: adds partitions to transactions, or only verifies that they are part
+/// of them.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = AddPartitionsToTxnRequest::decode(call.version, call.body())?;
     if call.version < BATCHED_VERSION_MIN {
         let id = request.v3_and_below_transactional_id;
-        let pid = request.v3_and_below_producer_id;
+        let producer_id = request.v3_and_below_producer_id;
         let epoch = request.v3_and_below_producer_epoch;
         let topics = &request.v3_and_below_topics;
-        let codes = add(call, id, producer(pid, epoch), topics).await;
+        let codes = add(call, id, producer(producer_id, epoch), topics).await;
         return Ok(call.reply(&AddPartitionsToTxnResponse {
             results_by_topic_v3_and_below: rows(topics, &codes).into(),
             ..Default::default()
@@ -42,21 +47,21 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         }));
     }
     let mut results = Vec::new();
-    for asked in request.transactions.iter() {
-        let id = asked.transactional_id;
-        let producer = producer(asked.producer_id, asked.producer_epoch);
-        let codes = if asked.verify_only {
-            verify(call, id, producer, &asked.topics).await
+    for transaction in request.transactions.iter() {
+        let id = transaction.transactional_id;
+        let producer = producer(transaction.producer_id, transaction.producer_epoch);
+        let codes = if transaction.verify_only {
+            verify(call, id, producer, &transaction.topics).await
         } else {
-            add(call, id, producer, &asked.topics).await
+            add(call, id, producer, &transaction.topics).await
         };
-        results.push((asked, codes));
+        results.push((transaction, codes));
     }
     let results = results
         .iter()
-        .map(|(asked, codes)| AddPartitionsToTxnResult {
-            transactional_id: asked.transactional_id,
-            topic_results: rows(&asked.topics, codes).into(),
+        .map(|(transaction, codes)| AddPartitionsToTxnResult {
+            transactional_id: transaction.transactional_id,
+            topic_results: rows(&transaction.topics, codes).into(),
         });
     Ok(call.reply(&AddPartitionsToTxnResponse {
         results_by_transaction: results.collect(),
@@ -64,26 +69,29 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn each<'a>(topics: &Topics<'a>) -> Vec<(&'a str, i32)> {
-    let mut each = Vec::new();
+/// Returns the topic name and index of each partition, in the order of the request.
+fn each/*>flatten_partitions*/<'a>(topics: &Topics<'a>) -> Vec<(&'a str, i32)> {
+    let mut partitions = Vec::new();
     for topic in topics.iter() {
-        each.extend(topic.partitions.iter().map(|index| (topic.name, index)));
+        partitions.extend(topic.partitions.iter().map(|index| (topic.name, index)));
     }
-    each
+    partitions
 }
 
-/// One code a partition. All of them join, or none.
-async fn add(call: &Call, id: &str, producer: Producer, topics: &Topics<'_>) -> Vec<ErrorCode> {
-    let rights = match call.version {
+/// Adds all of the partitions to a transaction, or none of them. Returns one error code per
+/// partition.
+async fn add/*>add_partitions*/(call: &Call, transactional_id: &str, producer: Producer, topics: &Topics<'_>) -> Vec<ErrorCode> {
+    let authorizer = match call.version {
+        // The caller has checked ClusterAction, which is all that these versions need.
         BATCHED_VERSION_MIN.. => call.rights().needing(Needs::NOTHING),
         _ => call.rights(),
     };
-    let asked = each(topics);
-    if let Err(denied) = rights.transactional_id(id) {
-        return vec![denied.code(); asked.len()];
+    let requested = each(topics);
+    if let Err(denied) = authorizer.transactional_id(transactional_id) {
+        return vec![denied.code(); requested.len()];
     }
     let check = |&(topic, index): &(&str, i32)| {
-        rights.topic(topic)?;
+        authorizer.topic(topic)?;
         let exists = call.context.broker.image(|image| {
             let count = image.topic_named(topic).map_or(0, |t| t.partition_count());
             u32::try_from(index).is_ok_and(|index| index < count)
@@ -92,52 +100,55 @@ async fn add(call: &Call, id: &str, producer: Producer, topics: &Topics<'_>) -> 
             .then_some(())
             .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     };
-    let there: Vec<Result<(), ErrorCode>> = asked.iter().map(check).collect();
-    if there.iter().any(Result::is_err) {
+    let results: Vec<Result<(), ErrorCode>> = requested.iter().map(check).collect();
+    if results.iter().any(Result::is_err) {
         let code =
-            |there: &Result<(), _>| there.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED);
-        return there.iter().map(code).collect();
+            |result: &Result<(), _>| result.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED);
+        return results.iter().map(code).collect();
     }
     let mut partitions = Partitions::new();
-    for (topic, index) in asked {
+    for (topic, index) in requested {
         partitions
             .entry(topic.to_owned())
             .or_default()
             .insert(index);
     }
     let add = Add {
-        id: id.to_owned(),
+        id: transactional_id.to_owned(),
         producer,
         protocol: Protocol::Classic,
         partitions,
     };
-    let added = ask(&call.context.broker, id, Request::Add(add)).await;
+    let added = ask(&call.context.broker, transactional_id, Request::Add(add)).await;
     let code = added.map_or_else(coordinator_code, |_| ErrorCode::NONE);
-    vec![code; there.len()]
+    vec![code; results.len()]
 }
 
-async fn verify(call: &Call, id: &str, producer: Producer, topics: &Topics<'_>) -> Vec<ErrorCode> {
-    let asked = each(topics)
+/// Checks with the coordinator whether each partition is in the transaction. Returns one error code
+/// per partition.
+async fn verify/*>verify_partitions*/(call: &Call, transactional_id: &str, producer: Producer, topics: &Topics<'_>) -> Vec<ErrorCode> {
+    let requested = each(topics)
         .into_iter()
         .map(|(topic, index)| (topic.to_owned(), index));
-    let partitions: Vec<(String, i32)> = asked.collect();
+    let partitions: Vec<(String, i32)> = requested.collect();
     let count = partitions.len();
     let verify = Verify {
-        id: id.to_owned(),
+        id: transactional_id.to_owned(),
         producer,
         partitions,
     };
-    let outcomes = match ask(&call.context.broker, id, Request::Verify(verify)).await {
-        Ok(Answer::Partitions(outcomes)) => outcomes,
-        Ok(_) => unreachable!("partitions are answered one by one"),
+    let outcomes = match ask(&call.context.broker, transactional_id, Request::Verify(verify)).await {
+        Ok(TransactionReply::Partitions(outcomes)) => outcomes,
+        Ok(_) => unreachable!("expected a reply with one outcome per partition"),
         Err(error) => vec![Err(error); count],
     };
     outcomes.into_iter().map(outcome_code).collect()
 }
 
-fn rows<'a>(topics: &Topics<'a>, codes: &[ErrorCode]) -> Vec<AddPartitionsToTxnTopicResult<'a>> {
+/// Builds the response's topics from one error code per requested partition.
+fn rows/*>build_topic_results*/<'a>(topics: &Topics<'a>, codes: &[ErrorCode]) -> Vec<AddPartitionsToTxnTopicResult<'a>> {
     let mut codes = codes.iter();
-    let rows = topics.iter().map(|topic| AddPartitionsToTxnTopicResult {
+    let results = topics.iter().map(|topic| AddPartitionsToTxnTopicResult {
         name: topic.name,
         results_by_partition: topic
             .partitions
@@ -151,5 +162,5 @@ fn rows<'a>(topics: &Topics<'a>, codes: &[ErrorCode]) -> Vec<AddPartitionsToTxnT
             )
             .collect(),
     });
-    rows.collect()
+    results.collect()
 }

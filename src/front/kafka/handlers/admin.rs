@@ -1,4 +1,4 @@
-//! What the handlers of metadata changes share.
+//! Helpers for the handlers that change the metadata.
 
 use std::time::Duration;
 
@@ -7,23 +7,27 @@ use corelog_broker::{AdminReply, AdminRequest, Outcomes};
 use super::super::call::Call;
 pub use crate::operation::done;
 
-/// A change is committed by a flush or two; a client that gives less time gets this all the same.
-const LIMIT_MIN: Duration = Duration::from_secs(1);
-const LIMIT_MAX: Duration = Duration::from_secs(300);
+/// The shortest timeout of a metadata change, even if the client requests less. A commit takes one
+/// or two flushes.
+const LIMIT_MIN/*>ADMIN_TIMEOUT_MIN*/: Duration = Duration::from_secs(1);
+/// The longest timeout of a metadata change, even if the client requests more.
+const LIMIT_MAX/*>ADMIN_TIMEOUT_MAX*/: Duration = Duration::from_secs(300);
 
-/// How long to wait, from a request's `timeout_ms`.
-pub fn limit(timeout_ms: i32) -> Duration {
-    let asked = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    asked.clamp(LIMIT_MIN, LIMIT_MAX)
+/// Returns how long to wait for a metadata change: the request's `timeout_ms`, clamped to the
+/// allowed range.
+pub fn limit/*>admin_timeout*/(timeout_ms: i32) -> Duration {
+    let requested = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+    requested.clamp(LIMIT_MIN, LIMIT_MAX)
 }
 
-/// [`crate::operation::admin`], of a call.
-pub async fn admin<T>(
+/// Sends a metadata change to the controller on behalf of the call's client, and returns one
+/// outcome per part. See [`crate::operation::admin`].
+pub async fn admin/*>change_metadata*/<T>(
     call: &Call,
     request: AdminRequest,
-    limit: Duration,
-    count: usize,
-    outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
+    timeout: Duration,
+    part_count: usize,
+    extract_outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
 ) -> Outcomes<T> {
-    crate::operation::admin(&call.rights(), request, limit, count, outcomes).await
+    crate::operation::admin(&call.rights(), request, timeout, part_count, extract_outcomes).await
 }

@@ -1,4 +1,4 @@
-//! ApiVersions: what this broker serves.
+//! ApiVersions: the APIs and features that this broker supports.
 
 use corelog_base::NodeId;
 use corelog_cluster::{ClusterId, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, LEVELS};
@@ -9,15 +9,22 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 
-/// Older Java clients fail at a supported feature whose lowest level is 0 (KAFKA-17011).
+/// The first version in which the client sends the name and version of its software (KIP-511).
+const SOFTWARE_VERSION_MIN: i16 = 3;
+/// The first version whose response lists supported features that start at level 0. Older Java
+/// clients fail at a supported feature whose lowest level is 0 (KAFKA-17011).
 const LEVEL_ZERO_VERSION_MIN: i16 = 4;
 
-struct Feature {
+/// The supported and finalized levels of one feature (KIP-584).
+struct Feature/*>FeatureLevels*/ {
     name: &'static str,
+    /// The lowest and the highest supported level.
     supported: (i16, i16),
+    /// The level that is in effect in the cluster.
     finalized: i16,
 }
 
+/// Handles ApiVersions: lists the supported API versions and feature levels.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ApiVersionsRequest::decode(call.version, call.body())?;
     let broker = &call.context.broker;
@@ -30,7 +37,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }
     let name = request.client_software_name;
     let version = request.client_software_version;
-    tracing::debug!(peer = %call.peer, name, version, "a client said what it is");
+    tracing::debug!(peer = %call.peer, name, version, "a client reported its software");
     let features = features(level);
     let is_understood =
         |feature: &&Feature| feature.supported.0 > 0 || call.version >= LEVEL_ZERO_VERSION_MIN;
@@ -50,18 +57,21 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     Ok(call.reply(&ApiVersionsResponse {
         api_keys: call.context.apis.advertised().into(),
         supported_features: supported.collect(),
-        // It rises whenever a feature does.
+        // The cluster's feature level serves as the epoch, because it rises whenever any feature
+        // does.
         finalized_features_epoch: i64::from(level),
         finalized_features: finalized.collect(),
         ..Default::default()
     }))
 }
 
-/// Whether a request is valid, and meant for this node (KIP-1242). `cluster` is None while this node doesn't know it.
+/// Checks that an ApiVersions request is valid and is meant for this node (KIP-1242). `cluster` is
+/// `None` while this node doesn't know its cluster id.
 ///
 /// # Errors
-/// `INVALID_REQUEST`; `REBOOTSTRAP_REQUIRED` if the address has gone to another node or cluster.
-pub(in super::super) fn check(
+/// `INVALID_REQUEST`, or `REBOOTSTRAP_REQUIRED` if the client expects another node or cluster at
+/// this address.
+pub(in super::super) fn check/*>validate_request*/(
     request: &ApiVersionsRequest<'_>,
     version: i16,
     cluster: Option<ClusterId>,
@@ -71,56 +81,60 @@ pub(in super::super) fn check(
         request.client_software_name,
         request.client_software_version,
     ];
-    if version >= 3 && !software.into_iter().all(is_software) {
+    if version >= SOFTWARE_VERSION_MIN && !software.into_iter().all(is_software) {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let is_cluster = |meant: &str| cluster.is_none_or(|own| own.to_string() == meant);
+    let is_cluster = |expected: &str| cluster.is_none_or(|local| local.to_string() == expected);
+    // A client sends both the cluster id and the node id, or neither.
     match (request.cluster_id, request.node_id) {
         (None, -1) => Ok(()),
         (None, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
-        (Some(meant), id) if id == node.0 && is_cluster(meant) => Ok(()),
+        (Some(expected), id) if id == node.0 && is_cluster(expected) => Ok(()),
         _ => Err(ErrorCode::REBOOTSTRAP_REQUIRED),
     }
 }
 
-/// A feature's present level, if corelog has the feature. `level` is that of `corelog.version`.
-pub fn finalized(name: &str, level: u16) -> Option<i16> {
-    let found = features(level).into_iter().find(|f| f.name == name);
-    found.map(|feature| feature.finalized)
+/// Returns the finalized level of a feature, or `None` if corelog doesn't have it. `level` is the
+/// level of `corelog.version`.
+pub fn finalized/*>finalized_feature_level*/(name: &str, level: u16) -> Option<i16> {
+    let matching = features(level).into_iter().find(|f| f.name == name);
+    matching.map(|feature| feature.finalized)
 }
 
-fn features(level: u16) -> [Feature; 5] {
-    let number = |level: u16| i16::try_from(level).unwrap_or(i16::MAX);
-    let highest = |name, level| Feature {
+/// Returns all features that ApiVersions lists while `corelog.version` is at `level`.
+fn features/*>features_at_level*/(level: u16) -> [Feature; 5] {
+    let to_wire = |level: u16| i16::try_from(level).unwrap_or(i16::MAX);
+    let fully_enabled = |name, level| Feature {
         name,
         supported: (0, level),
         finalized: level,
     };
     [
         // At 2 each transaction has an epoch of its own, and Produce adds its partitions (KIP-890).
-        highest("transaction.version", 2),
+        fully_enabled("transaction.version", 2),
         // At 1 Kafka Streams may use its own group protocol (KIP-1071).
-        highest("streams.version", 1),
+        fully_enabled("streams.version", 1),
         Feature {
             name: LEVEL_FEATURE,
-            supported: (number(*LEVELS.start()), number(*LEVELS.end())),
-            finalized: number(level),
+            supported: (to_wire(*LEVELS.start()), to_wire(*LEVELS.end())),
+            finalized: to_wire(level),
         },
         // At 1 consumers may use the protocol of KIP-848.
-        highest("group.version", 1),
+        fully_enabled("group.version", 1),
         // At 1 there are share groups (KIP-932), and at 2 they have dead-letter topics (KIP-1191).
         Feature {
             finalized: if level >= LEVEL_OF_SAFETY_RULES { 2 } else { 1 },
-            ..highest("share.version", 2)
+            ..fully_enabled("share.version", 2)
         },
     ]
 }
 
-/// KIP-511: letters, digits, '-' and '.', and neither of these at an end.
-fn is_software(text: &str) -> bool {
-    let inner = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'.');
+/// Whether a client's software name or version is valid (KIP-511). It may contain letters, digits,
+/// '-' and '.', and must start and end with a letter or digit.
+fn is_software/*>is_valid_software_label*/(text: &str) -> bool {
+    let is_allowed = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'.');
     let ends = [text.bytes().next(), text.bytes().last()];
-    text.bytes().all(inner)
+    text.bytes().all(is_allowed)
         && ends
             .iter()
             .all(|c| c.is_some_and(|c| c.is_ascii_alphanumeric()))

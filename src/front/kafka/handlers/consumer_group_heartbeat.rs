@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use corelog_cluster::Image;
 use corelog_coordinator::groups::{Beat, ConsumerHeartbeat};
 use corelog_wire::kafka::{
     ConsumerGroupHeartbeatAssignment, ConsumerGroupHeartbeatRequest,
@@ -13,21 +12,25 @@ use super::super::call::{Call, Fault, Malformed};
 use crate::connection::Reply;
 use crate::operation::groups::{admit, client, heartbeat, viewer};
 
+/// The first version in which a member generates its own id.
+const CLIENT_MEMBER_ID_VERSION_MIN: i16 = 1;
+
+/// Handles ConsumerGroupHeartbeat: returns the member's epoch, and its assignment if the
+/// coordinator has sent one.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ConsumerGroupHeartbeatRequest::decode(call.version, call.body())?;
-    let told = match ask(call, &request).await {
-        Ok(told) => told,
-        Err(fault) => {
+    let reply = match ask(call, &request).await {
+        Ok(reply) => reply,
+        Err(api_error) => {
             return Ok(call.reply(&ConsumerGroupHeartbeatResponse {
-                error_code: fault.code,
-                error_message: fault.message.as_deref(),
+                error_code: api_error.code,
+                error_message: api_error.message.as_deref(),
                 ..Default::default()
             }));
         }
     };
-    let image = |image: &Image| image.group_settings(request.group_id);
-    let settings = call.context.broker.image(image);
-    let assignment = told.assignment.as_ref().map(|topics| {
+    let settings = call.context.broker.image(|image| image.group_settings(request.group_id));
+    let assignment = reply.assignment.as_ref().map(|topics| {
         let topics = topics.iter();
         ConsumerGroupHeartbeatAssignment {
             topic_partitions: topics
@@ -41,8 +44,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         }
     });
     Ok(call.reply(&ConsumerGroupHeartbeatResponse {
-        member_id: Some(&told.member),
-        member_epoch: told.epoch,
+        member_id: Some(&reply.member),
+        member_epoch: reply.epoch,
         heartbeat_interval_ms: i32::try_from(settings.consumer_heartbeat.as_millis())
             .unwrap_or(i32::MAX),
         assignment,
@@ -50,17 +53,19 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-async fn ask(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<Beat, Fault> {
-    let named = request.subscribed_topic_names.iter().flatten();
-    let group = admit(&call.rights(), request.group_id, named)?;
-    if call.version >= 1 && request.member_id.is_empty() {
-        let why = "the member's id is missing: from version 1 on, a member makes its own";
-        return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+/// Checks the ACLs and the member id, and sends the heartbeat to the group's coordinator.
+async fn ask/*>send_to_coordinator*/(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<Beat, Fault> {
+    let topics = request.subscribed_topic_names.iter().flatten();
+    let group = admit(&call.rights(), request.group_id, topics)?;
+    if call.version >= CLIENT_MEMBER_ID_VERSION_MIN && request.member_id.is_empty() {
+        let message = "the member's id is missing: from version 1 on, the client must generate it";
+        return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
     }
     heartbeat(&call.context.broker, group, said(call, request), Vec::new()).await
 }
 
-fn said(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> ConsumerHeartbeat {
+/// Converts the request to the coordinator's heartbeat type.
+fn said/*>heartbeat_from_request*/(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> ConsumerHeartbeat {
     let owned = request.topic_partitions.as_ref().map(|topics| {
         let topics = topics.iter();
         topics

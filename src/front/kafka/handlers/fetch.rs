@@ -1,4 +1,5 @@
-//! Fetch: what changed in the partitions of a session, or all that was asked.
+//! Fetch: returns the records of all requested partitions, or of those in a session that have
+//! changed.
 
 use std::future::pending;
 use std::time::Duration;
@@ -23,14 +24,17 @@ use super::produce_response::{current_leader, leader_hint};
 use crate::connection::{Reply, Started, Task};
 use crate::operation::{Denied, Memory, Patience, Read};
 
-/// From these versions on: topics by id, zstd.
-const IDS_VERSION_MIN: i16 = 13;
+/// The first version that identifies topics by id.
+const IDS_VERSION_MIN/*>TOPIC_IDS_VERSION_MIN*/: i16 = 13;
+/// The first version whose clients can read zstd batches.
 const ZSTD_VERSION_MIN: i16 = 10;
-/// From this version on, followers serve reads (KIP-392).
-const FOLLOWERS_VERSION_MIN: i16 = 11;
+/// The first version in which followers serve reads (KIP-392).
+const FOLLOWERS_VERSION_MIN/*>FOLLOWER_FETCH_VERSION_MIN*/: i16 = 11;
 /// The replica id of `kafka-replica-verification`.
-const DEBUGGING_REPLICA: i32 = -2;
+const DEBUGGING_REPLICA/*>DEBUGGING_REPLICA_ID*/: i32 = -2;
 
+/// Starts a Fetch request. Unlike `handler!`, it passes the memory reservation to the handler,
+/// which may release it before a long wait.
 pub(in super::super) fn start(call: Call) -> Task<Started> {
     Box::pin(async move {
         let credit = call.admit().await;
@@ -39,7 +43,8 @@ pub(in super::super) fn start(call: Call) -> Task<Started> {
     })
 }
 
-async fn handle(call: &Call, work: Credit) -> Result<Reply, Malformed> {
+/// Handles Fetch: updates the session, waits for records, and builds the response.
+async fn handle(call: &Call, request_credit: Credit) -> Result<Reply, Malformed> {
     let request = kafka::FetchRequest::decode(call.version, call.body())?;
     let context = &call.context;
     let rt = context.broker.runtime();
@@ -49,8 +54,8 @@ async fn handle(call: &Call, work: Credit) -> Result<Reply, Malformed> {
         .access
         .is_enforced()
         .then(|| call.session.principal());
-    let asked = asked(&request, call.version, owner);
-    let mut plan = match context.sessions.with(|s| s.plan(asked, now, random)) {
+    let session_request = asked(&request, call.version, owner);
+    let mut plan = match context.sessions.with(|sessions| sessions.plan(session_request, now, random)) {
         Ok(plan) => plan,
         Err(error) => {
             return Ok(call.reply(&FetchResponse {
@@ -74,40 +79,40 @@ async fn handle(call: &Call, work: Credit) -> Result<Reply, Malformed> {
     });
     let redirects: Vec<Option<Redirect>> = redirects.collect();
     if redirects.iter().any(Option::is_some) {
-        // It reads elsewhere from now on.
+        // Respond at once, so that the consumer can switch to the other replica.
         read.wait_max = Duration::ZERO;
     }
-    let patience = Patience::of(call.body().len() as u64, work);
-    let memory = Memory {
+    let wait_limit = Patience::of(call.body().len() as u64, request_credit);
+    let resources = Memory {
         broker: &context.broker,
         records: &call.session.pools().records,
     };
-    let until = now + read.wait_max.min(patience.wait_max);
-    let (mut outcomes, credit) = poll(call, &mut read, &memory, patience.wait_max).await;
-    let limit = || until.since(rt.now());
-    read.outlast_elections(&context.broker, &mut outcomes, limit)
+    let deadline = now + read.wait_max.min(wait_limit.wait_max);
+    let (mut outcomes, credit) = poll(call, &mut read, &resources, wait_limit.wait_max).await;
+    let time_left = || deadline.since(rt.now());
+    read.outlast_elections(&context.broker, &mut outcomes, time_left)
         .await;
-    drop(patience);
-    let found = outcomes.into_iter().zip(redirects).zip(&read.parts);
-    let found =
-        found.map(|((outcome, redirect), part)| Found::new(context, part, outcome, redirect));
-    let reply = answer(call, &plan, found.collect(), read.isolation);
+    drop(wait_limit);
+    let results = outcomes.into_iter().zip(redirects).zip(&read.parts);
+    let results =
+        results.map(|((outcome, redirect), part)| Found::new(context, part, outcome, redirect));
+    let reply = answer(call, &plan, results.collect(), read.isolation);
     Ok(match credit {
         Some(credit) => reply.holding(credit),
         None => reply,
     })
 }
 
-/// Reads, and stops waiting for records once an urgent request stands behind this one.
-async fn poll(
+/// Runs the read. Stops waiting for records once an urgent request is queued behind this one.
+async fn poll/*>read_until_interrupted*/(
     call: &Call,
     read: &mut Read,
-    memory: &Memory<'_>,
+    resources: &Memory<'_>,
     wait_limit: Duration,
 ) -> (Outcomes<Fetched>, Option<Credit>) {
     loop {
         let waits = !read.wait_max.is_zero();
-        let hurried = async {
+        let interrupted = async {
             if waits {
                 call.session.hurry().needed().await
             } else {
@@ -115,22 +120,24 @@ async fn poll(
             }
             None
         };
-        let found = async { Some(read.run_for(&call.rights(), memory, wait_limit).await) };
-        match or(found, hurried).await {
-            Some(found) => return found,
+        let completed = async { Some(read.run_for(&call.rights(), resources, wait_limit).await) };
+        match or(completed, interrupted).await {
+            Some(result) => return result,
             None => read.wait_max = Duration::ZERO,
         }
     }
 }
 
-/// A follower serves consumers that name a rack, whatever its own settings say: a leader with other settings may have
-/// sent them. It also serves tools that compare replicas.
-fn source(request: &kafka::FetchRequest<'_>, version: i16) -> Source {
-    let ids = [request.replica_id, request.replica_state.replica_id];
-    if ids.contains(&kafka::FetchRequest::WAY_BACK_REPLICA_ID) {
+/// Returns which replicas may serve this request.
+///
+/// A follower serves consumers that name a rack regardless of its own settings, because a leader
+/// with other settings may have redirected them. It also serves tools that compare replicas.
+fn source/*>read_source*/(request: &kafka::FetchRequest<'_>, version: i16) -> Source {
+    let replica_ids = [request.replica_id, request.replica_state.replica_id];
+    if replica_ids.contains(&kafka::FetchRequest::WAY_BACK_REPLICA_ID) {
         return Source::WayBack;
     }
-    let is_debugging = version >= FOLLOWERS_VERSION_MIN && ids.contains(&DEBUGGING_REPLICA);
+    let is_debugging = version >= FOLLOWERS_VERSION_MIN && replica_ids.contains(&DEBUGGING_REPLICA);
     if is_debugging || !request.rack_id.is_empty() {
         Source::AnyCopy
     } else {
@@ -138,16 +145,18 @@ fn source(request: &kafka::FetchRequest<'_>, version: i16) -> Source {
     }
 }
 
-/// What the client is told of one partition.
-struct Found {
+/// The result of a Fetch for one partition, with the hints about where to read next.
+struct Found/*>PartitionFetchResult*/ {
     outcome: Result<Fetched, Error>,
     /// The replica to read from instead.
-    preferred: Option<NodeId>,
-    /// Named with the errors that mean that the client's metadata is old (KIP-951).
-    leader: LeaderIdAndEpoch,
+    preferred/*>preferred_replica*/: Option<NodeId>,
+    /// The current leader, which is set for errors that mean that the client's metadata is stale
+    /// (KIP-951).
+    leader/*>current_leader*/: LeaderIdAndEpoch,
 }
 
 impl Found {
+    /// Combines a partition's outcome with its leader hint and its redirect to another replica.
     fn new(
         context: &Context,
         part: &Result<FetchPart, Error>,
@@ -163,7 +172,8 @@ impl Found {
         };
         let (outcome, preferred) = match (outcome, redirect) {
             (Ok(fetched), Some(Redirect::Nearer(node))) => (Ok(fetched), Some(node)),
-            // Java's client and librdkafka go back to the leader for the error. franz-go only goes where it is sent.
+            // Send both an error and a replica. Java's client and librdkafka return to the leader
+            // on the error, but franz-go only follows the preferred replica.
             (outcome, Some(Redirect::Away(node))) => {
                 (outcome.and(Err(Error::OffsetNotAvailable)), Some(node))
             }
@@ -177,23 +187,25 @@ impl Found {
     }
 }
 
-/// Of Kafka's number.
-pub(super) fn isolation(level: i8) -> Isolation {
+/// Converts Kafka's `isolation_level`: 0 is read_uncommitted, and any other value is
+/// read_committed.
+pub(super) fn isolation/*>isolation_from_wire*/(level: i8) -> Isolation {
     match level {
         0 => Isolation::Uncommitted,
         _ => Isolation::Committed,
     }
 }
 
-fn asked(request: &kafka::FetchRequest<'_>, version: i16, owner: Option<Principal>) -> Asked {
+/// Extracts the session id, the epoch and the changed partitions from a Fetch request.
+fn asked/*>to_session_request*/(request: &kafka::FetchRequest<'_>, version: i16, owner: Option<Principal>) -> Asked {
     let topic_ref = |name: &str, id| match version {
         IDS_VERSION_MIN.. => TopicRef::Id(id),
         _ => TopicRef::Name(name.into()),
     };
-    let mut wanted = Vec::new();
+    let mut partitions = Vec::new();
     for topic in request.topics.iter() {
         let topic_ref = topic_ref(topic.topic, topic.topic_id);
-        wanted.extend(topic.partitions.iter().map(|partition| {
+        partitions.extend(topic.partitions.iter().map(|partition| {
             let key = Key {
                 topic: topic_ref.clone(),
                 partition: PartitionIndex(partition.partition),
@@ -213,12 +225,13 @@ fn asked(request: &kafka::FetchRequest<'_>, version: i16, owner: Option<Principa
         owner,
         id: request.session_id,
         epoch: request.session_epoch,
-        wanted,
+        wanted: partitions,
         forgotten,
     }
 }
 
-fn want(partition: &kafka::FetchPartition) -> Wanted {
+/// Extracts the offset, leader epoch and size limit of one requested partition.
+fn want/*>to_fetch_params*/(partition: &kafka::FetchPartition) -> Wanted {
     let epoch = partition.current_leader_epoch;
     Wanted {
         offset: Offset(partition.fetch_offset),
@@ -227,25 +240,29 @@ fn want(partition: &kafka::FetchPartition) -> Wanted {
     }
 }
 
-/// A session's partitions are judged in each request, so it outlives no ACL. A client that claims to be a replica is
-/// served as any other, and needs more. So does a mirror's way back.
-fn parts(
+/// Authorizes the plan's partitions, and converts them to the broker's fetch parts. Closes the
+/// session if the request has added to it and a partition is refused.
+///
+/// Every request checks all partitions of its session, so a session can't outlive an ACL. A client
+/// that claims to be a replica is served like any other, but also needs ClusterAction. So does
+/// reverse mirroring.
+fn parts/*>authorize_partitions*/(
     call: &Call,
     request: &kafka::FetchRequest<'_>,
     plan: &mut Plan,
 ) -> Vec<Result<FetchPart, Error>> {
-    let rights = call.rights();
+    let authorizer = call.rights();
     let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0
         || source(request, call.version) == Source::WayBack;
-    let parts = plan.parts.iter().map(|(key, wanted)| {
+    let parts = plan.parts.iter().map(|(key, params)| {
         let allowed = match &key.topic {
-            TopicRef::Id(id) => rights.topic_id(*id),
-            TopicRef::Name(name) => rights.topic(name),
+            TopicRef::Id(id) => authorizer.topic_id(*id),
+            TopicRef::Name(name) => authorizer.topic(name),
         };
         allowed.map_err(Denied::of_topic)?;
-        part(&call.context, key, wanted)
+        part(&call.context, key, params)
     });
-    let parts = if is_replica && rights.cluster().is_err() {
+    let parts = if is_replica && authorizer.cluster().is_err() {
         vec![Err(Error::TopicForbidden); plan.parts.len()]
     } else {
         parts.collect()
@@ -260,8 +277,9 @@ fn parts(
     parts
 }
 
-/// A partition as the broker knows it.
-fn part(context: &Context, key: &Key, wanted: &Wanted) -> Result<FetchPart, Error> {
+/// Converts a session's partition to the broker's fetch part, and resolves the topic's name to its
+/// id.
+fn part/*>resolve_partition*/(context: &Context, key: &Key, params: &Wanted) -> Result<FetchPart, Error> {
     let topic = match &key.topic {
         TopicRef::Id(id) => *id,
         TopicRef::Name(name) => context
@@ -274,33 +292,36 @@ fn part(context: &Context, key: &Key, wanted: &Wanted) -> Result<FetchPart, Erro
             topic,
             partition: key.partition,
         },
-        offset: wanted.offset,
-        leader_epoch: wanted.leader_epoch,
-        bytes_max: u64::from(wanted.bytes_max),
+        offset: params.offset,
+        leader_epoch: params.leader_epoch,
+        bytes_max: u64::from(params.bytes_max),
     })
 }
 
-fn answer(call: &Call, plan: &Plan, found: Vec<Found>, isolation: Isolation) -> Reply {
+/// Builds the Fetch response, and records the reported offsets in the session. An incremental
+/// response omits unchanged partitions.
+fn answer/*>build_response*/(call: &Call, plan: &Plan, results: Vec<Found>, isolation: Isolation) -> Reply {
     let mut topics: Vec<(&TopicRef, Vec<PartitionData<'_>>)> = Vec::new();
-    for ((key, _), found) in plan.parts.iter().zip(&found) {
-        let outcome = &found.outcome;
-        let preferred = found.preferred;
-        let is_told = call.context.sessions.with(|sessions| {
-            let told = outcome.as_ref().ok().map(|fetched| Told {
+    for ((key, _), result) in plan.parts.iter().zip(&results) {
+        let outcome = &result.outcome;
+        let preferred = result.preferred;
+        let is_included = call.context.sessions.with(|sessions| {
+            let offsets = outcome.as_ref().ok().map(|fetched| Told {
                 high_watermark: fetched.high_watermark,
                 log_start: fetched.log_start,
             });
             let has_records = outcome
                 .as_ref()
                 .is_ok_and(|fetched| !fetched.batches.is_empty());
-            let has_news = has_records || preferred.is_some();
-            sessions.tell(plan.membership, key, told, has_news)
+            let has_content = has_records || preferred.is_some();
+            sessions.tell(plan.membership, key, offsets, has_content)
         });
-        if !is_told {
+        if !is_included {
             continue;
         }
         let mut data = partition(key.partition, outcome, call.version, isolation);
-        data.current_leader = found.leader.clone();
+        data.current_leader = result.leader.clone();
+        // A redirected consumer gets the records from the other replica.
         if let Some(node) = preferred {
             data.preferred_read_replica = node.0;
             data.records = Records::EMPTY;
@@ -311,7 +332,7 @@ fn answer(call: &Call, plan: &Plan, found: Vec<Found>, isolation: Isolation) -> 
             _ => topics.push((&key.topic, vec![data])),
         }
     }
-    let leaders = found.iter().map(|found| found.leader.leader_id);
+    let leaders = results.iter().map(|result| result.leader.leader_id);
     let leaders = leaders.filter(|leader| *leader >= 0).map(NodeId);
     let endpoints = call.context.endpoints_of(leaders);
     let responses = topics.into_iter().map(|(topic, partitions)| {
@@ -328,18 +349,19 @@ fn answer(call: &Call, plan: &Plan, found: Vec<Found>, isolation: Isolation) -> 
     call.reply(&FetchResponse {
         session_id: plan.membership.id(),
         responses: responses.collect(),
-        node_endpoints: endpoints.iter().map(|e| e.to_wire()).collect(),
+        node_endpoints: endpoints.iter().map(|endpoint| endpoint.to_wire()).collect(),
         ..Default::default()
     })
 }
 
-fn partition<'a>(
+/// Builds one partition of the Fetch response from its records or its error.
+fn partition/*>build_partition_data*/<'a>(
     index: PartitionIndex,
     outcome: &Result<Fetched, Error>,
     version: i16,
     isolation: Isolation,
 ) -> PartitionData<'a> {
-    // Read uncommitted does not even ask.
+    // With read_uncommitted, the list of aborted transactions is null.
     let aborted_transactions = match (isolation, outcome) {
         (Isolation::Uncommitted, _) => None,
         (Isolation::Committed, Err(_)) => Some(Array::EMPTY),
@@ -381,12 +403,12 @@ fn partition<'a>(
     }
 }
 
-/// Clients below version 10 do not know zstd.
-fn has_zstd(parts: &[Bytes]) -> bool {
-    let is_zstd = |part: &Bytes| {
-        batches(part).any(|batch| {
+/// Whether any batch is compressed with zstd, which clients below [`ZSTD_VERSION_MIN`] can't read.
+fn has_zstd(chunks: &[Bytes]) -> bool {
+    let is_zstd = |chunk: &Bytes| {
+        batches(chunk).any(|batch| {
             batch.is_ok_and(|(header, _)| header.attributes.codec() == Ok(Codec::Zstd))
         })
     };
-    parts.iter().any(is_zstd)
+    chunks.iter().any(is_zstd)
 }

@@ -14,11 +14,18 @@ use crate::connection::Reply;
 use crate::operation::await_leaders;
 use crate::operation::groups::coordinator_partition;
 
+/// The first version with several keys per request.
+const BATCHED_VERSION_MIN: i16 = 4;
+/// The first version with the key type for share groups.
+const SHARE_VERSION_MIN: i16 = 6;
+
+/// Handles FindCoordinator: returns the address of each key's coordinator, after a short wait for
+/// elections in progress.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = FindCoordinatorRequest::decode(call.version, call.body())?;
     let kind = kind(request.key_type, call.version);
     let keys: Vec<&str> = match call.version {
-        0..=3 => vec![request.key],
+        ..BATCHED_VERSION_MIN => vec![request.key],
         _ => request.coordinator_keys.iter().collect(),
     };
     let mut partitions = Vec::new();
@@ -31,48 +38,52 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         call.context.roll_calls.take(broker).await;
         await_leaders(broker, &Vec::from_iter(distinct)).await;
     }
-    let found = partitions.into_iter().map(|found| leader(call, found?));
-    let found: Vec<_> = keys.into_iter().zip(found).collect();
-    let rows: Vec<Coordinator<'_>> = found.iter().map(|(key, found)| row(key, found)).collect();
-    let single = rows.first().cloned().unwrap_or_default();
+    let endpoints = partitions.into_iter().map(|partition| leader(call, partition?));
+    let results: Vec<_> = keys.into_iter().zip(endpoints).collect();
+    let coordinators: Vec<Coordinator<'_>> = results.iter().map(|(key, result)| row(key, result)).collect();
+    // Older versions have their only coordinator at the top level of the response.
+    let first = coordinators.first().cloned().unwrap_or_default();
     Ok(call.reply(&FindCoordinatorResponse {
-        error_code: single.error_code,
-        error_message: single.error_message,
-        node_id: single.node_id,
-        host: single.host,
-        port: single.port,
-        coordinators: rows.into(),
+        error_code: first.error_code,
+        error_message: first.error_message,
+        node_id: first.node_id,
+        host: first.host,
+        port: first.port,
+        coordinators: coordinators.into(),
         ..Default::default()
     }))
 }
 
-/// Share groups came with version 6.
-fn kind(key_type: i8, version: i16) -> Option<Kind> {
+/// Converts Kafka's `key_type`. Returns `None` if this version has no such type.
+fn kind/*>coordinator_kind*/(key_type: i8, version: i16) -> Option<Kind> {
     match (key_type, version) {
         (0, _) => Some(Kind::Groups),
         (1, _) => Some(Kind::Transactions),
-        (2, 6..) => Some(Kind::ShareState),
+        (2, SHARE_VERSION_MIN..) => Some(Kind::ShareState),
         _ => None,
     }
 }
 
-async fn partition(call: &Call, kind: Option<Kind>, key: &str) -> Result<PartitionKey, ErrorCode> {
+/// Checks the ACLs, and returns the internal partition whose leader coordinates `key`.
+async fn partition/*>find_partition*/(call: &Call, kind: Option<Kind>, key: &str) -> Result<PartitionKey, ErrorCode> {
     let Some(kind) = kind else {
         return Err(ErrorCode::INVALID_REQUEST);
     };
-    let found = coordinator_partition(&call.rights(), kind, key).await;
-    found.map_err(|fault| fault.code)
+    let result = coordinator_partition(&call.rights(), kind, key).await;
+    result.map_err(|api_error| api_error.code)
 }
 
-fn leader(call: &Call, partition: PartitionKey) -> Result<Endpoint, ErrorCode> {
+/// Returns the endpoint of a partition's leader, or COORDINATOR_NOT_AVAILABLE.
+fn leader/*>leader_endpoint*/(call: &Call, partition: PartitionKey) -> Result<Endpoint, ErrorCode> {
     let leader = call.context.broker.route(partition).leadership.leader;
     let endpoints = call.context.endpoints_of(leader.into_iter());
     let endpoint = endpoints.into_iter().next();
     endpoint.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
 }
 
-fn row<'k>(key: &'k str, found: &'k Result<Endpoint, ErrorCode>) -> Coordinator<'k> {
-    match found {
+/// Builds the response's entry for one key from its endpoint or its error.
+fn row/*>build_coordinator*/<'k>(key: &'k str, result: &'k Result<Endpoint, ErrorCode>) -> Coordinator<'k> {
+    match result {
         Ok(endpoint) => Coordinator {
             key,
             node_id: endpoint.node.0,

@@ -1,42 +1,45 @@
-//! What the handlers of groups share.
+//! Helpers for the handlers of the group APIs.
 
 use corelog_broker::PartitionKey;
 use corelog_coordinator::groups::{Membership, Reply, Request};
-use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked};
+use corelog_coordinator::{Error, Kind, Reply as CoordinatorReply, Request as CoordinatorRequest};
 use corelog_wire::kafka::ErrorCode;
 
 use super::super::call::Call;
 use super::super::error::coordinator_code;
 use crate::operation::groups::{self, ANSWER_MAX};
 
-/// Asks the coordinator of a group, if the ACLs allow it.
-pub async fn ask(call: &Call, group: &str, request: Request) -> Result<Reply, ErrorCode> {
+/// Checks the group's ACLs, sends a request to its coordinator, and returns the reply.
+pub async fn ask/*>send_group_request*/(call: &Call, group: &str, request: Request) -> Result<Reply, ErrorCode> {
     groups::ask(&call.rights(), group, request).await
 }
 
-/// Asks every coordinator of a kind on this node. Gives their answers, and the last error, if any.
-pub async fn ask_all(call: &Call, kind: Kind, request: &Asked) -> (Vec<Answer>, ErrorCode) {
+/// Sends a request to every coordinator of a kind on this node. Returns their replies, and the last
+/// error or `NONE`.
+pub async fn ask_all/*>send_to_local_coordinators*/(call: &Call, kind: Kind, request: &CoordinatorRequest) -> (Vec<CoordinatorReply>, ErrorCode) {
     let broker = &call.context.broker;
-    let mut answers = Vec::new();
-    let mut failed = ErrorCode::NONE;
+    let mut replies = Vec::new();
+    let mut last_error = ErrorCode::NONE;
     for partition in broker.coordinator_partitions(kind) {
-        let asked = broker.coordinate_at(partition, request.clone(), ANSWER_MAX);
-        match asked.await {
-            Ok(answer) => answers.push(answer),
-            // The list would lack its part, so the client must come again.
+        let pending = broker.coordinate_at(partition, request.clone(), ANSWER_MAX);
+        match pending.await {
+            Ok(reply) => replies.push(reply),
+            // The result would lack this partition's entries, so the client must retry.
             Err(Error::NotCoordinator) if may_coordinate(call, partition) => {
-                failed = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+                last_error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
             }
-            // Another broker's.
+            // Another broker coordinates this partition.
             Err(Error::NotCoordinator) => {}
-            Err(error) => failed = coordinator_code(error),
+            Err(error) => last_error = coordinator_code(error),
         }
     }
-    (answers, failed)
+    (replies, last_error)
 }
 
-/// Whether this broker leads the partition, or has a replica that may win its election. Other brokers list what they
-/// have: else one offline partition would hide the groups of all others for as long as it is offline.
+/// Whether this broker leads the partition, or has a replica that may win its election.
+///
+/// All other brokers still list what they have. Otherwise one offline partition would hide the
+/// groups of all other partitions for as long as it is offline.
 fn may_coordinate(call: &Call, key: PartitionKey) -> bool {
     let broker = &call.context.broker;
     let has_replica = || {
@@ -45,22 +48,23 @@ fn may_coordinate(call: &Call, key: PartitionKey) -> bool {
                 .topic(key.topic)
                 .and_then(|topic| topic.partition(key.partition));
             partition
-                .is_some_and(|found| found.replicas.iter().any(|one| one.node == broker.node()))
+                .is_some_and(|assigned| assigned.replicas.iter().any(|replica| replica.node == broker.node()))
         })
     };
     let leader = broker.leadership(key).leader;
     leader.map_or_else(has_replica, |leader| leader == broker.node())
 }
 
-/// The code of a request that succeeds or fails as a whole.
-pub fn code(answer: &Result<Reply, ErrorCode>) -> ErrorCode {
-    match answer {
+/// Returns the error code of a request that succeeds or fails as a whole.
+pub fn code/*>reply_error_code*/(reply: &Result<Reply, ErrorCode>) -> ErrorCode {
+    match reply {
         Ok(_) => ErrorCode::NONE,
         Err(code) => *code,
     }
 }
 
-pub(super) fn membership(generation: i32, member: &str, instance: Option<&str>) -> Membership {
+/// Builds a member's identity from the generation, member id and group instance id of a request.
+pub(super) fn membership/*>membership_from_wire*/(generation: i32, member: &str, instance: Option<&str>) -> Membership {
     Membership {
         generation,
         member: member.to_owned(),

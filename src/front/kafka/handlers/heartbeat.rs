@@ -7,6 +7,7 @@ use super::super::call::{Call, Malformed};
 use super::groups::{ask, code, membership};
 use crate::connection::Reply;
 
+/// Handles Heartbeat: passes a classic group member's heartbeat to the coordinator.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = HeartbeatRequest::decode(call.version, call.body())?;
     let heartbeat = Heartbeat {
@@ -17,9 +18,9 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             request.group_instance_id,
         ),
     };
-    let answer = ask(call, request.group_id, Request::Heartbeat(heartbeat)).await;
+    let reply = ask(call, request.group_id, Request::Heartbeat(heartbeat)).await;
     Ok(call.reply(&HeartbeatResponse {
-        error_code: code(&answer),
+        error_code: code(&reply),
         ..Default::default()
     }))
 }

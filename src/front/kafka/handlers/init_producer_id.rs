@@ -1,5 +1,5 @@
-//! InitProducerId: a fresh id for an idempotent producer, or a transactional id's, with an epoch
-//! above all others.
+//! InitProducerId: a new id for an idempotent producer, or the id and next epoch for a
+//! transactional one.
 
 use std::time::Duration;
 
@@ -10,53 +10,56 @@ use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 use crate::operation::transactions::{NO_ID, init, producer};
 
-/// How long a node that is cut off tries to get an id. It may still have some from before.
+/// How long a cut-off node tries to allocate a producer id. It may still have unused ids from
+/// before.
 const CUT_OFF_WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// Handles InitProducerId: returns a producer id and epoch.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = InitProducerIdRequest::decode(call.version, call.body())?;
-    let failed = |error_code| InitProducerIdResponse {
+    let error_response = |error_code| InitProducerIdResponse {
         error_code,
         producer_id: -1,
         producer_epoch: -1,
         ..Default::default()
     };
-    let rights = call.rights();
+    let authorizer = call.rights();
     if let Some(id) = request.transactional_id {
-        // A producer that goes on says both; one that begins says neither.
-        let said = producer(request.producer_id, request.producer_epoch);
-        let current = (said != producer(-1, -1)).then_some(said);
-        let given = init(&rights, id, request.transaction_timeout_ms, current).await;
-        return Ok(call.reply(&match given {
+        // A producer that reinitializes sends its id and epoch. A new producer sends -1 for both.
+        let sent = producer(request.producer_id, request.producer_epoch);
+        let current = (sent != producer(-1, -1)).then_some(sent);
+        let result = init(&authorizer, id, request.transaction_timeout_ms, current).await;
+        return Ok(call.reply(&match result {
             Ok(producer) => InitProducerIdResponse {
                 producer_id: producer.id.0,
                 producer_epoch: producer.epoch.0,
                 ..Default::default()
             },
-            Err(code) => failed(code),
+            Err(code) => error_response(code),
         }));
     }
-    // A producer that had an id and asks again (KIP-360) gets a new one too, as with Kafka.
-    if let Err(denied) = rights.producer_id() {
-        return Ok(call.reply(&failed(denied.code())));
+    // An idempotent producer that already had an id (KIP-360) gets a new one too, as in Kafka.
+    if let Err(denied) = authorizer.producer_id() {
+        return Ok(call.reply(&error_response(denied.code())));
     }
     let broker = &call.context.broker;
-    let given = if broker.is_cut_off() {
-        // Only the controller has new ids. The client gets one from another node once it has lost this connection.
+    let result = if broker.is_cut_off() {
+        // Only the controller can allocate more ids. Closing the connection makes the client try
+        // another node.
         match timeout(broker.runtime(), CUT_OFF_WAIT_MAX, broker.producer_id()).await {
-            Ok(given) => given,
+            Ok(result) => result,
             Err(_) => return Ok(Reply::Close),
         }
     } else {
         broker.producer_id().await
     };
-    let response = match given {
+    let response = match result {
         Ok((id, epoch)) => InitProducerIdResponse {
             producer_id: id.0,
             producer_epoch: epoch.0,
             ..Default::default()
         },
-        Err(_) => failed(NO_ID),
+        Err(_) => error_response(NO_ID),
     };
     Ok(call.reply(&response))
 }

@@ -1,8 +1,8 @@
-//! JoinGroup. It may wait for minutes, so it holds no memory that others need: what it asks for is
-//! the coordinator's.
+//! JoinGroup. A request may wait for minutes, so its handler reserves no shared memory. The
+//! coordinator owns the decoded request.
 
 use bytes::Bytes;
-use corelog_coordinator::groups::{Abilities, Join, Joined, Reply as Answer, Request};
+use corelog_coordinator::groups::{Abilities, Join, Joined, Reply as GroupReply, Request};
 use corelog_wire::kafka::{
     ErrorCode, JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
 };
@@ -12,6 +12,15 @@ use super::groups::ask;
 use crate::connection::Reply;
 use crate::operation::groups::client;
 
+/// The first version whose clients join again with the id that MEMBER_ID_REQUIRED carries.
+const MEMBER_ID_REQUIRED_VERSION_MIN: i16 = 4;
+/// The first version in which the response's protocol name may be null.
+const NULL_PROTOCOL_VERSION_MIN: i16 = 7;
+/// The first version in which the response can make the leader skip the assignment.
+const SKIP_ASSIGNMENT_VERSION_MIN: i16 = 9;
+
+/// Handles JoinGroup: adds a member to a classic group, and responds once the group has its next
+/// generation.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = JoinGroupRequest::decode(call.version, call.body())?;
     let protocols = request.protocols.iter();
@@ -23,34 +32,35 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         instance: request.group_instance_id.map(str::to_owned),
         session_ms: request.session_timeout_ms,
         rebalance_ms: match call.version {
+            // Version 0 has no rebalance timeout.
             0 => request.session_timeout_ms,
             _ => request.rebalance_timeout_ms,
         },
         protocol_type: request.protocol_type.to_owned(),
         protocols: protocols.collect(),
         abilities: Abilities {
-            takes_id: call.version >= 4,
-            skips_assignment: call.version >= 9,
+            takes_id: call.version >= MEMBER_ID_REQUIRED_VERSION_MIN,
+            skips_assignment: call.version >= SKIP_ASSIGNMENT_VERSION_MIN,
         },
     };
-    let refused = |error_code, member_id| JoinGroupResponse {
+    let error_response = |error_code, member_id| JoinGroupResponse {
         error_code,
         member_id,
-        // It may be null from version 7 on.
-        protocol_name: (call.version < 7).then_some(""),
+        protocol_name: (call.version < NULL_PROTOCOL_VERSION_MIN).then_some(""),
         ..Default::default()
     };
     Ok(
         match ask(call, request.group_id, Request::Join(join)).await {
-            Ok(Answer::Joined(joined)) => call.reply(&response(&joined)),
-            Ok(Answer::JoinAs(id)) => call.reply(&refused(ErrorCode::MEMBER_ID_REQUIRED, &id)),
-            Ok(_) => unreachable!("who joins is told of a generation or an id"),
-            Err(code) => call.reply(&refused(code, request.member_id)),
+            Ok(GroupReply::Joined(joined)) => call.reply(&response(&joined)),
+            Ok(GroupReply::JoinAs(id)) => call.reply(&error_response(ErrorCode::MEMBER_ID_REQUIRED, &id)),
+            Ok(_) => unreachable!("unexpected reply to JoinGroup"),
+            Err(code) => call.reply(&error_response(code, request.member_id)),
         },
     )
 }
 
-fn response(joined: &Joined) -> JoinGroupResponse<'_> {
+/// Builds the response to a successful join.
+fn response/*>build_response*/(joined: &Joined) -> JoinGroupResponse<'_> {
     let members = joined.members.iter().map(|member| JoinGroupResponseMember {
         member_id: &member.id,
         group_instance_id: member.instance.as_deref(),

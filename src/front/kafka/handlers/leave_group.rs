@@ -10,6 +10,10 @@ use super::groups::ask;
 use crate::connection::Reply;
 use crate::operation::groups::codes;
 
+/// The first version with several members per request.
+const BATCHED_VERSION_MIN: i16 = 3;
+
+/// Handles LeaveGroup: removes members from a group, and returns one error code per member.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = LeaveGroupRequest::decode(call.version, call.body())?;
     let single = [MemberIdentity {
@@ -17,7 +21,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         ..Default::default()
     }];
     let leavers: Vec<MemberIdentity<'_>> = match call.version {
-        0..=2 => single.to_vec(),
+        ..BATCHED_VERSION_MIN => single.to_vec(),
         _ => request.members.iter().collect(),
     };
     let members = leavers.iter().map(|leaver| Leaver {
@@ -28,26 +32,27 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         group: request.group_id.to_owned(),
         members: members.collect(),
     };
-    let answer = ask(call, request.group_id, Request::Leave(leave)).await;
-    // A group that is not there has none of the members; other errors are the request's.
-    let whole = match &answer {
+    let reply = ask(call, request.group_id, Request::Leave(leave)).await;
+    // If the group doesn't exist, each member is reported as unknown. Other errors apply to the
+    // whole request.
+    let top_level_code = match &reply {
         Err(ErrorCode::UNKNOWN_MEMBER_ID) | Ok(_) => ErrorCode::NONE,
         Err(code) => *code,
     };
-    let codes = codes(answer, leavers.len());
-    let rows = leavers.iter().zip(&codes);
-    let rows = rows.map(|(leaver, code)| LeaveGroupMemberResponse {
+    let codes = codes(reply, leavers.len());
+    let member_responses = leavers.iter().zip(&codes);
+    let member_responses = member_responses.map(|(leaver, code)| LeaveGroupMemberResponse {
         member_id: leaver.member_id,
         group_instance_id: leaver.group_instance_id,
         error_code: *code,
     });
     Ok(call.reply(&LeaveGroupResponse {
         error_code: match call.version {
-            0..=2 => codes.first().copied().unwrap_or_default(),
-            _ => whole,
+            ..BATCHED_VERSION_MIN => codes.first().copied().unwrap_or_default(),
+            _ => top_level_code,
         },
-        members: if whole.is_none() {
-            rows.collect()
+        members: if top_level_code.is_none() {
+            member_responses.collect()
         } else {
             Default::default()
         },

@@ -1,4 +1,4 @@
-//! ListOffsets: by position, or by time.
+//! ListOffsets: finds the start or end of a partition, or the offset at a timestamp.
 
 use corelog_base::{LeaderEpoch, TimestampMs};
 use corelog_broker::{Isolation, OffsetFound, OffsetPart, OffsetQuery};
@@ -14,15 +14,16 @@ use super::parts::{good, key_of, merge};
 use crate::connection::Reply;
 use crate::operation::ask_leaders;
 
+/// Handles ListOffsets. A partition that the request lists more than once gets INVALID_REQUEST.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ListOffsetsRequest::decode(call.version, call.body())?;
     let isolation = isolation(request.isolation_level);
-    let mut named = Vec::new();
+    let mut requested = Vec::new();
     for topic in request.topics.iter() {
         let indexes = topic.partitions.iter().map(|p| p.partition_index);
-        named.extend(indexes.map(|index| (topic.name, index)));
+        requested.extend(indexes.map(|index| (topic.name, index)));
     }
-    let repeated = repeated(named.into_iter());
+    let repeated = repeated(requested.into_iter());
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
@@ -35,16 +36,16 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         }
     }
     let broker = &call.context.broker;
-    let ask = async |parts| broker.list_offsets(parts).await;
-    let found = ask_leaders(broker, good(&parts), |part| part.key, ask).await;
-    let mut found = merge(parts, found).into_iter();
+    let list_offsets = async |parts| broker.list_offsets(parts).await;
+    let results = ask_leaders(broker, good(&parts), |part| part.key, list_offsets).await;
+    let mut results = merge(parts, results).into_iter();
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic
             .partitions
             .iter()
-            .zip(&mut found)
-            .map(|(partition, found)| answer(partition.partition_index, found))
+            .zip(&mut results)
+            .map(|(partition, result)| answer(partition.partition_index, result))
             .collect(),
     });
     Ok(call.reply(&ListOffsetsResponse {
@@ -53,7 +54,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn part(
+/// Authorizes one requested partition, and converts it to the broker's offset query.
+fn part/*>resolve_partition*/(
     call: &Call,
     isolation: Isolation,
     topic: &str,
@@ -69,32 +71,35 @@ fn part(
     })
 }
 
-/// Times below zero are questions, and each has a version in which it came.
-fn query(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
+/// Converts a request's timestamp to a query. Negative timestamps are special queries, and each is
+/// valid from the version that introduced it.
+fn query/*>query_from_timestamp*/(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
     match (timestamp, version) {
         (0.., _) => Ok(OffsetQuery::AtTime(TimestampMs(timestamp))),
         (-1, _) => Ok(OffsetQuery::Latest),
         (-2, _) => Ok(OffsetQuery::Earliest),
         (-3, 7..) => Ok(OffsetQuery::MaxTimestamp),
         (-4, 8..) => Ok(OffsetQuery::EarliestLocal),
-        // Nothing is tiered, so nothing waits to be either (-6).
+        // There is no tiered storage, so the earliest offset pending upload (-6) doesn't exist
+        // either.
         (-5, 9..) | (-6, 11..) => Ok(OffsetQuery::LatestTiered),
         _ => Err(ErrorCode::UNSUPPORTED_VERSION),
     }
 }
 
-fn answer(index: i32, found: Result<OffsetFound, Fault>) -> ListOffsetsPartitionResponse {
-    match found {
-        Ok(found) => ListOffsetsPartitionResponse {
+/// Builds one partition of the response from its offset or its error.
+fn answer/*>build_partition_response*/(index: i32, result: Result<OffsetFound, Fault>) -> ListOffsetsPartitionResponse {
+    match result {
+        Ok(listed) => ListOffsetsPartitionResponse {
             partition_index: index,
             error_code: ErrorCode::NONE,
-            timestamp: found.timestamp.0,
-            offset: found.offset.0,
-            leader_epoch: found.epoch.0,
+            timestamp: listed.timestamp.0,
+            offset: listed.offset.0,
+            leader_epoch: listed.epoch.0,
         },
-        Err(fault) => ListOffsetsPartitionResponse {
+        Err(api_error) => ListOffsetsPartitionResponse {
             partition_index: index,
-            error_code: fault.code,
+            error_code: api_error.code,
             ..Default::default()
         },
     }
@@ -105,13 +110,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_have_versions() {
-        let ask = |timestamp, version| query(timestamp, version);
-        assert_eq!(ask(-3, 7), Ok(OffsetQuery::MaxTimestamp));
-        assert_eq!(ask(-4, 8), Ok(OffsetQuery::EarliestLocal));
-        assert_eq!(ask(-5, 9), Ok(OffsetQuery::LatestTiered));
+    fn questions_have_versions/*>special_timestamps_need_their_versions*/() {
+        assert_eq!(query(-3, 7), Ok(OffsetQuery::MaxTimestamp));
+        assert_eq!(query(-4, 8), Ok(OffsetQuery::EarliestLocal));
+        assert_eq!(query(-5, 9), Ok(OffsetQuery::LatestTiered));
         for (timestamp, version) in [(-3, 6), (-4, 7), (-5, 8), (-6, 10), (-7, 11)] {
-            assert_eq!(ask(timestamp, version), Err(ErrorCode::UNSUPPORTED_VERSION));
+            assert_eq!(query(timestamp, version), Err(ErrorCode::UNSUPPORTED_VERSION));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Metadata: brokers, and topics with their partitions' leaders; creates topics on the way.
+//! Metadata: lists the brokers, and the topics with their partitions' leaders. It may create
+//! missing topics.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,20 +19,27 @@ use crate::connection::Reply;
 use crate::operation;
 use crate::operation::await_leaders;
 
-/// Longer than an answer waits for an election.
-const LOST_LISTED_FOR: Duration = LEADER_WAIT_MAX.saturating_mul(2);
+/// The first version in which topics can be requested by id.
+const TOPIC_IDS_VERSION_MIN: i16 = 12;
 
-/// How a topic was asked for, and what became of it.
-enum Found<'a> {
-    Topic(TopicId),
-    /// No such name, it is forbidden, or it could not be created.
-    Named(&'a str, ErrorCode),
-    NoId(TopicId, ErrorCode),
+/// How long an unreachable node stays in the list of brokers. It is longer than a response waits
+/// for an election.
+const LOST_LISTED_FOR/*>LOST_BROKER_LISTED_FOR*/: Duration = LEADER_WAIT_MAX.saturating_mul(2);
+
+/// The result of looking up one topic of a Metadata request.
+enum Found/*>TopicLookup*/<'a> {
+    /// The topic exists, and the client may see it.
+    Topic/*>Found*/(TopicId),
+    /// The topic was requested by a name that is unknown, invalid or denied, or it could not be
+    /// created.
+    Named/*>NameError*/(&'a str, ErrorCode),
+    /// The topic was requested by an id that is unknown, invalid or denied.
+    NoId/*>IdError*/(TopicId, ErrorCode),
 }
 
 impl<'a> Found<'a> {
-    /// The name of a topic that the client may see, and that is not there.
-    fn missing(&self) -> Option<&'a str> {
+    /// Returns the name of a topic that doesn't exist, unless the client may not see it.
+    fn missing/*>missing_name*/(&self) -> Option<&'a str> {
         match self {
             Found::Named(_, ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
             Found::Named(name, _) => Some(name),
@@ -39,7 +47,7 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// Whether such a topic could exist, and this node knows none.
+    /// Whether the name or id is valid, but this node knows no such topic.
     fn is_unknown(&self) -> bool {
         matches!(
             self,
@@ -49,10 +57,13 @@ impl<'a> Found<'a> {
     }
 }
 
-/// Waits for the leaders that the answer would lack. It comes before the request takes memory for its answer, because all
-/// clients of a dead node ask at the same time.
+/// Waits briefly for the elections of the requested partitions that have no leader.
+///
+/// It runs before the request reserves memory for its response, because all clients of a dead node
+/// request metadata at the same time.
 pub(in super::super) async fn await_elections(call: &Call) {
     let broker = &call.context.broker;
+    // A single node has no other node to wait for.
     if broker.image(|image| image.nodes().nth(1).is_none()) {
         return;
     }
@@ -72,44 +83,48 @@ pub(in super::super) async fn await_elections(call: &Call) {
     await_leaders(broker, &leaderless).await;
 }
 
-/// The topics that the request asks for, that exist, and that the client may see. Nothing goes to the audit log.
+/// Returns the requested topics that exist and that the client may see. Writes no audit lines.
 fn visible_topics(call: &Call) -> BTreeSet<TopicId> {
     let Ok(request) = MetadataRequest::decode(call.version, call.body()) else {
         return BTreeSet::new();
     };
     call.context.broker.image(|image| {
-        let find = |asked: MetadataRequestTopic<'_>| match asked.name {
-            Some(name) if asked.topic_id == TopicId::ZERO => image.topic_named(name),
-            _ => image.topic(asked.topic_id),
+        let find = |requested: MetadataRequestTopic<'_>| match requested.name {
+            Some(name) if requested.topic_id == TopicId::ZERO => image.topic_named(name),
+            _ => image.topic(requested.topic_id),
         };
         let mut topics: BTreeSet<TopicId> = BTreeSet::new();
         match asked(&request, call.version) {
-            Some(asked) => topics.extend(asked.iter().filter_map(find).map(|topic| topic.id)),
+            Some(requested) => topics.extend(requested.iter().filter_map(find).map(|topic| topic.id)),
             None => topics.extend(image.topics().map(|topic| topic.id)),
         }
-        let sees = |topic: &Topic| call.rights().sees(image, ResourceType::Topic, &topic.name);
-        topics.retain(|id| image.topic(*id).is_some_and(sees));
+        let is_visible = |topic: &Topic| call.rights().sees(image, ResourceType::Topic, &topic.name);
+        topics.retain(|id| image.topic(*id).is_some_and(is_visible));
         topics
     })
 }
 
-/// None asks for all topics.
-fn asked<'r, 'a>(
+/// Returns the topics that the request lists, or `None` if it requests all topics.
+fn asked/*>requested_topics*/<'r, 'a>(
     request: &'r MetadataRequest<'a>,
     version: i16,
 ) -> Option<&'r Array<'a, MetadataRequestTopic<'a>>> {
     let topics = request.topics.as_ref();
+    // In version 0, an empty list means all topics.
     topics.filter(|topics| version > 0 || !topics.is_empty())
 }
 
+/// Handles Metadata: looks up the requested topics, creates missing ones if that is allowed, and
+/// builds the response.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = MetadataRequest::decode(call.version, call.body())?;
     let context = &call.context;
-    let asked = asked(&request, call.version);
-    let look = || match asked {
+    let requested = asked(&request, call.version);
+    let look_up_topics = || match requested {
         None => every_topic(call),
         Some(topics) => {
-            // A topic that is named many times is told once: answers are bounded by what is there.
+            // List a repeated topic only once, so that the size of the metadata bounds the
+            // response.
             let mut seen = BTreeSet::new();
             let topics = topics.iter();
             topics
@@ -118,31 +133,32 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
                 .collect()
         }
     };
-    let mut found = look();
-    // Another node may have acknowledged its creation a moment ago.
-    if found.iter().any(Found::is_unknown) && context.broker.catch_up_metadata().await {
-        found = look();
+    let mut lookups = look_up_topics();
+    // Another node may have acknowledged the topic's creation a moment ago.
+    if lookups.iter().any(Found::is_unknown) && context.broker.catch_up_metadata().await {
+        lookups = look_up_topics();
     }
     if request.allow_auto_topic_creation {
-        create_missing(call, &mut found).await;
+        create_missing(call, &mut lookups).await;
     }
-    Ok(answer(call, &request, &found))
+    Ok(answer(call, &request, &lookups))
 }
 
-/// Those that the client may see.
-fn every_topic<'a>(call: &Call) -> Vec<Found<'a>> {
+/// Returns all topics that the client may see.
+fn every_topic/*>all_visible_topics*/<'a>(call: &Call) -> Vec<Found<'a>> {
     call.context.broker.image(|image| {
-        let sees = |topic: &&Topic| call.rights().sees(image, ResourceType::Topic, &topic.name);
-        let topics = image.topics().filter(sees);
+        let is_visible = |topic: &&Topic| call.rights().sees(image, ResourceType::Topic, &topic.name);
+        let topics = image.topics().filter(is_visible);
         topics.map(|topic| Found::Topic(topic.id)).collect()
     })
 }
 
-fn find<'a>(call: &Call, asked: &MetadataRequestTopic<'a>) -> Found<'a> {
+/// Looks up one requested topic by name or by id, and checks its ACLs.
+fn find/*>look_up_topic*/<'a>(call: &Call, requested: &MetadataRequestTopic<'a>) -> Found<'a> {
     let context = &call.context;
     let version = call.version;
-    let id = asked.topic_id;
-    match asked.name {
+    let id = requested.topic_id;
+    match requested.name {
         Some(name) if id == TopicId::ZERO => {
             if let Err(denied) = call.rights().topic(name) {
                 return Found::Named(name, denied.code());
@@ -150,15 +166,16 @@ fn find<'a>(call: &Call, asked: &MetadataRequestTopic<'a>) -> Found<'a> {
             let topic = context
                 .broker
                 .image(|image| image.topic_named(name).map(|t| t.id));
-            // No topic will ever have such a name: nobody needs to wait for it.
-            let missing = match check_topic_name(name) {
+            // An invalid name gets an error that clients don't retry, because no topic will ever
+            // have it.
+            let missing_code = match check_topic_name(name) {
                 Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
             };
-            topic.map_or(Found::Named(name, missing), Found::Topic)
+            topic.map_or(Found::Named(name, missing_code), Found::Topic)
         }
-        // Versions 10 and 11 have the field, but not the meaning.
-        _ if version < 12 || id == TopicId::ZERO => Found::NoId(id, ErrorCode::INVALID_REQUEST),
+        // Versions 10 and 11 have the id field, but don't support lookups by id.
+        _ if version < TOPIC_IDS_VERSION_MIN || id == TopicId::ZERO => Found::NoId(id, ErrorCode::INVALID_REQUEST),
         _ if context.broker.image(|image| image.topic(id).is_some()) => {
             let allowed = call.rights().topic_id(id);
             allowed.map_or_else(
@@ -170,61 +187,65 @@ fn find<'a>(call: &Call, asked: &MetadataRequestTopic<'a>) -> Found<'a> {
     }
 }
 
-/// Creates the topics that were asked for by name and are not there, if the broker permits it.
-async fn create_missing(call: &Call, found: &mut [Found<'_>]) {
+/// Creates the missing topics that were requested by name if the broker permits it, and updates
+/// their lookups.
+async fn create_missing/*>create_missing_topics*/(call: &Call, lookups: &mut [Found<'_>]) {
     let broker = &call.context.broker;
-    let missing = found.iter().filter_map(Found::missing);
-    let refused = operation::create_missing(&call.rights(), missing).await;
-    for topic in found {
-        if let Some(name) = topic.missing() {
+    let missing = lookups.iter().filter_map(Found::missing);
+    let errors = operation::create_missing(&call.rights(), missing).await;
+    for lookup in lookups {
+        if let Some(name) = lookup.missing() {
             let id = broker.image(|image| image.topic_named(name).map(|t| t.id));
-            match (id, refused.get(name)) {
-                // Also when another connection was quicker.
-                (Some(id), _) => *topic = Found::Topic(id),
-                (None, Some(code)) => *topic = Found::Named(name, *code),
+            match (id, errors.get(name)) {
+                // The topic exists now, whether this or another connection has created it.
+                (Some(id), _) => *lookup = Found::Topic(id),
+                (None, Some(code)) => *lookup = Found::Named(name, *code),
                 (None, None) => {}
             }
         }
     }
 }
 
-/// A client that names its topics is still told of a node that was lost a moment ago, though never as a leader.
+/// Returns the brokers that the response lists.
 ///
-/// librdkafka drops a broker as soon as an answer leaves it out. If the same answer moves a partition away from that broker,
-/// the partition may lose its new leader too, until the client's next scan a second later. Admin clients name no topics
-/// when they look for the brokers to ask.
-fn brokers(context: &Context, request: &MetadataRequest<'_>) -> Vec<Endpoint> {
-    let up = context.endpoints();
+/// If the request names topics, the list still includes a node that was lost a moment ago, though
+/// never as a leader. librdkafka drops a broker as soon as a response leaves it out. If the same
+/// response moves a partition away from that broker, the partition may lose its new leader too,
+/// until the client's next scan a second later. Admin clients name no topics when they look for
+/// brokers.
+fn brokers/*>listed_brokers*/(context: &Context, request: &MetadataRequest<'_>) -> Vec<Endpoint> {
+    let live = context.endpoints();
     let lost = context.broker.lost_within(LOST_LISTED_FOR);
     if lost.is_empty() || request.topics.as_ref().is_none_or(Array::is_empty) {
-        return up;
+        return live;
     }
-    let mut all = context.registered();
-    all.retain(|endpoint| lost.contains(&endpoint.node) || up.contains(endpoint));
-    all
+    let mut listed = context.registered();
+    listed.retain(|endpoint| lost.contains(&endpoint.node) || live.contains(endpoint));
+    listed
 }
 
-fn answer(call: &Call, request: &MetadataRequest<'_>, found: &[Found<'_>]) -> Reply {
+/// Builds the Metadata response from the topic lookups.
+fn answer/*>build_response*/(call: &Call, request: &MetadataRequest<'_>, lookups: &[Found<'_>]) -> Reply {
     let context = &call.context;
-    let routes: Vec<Vec<Route>> = found
+    let routes: Vec<Vec<Route>> = lookups
         .iter()
-        .map(|found| match found {
+        .map(|lookup| match lookup {
             Found::Topic(id) => replicas::routes(&context.broker, *id),
             _ => Vec::new(),
         })
         .collect();
-    let of_cluster = operations::of_cluster(call, request.include_cluster_authorized_operations);
-    let of_topics = request.include_topic_authorized_operations;
+    let cluster_operations = operations::of_cluster(call, request.include_cluster_authorized_operations);
+    let includes_topic_operations = request.include_topic_authorized_operations;
     let endpoints = brokers(context, request);
     let controller = context.broker.admin_node();
     context.broker.image(|image| {
         let cluster_id = image.cluster_id().map(|id| id.to_string());
-        let topics = found.iter().zip(&routes).map(|(found, routes)| {
-            let mut row = topic(image, found, routes);
-            if of_topics {
-                row.topic_authorized_operations = operations::of_topic(call, image, row.name);
+        let topics = lookups.iter().zip(&routes).map(|(lookup, routes)| {
+            let mut entry = topic(image, lookup, routes);
+            if includes_topic_operations {
+                entry.topic_authorized_operations = operations::of_topic(call, image, entry.name);
             }
-            row
+            entry
         });
         let brokers = endpoints.iter().map(|endpoint| MetadataResponseBroker {
             node_id: endpoint.node.0,
@@ -237,13 +258,14 @@ fn answer(call: &Call, request: &MetadataRequest<'_>, found: &[Found<'_>]) -> Re
             cluster_id: cluster_id.as_deref(),
             controller_id: controller.0,
             topics: topics.collect(),
-            cluster_authorized_operations: of_cluster,
+            cluster_authorized_operations: cluster_operations,
             ..Default::default()
         })
     })
 }
 
-fn topic<'i>(image: &'i Image, found: &Found<'i>, routes: &[Route]) -> MetadataResponseTopic<'i> {
+/// Builds one topic of the Metadata response, with its partitions or its error.
+fn topic/*>build_topic*/<'i>(image: &'i Image, lookup: &Found<'i>, routes: &[Route]) -> MetadataResponseTopic<'i> {
     let failed = |name, topic_id, error_code| MetadataResponseTopic {
         error_code,
         name,
@@ -251,7 +273,7 @@ fn topic<'i>(image: &'i Image, found: &Found<'i>, routes: &[Route]) -> MetadataR
         is_internal: name.is_some_and(is_internal),
         ..Default::default()
     };
-    match found {
+    match lookup {
         Found::Named(name, code) => failed(Some(*name), TopicId::ZERO, *code),
         Found::NoId(id, code) => failed(None, *id, *code),
         Found::Topic(id) => match image.topic(*id) {
@@ -267,9 +289,10 @@ fn topic<'i>(image: &'i Image, found: &Found<'i>, routes: &[Route]) -> MetadataR
     }
 }
 
-fn partitions<'i>(topic: &Topic, routes: &[Route]) -> Array<'i, MetadataResponsePartition<'i>> {
-    let of = |(partition, route): (&Partition, &Route)| {
-        let present = partition.replicas.iter().map(|replica| replica.node.0);
+/// Builds the response's partitions of a topic. `routes` has one entry per partition, in order.
+fn partitions/*>build_partitions*/<'i>(topic: &Topic, routes: &[Route]) -> Array<'i, MetadataResponsePartition<'i>> {
+    let build = |(partition, route): (&Partition, &Route)| {
+        let current_nodes = partition.replicas.iter().map(|replica| replica.node.0);
         MetadataResponsePartition {
             error_code: match route.leadership.leader {
                 Some(_) => ErrorCode::NONE,
@@ -281,8 +304,8 @@ fn partitions<'i>(topic: &Topic, routes: &[Route]) -> Array<'i, MetadataResponse
             isr_nodes: replicas::in_sync(partition, route).into(),
             replica_nodes: replicas::all(partition).into(),
             offline_replicas: replicas::offline(route).into(),
-            corelog_nodes: present.filter(|_| partition.moving.is_some()).collect(),
+            corelog_nodes: current_nodes.filter(|_| partition.moving.is_some()).collect(),
         }
     };
-    topic.partitions().iter().zip(routes).map(of).collect()
+    topic.partitions().iter().zip(routes).map(build).collect()
 }

@@ -1,4 +1,5 @@
-//! MirrorAppend: batches of another cluster at their own offsets, and the mirror process's reports.
+//! MirrorAppend: appends batches of another cluster at their original offsets, and takes the mirror
+//! process's reports.
 //!
 //! The topic's rules for producers don't apply, because the source has accepted these batches. The checks here ensure that
 //! every replica can commit them.
@@ -21,46 +22,53 @@ use crate::access::Needs;
 use crate::connection::{Reply, Started, Task};
 use crate::operation::{Checked, Refusal, Turn};
 
-/// Leaves a promoted partition more offsets than it can ever use.
-const OFFSET_MAX: Offset = Offset(1 << 62);
+/// The highest end offset of a mirrored batch. It leaves a promoted partition more offsets than it
+/// can ever use.
+const OFFSET_MAX/*>MIRRORED_OFFSET_MAX*/: Offset = Offset(1 << 62);
 
-struct Plan {
+/// A decoded and validated MirrorAppend request, before its batches are split out of the body.
+struct Plan/*>MirrorAppendPlan*/ {
+    /// The mirror process that has sent the request.
     holder: MirrorHolder,
     timeout: Duration,
-    /// One per part of the request.
-    checks: Vec<Result<(), Fault>>,
-    /// The good parts, each with the position of its batches in the body. The batches have no bytes yet.
-    parts: Vec<(usize, MirrorPart)>,
+    /// The result of validating each part of the request.
+    checks/*>validations*/: Vec<Result<(), Fault>>,
+    /// The valid parts, each with the position of its batches in the body. The batches have no
+    /// bytes yet.
+    parts/*>valid_parts*/: Vec<(usize, MirrorPart)>,
 }
 
-/// When the task ends, the batches have their place in the order.
+/// Validates and submits a MirrorAppend request. When the task ends, later requests can't overtake
+/// its batches. The task that it returns waits for the outcomes and builds the response.
 pub(in super::super) fn start(call: Call) -> Task<Started> {
     Box::pin(async move {
         let plan = match read(&call).await {
             Ok(plan) => plan,
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
-        let (caller, body, credit) = call.take_body();
+        let (responder, body, credit) = call.take_body();
         let parts = split(body, plan.parts);
-        let checks = plan.checks;
-        let broker = &caller.context.broker;
+        let validations = plan.checks;
+        let broker = &responder.context.broker;
         let submitted = broker.submit_mirror(plan.holder, parts, plan.timeout).await;
         Started::Later(Box::pin(async move {
-            let outcomes = caller.context.broker.finish_mirror(submitted).await;
-            let outcomes = merge(checks, outcomes);
-            let mut reasons_left = REASONS_MAX;
-            let parts = outcomes.iter().map(|one| result(one, &mut reasons_left));
-            let reply = caller.reply(&MirrorAppendResponse {
+            let outcomes = responder.context.broker.finish_mirror(submitted).await;
+            let outcomes = merge(validations, outcomes);
+            let mut messages_left = REASONS_MAX;
+            let parts = outcomes.iter().map(|outcome| result(outcome, &mut messages_left));
+            let reply = responder.reply(&MirrorAppendResponse {
                 parts: parts.collect(),
                 ..Default::default()
             });
+            // The batches are slices of the frame, so its memory stays reserved until here.
             drop(credit);
             reply
         }))
     })
 }
 
-async fn read(call: &Call) -> Result<Plan, Malformed> {
+/// Decodes the request and validates each part. Yields between parts if that takes long.
+async fn read/*>decode_and_validate*/(call: &Call) -> Result<Plan, Malformed> {
     let request = MirrorAppendRequest::decode(call.version, call.body())?;
     let mut plan = Plan {
         holder: MirrorHolder {
@@ -72,19 +80,21 @@ async fn read(call: &Call) -> Result<Plan, Malformed> {
         parts: Vec::new(),
     };
     let rt = call.context.broker.runtime();
-    let mut turn = Turn::begin(rt);
+    let mut time_slice = Turn::begin(rt);
     for part in request.parts.iter() {
         let position = part.records.range().map_or(0, |range| range.start);
         let checked = check(call, request.holder, &part);
         let checked = checked.map(|part| plan.parts.push((position, part)));
         plan.checks.push(checked);
-        turn.next(rt).await;
+        time_slice.next(rt).await;
     }
     Ok(plan)
 }
 
-fn check(call: &Call, holder: u64, part: &MirrorAppendPart<'_>) -> Result<MirrorPart, Fault> {
-    let invalid = |why: &str| Fault::new(ErrorCode::INVALID_REQUEST, why);
+/// Authorizes and validates one part, and converts it to the broker's type without the bytes of its
+/// batches.
+fn check/*>validate_part*/(call: &Call, holder: u64, part: &MirrorAppendPart<'_>) -> Result<MirrorPart, Fault> {
+    let invalid = |message: &str| Fault::new(ErrorCode::INVALID_REQUEST, message);
     call.rights().topic_id(part.topic_id)?;
     let log_start = (part.log_start >= 0).then_some(Offset(part.log_start));
     if log_start.is_some() {
@@ -118,30 +128,36 @@ fn check(call: &Call, holder: u64, part: &MirrorAppendPart<'_>) -> Result<Mirror
     })
 }
 
-/// Every mirror of a log that starts late trims its fillers. So AlterConfigs, which can shorten retention, stands in for Delete.
-fn may_trim(call: &Call, topic: TopicId) -> Checked {
-    let rights = call.rights();
-    let configuring = rights.needing(Needs::on_topic(AclOperation::AlterConfigs));
-    let configures = call.context.broker.image(|image| {
+/// Checks that the client may advance the topic's log start, which needs Delete or AlterConfigs.
+///
+/// Every mirror of a log that starts above offset 0 trims its filler batches. So AlterConfigs is
+/// accepted too, since it can already shorten the retention.
+fn may_trim/*>authorize_trim*/(call: &Call, topic: TopicId) -> Checked {
+    let authorizer = call.rights();
+    let config_authorizer = authorizer.needing(Needs::on_topic(AclOperation::AlterConfigs));
+    // Test without an audit line first, so that a client with only Delete causes no denial in the
+    // log.
+    let may_alter_configs = call.context.broker.image(|image| {
         let topic = image.topic(topic);
-        topic.is_some_and(|topic| configuring.sees(image, ResourceType::Topic, &topic.name))
+        topic.is_some_and(|topic| config_authorizer.sees(image, ResourceType::Topic, &topic.name))
     });
-    if configures {
-        configuring.topic_id(topic)
+    if may_alter_configs {
+        config_authorizer.topic_id(topic)
     } else {
-        rights
+        authorizer
             .needing(Needs::on_topic(AclOperation::Delete))
             .topic_id(topic)
     }
 }
 
-/// Of whole and sound batches without gaps between their offsets.
-fn headers(records: &[u8]) -> Result<Vec<BatchHeader>, Refusal> {
-    let refuse = |why: &str| Err(Fault::new(ErrorCode::INVALID_RECORD, why).into());
+/// Checks that `records` holds complete and intact batches with contiguous offsets, and returns
+/// their headers.
+fn headers/*>validate_batches*/(records: &[u8]) -> Result<Vec<BatchHeader>, Refusal> {
+    let refuse = |message: &str| Err(Fault::new(ErrorCode::INVALID_RECORD, message).into());
     let mut headers: Vec<BatchHeader> = Vec::new();
-    let mut walk = batches(records);
+    let mut remaining = batches(records);
     let mut bytes = 0;
-    while let Some((_, batch)) = walk.next().transpose()? {
+    while let Some((_, batch)) = remaining.next().transpose()? {
         let header = verify(batch)?;
         header.attributes.codec()?;
         if header.base_offset < Offset(0) || header.next_offset() > OFFSET_MAX {
@@ -160,16 +176,16 @@ fn headers(records: &[u8]) -> Result<Vec<BatchHeader>, Refusal> {
     if bytes == records.len() {
         Ok(headers)
     } else {
-        refuse("the last batch is not whole")
+        refuse("the last batch is incomplete")
     }
 }
 
-/// Gives each batch its bytes, without a copy.
-fn split(mut body: BytesMut, mut parts: Vec<(usize, MirrorPart)>) -> Vec<MirrorPart> {
-    let whole = body.len();
+/// Splits the bytes of each batch out of the request's body, without a copy.
+fn split/*>attach_batch_bytes*/(mut body: BytesMut, mut parts: Vec<(usize, MirrorPart)>) -> Vec<MirrorPart> {
+    let body_bytes = body.len();
     for (position, part) in parts.iter_mut().filter(|(_, p)| !p.batches.is_empty()) {
-        let taken = whole - body.len();
-        body.advance(*position - taken);
+        let consumed = body_bytes - body.len();
+        body.advance(*position - consumed);
         for (header, batch) in &mut part.batches {
             *batch = body.split_to(header.batch_bytes as usize);
         }
@@ -177,9 +193,11 @@ fn split(mut body: BytesMut, mut parts: Vec<(usize, MirrorPart)>) -> Vec<MirrorP
     parts.into_iter().map(|(_, part)| part).collect()
 }
 
-fn result<'a>(
+/// Builds the response's entry for one part. An error has a message only while `messages_left` is
+/// above 0, and counts it down.
+fn result/*>build_part_result*/<'a>(
     outcome: &'a Result<MirrorEnds, Fault>,
-    reasons_left: &mut usize,
+    messages_left: &mut usize,
 ) -> MirrorAppendResult<'a> {
     match outcome {
         Ok(ends) => MirrorAppendResult {
@@ -187,11 +205,11 @@ fn result<'a>(
             end: ends.end.0,
             ..Default::default()
         },
-        Err(fault) => {
-            let error_message = fault.message.as_deref().filter(|_| *reasons_left > 0);
-            *reasons_left = reasons_left.saturating_sub(1);
+        Err(api_error) => {
+            let error_message = api_error.message.as_deref().filter(|_| *messages_left > 0);
+            *messages_left = messages_left.saturating_sub(1);
             MirrorAppendResult {
-                error_code: fault.code,
+                error_code: api_error.code,
                 error_message,
                 ..Default::default()
             }
@@ -199,12 +217,12 @@ fn result<'a>(
     }
 }
 
-/// Answers a request that lacks the ACL on the cluster.
-pub(in super::super) fn refuse(call: &Call, why: &str) -> Result<Reply, Malformed> {
+/// Builds the error response for a client that lacks the ACL on the cluster.
+pub(in super::super) fn refuse(call: &Call, message: &str) -> Result<Reply, Malformed> {
     MirrorAppendRequest::decode(call.version, call.body())?;
     Ok(call.reply(&MirrorAppendResponse {
         error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-        error_message: Some(why),
+        error_message: Some(message),
         ..Default::default()
     }))
 }
@@ -216,7 +234,7 @@ mod tests {
 
     use super::*;
 
-    /// A batch with a right CRC and these attributes, whose record has no key.
+    /// Returns a batch with a valid CRC and these attributes, whose record has no key.
     fn with_attributes(low_byte: u8) -> Vec<u8> {
         let mut builder = BatchBuilder::new(Codec::None);
         builder.push(TimestampMs(1), None, None, &[]).unwrap();
@@ -229,21 +247,21 @@ mod tests {
 
     #[test]
     fn only_batches_that_every_replica_can_commit_pass() {
-        let at = |base| filler(Offset(base), 5).to_vec();
-        let good = [with_attributes(0), at(1), at(6)].concat();
+        let filler_at = |base| filler(Offset(base), 5).to_vec();
+        let good = [with_attributes(0), filler_at(1), filler_at(6)].concat();
         assert_eq!(headers(&good).unwrap().len(), 3);
-        let mut corrupt = at(0);
+        let mut corrupt = filler_at(0);
         corrupt[30] ^= 1;
-        for (what, bad) in [
-            ("a gap", [at(0), at(6)].concat()),
+        for (case, bad) in [
+            ("a gap", [filler_at(0), filler_at(6)].concat()),
             ("a cut", good[..good.len() - 1].to_vec()),
             ("a wrong CRC", corrupt),
-            ("a negative offset", at(-1)),
-            ("a huge offset", at(i64::MAX - 5)),
+            ("a negative offset", filler_at(-1)),
+            ("a huge offset", filler_at(i64::MAX - 5)),
             ("a control record without a key", with_attributes(0x30)),
             ("an unknown codec", with_attributes(7)),
         ] {
-            assert!(headers(&bad).is_err(), "{what}");
+            assert!(headers(&bad).is_err(), "{case}");
         }
     }
 }

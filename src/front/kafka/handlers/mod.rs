@@ -1,5 +1,6 @@
-//! The handlers of the APIs that producers and consumers call, one file per API: decode, ask the
-//! broker, encode. The public modules have the steps that the administrative handlers share.
+//! The handlers of the APIs that producers and consumers call, one file per API. Each decodes the
+//! request, calls the broker and encodes the response. The public modules have the steps that the
+//! administrative handlers share.
 
 pub(super) mod add_partitions_to_txn;
 pub mod admin;
@@ -15,11 +16,11 @@ pub(super) mod leave_group;
 pub(super) mod list_offsets;
 pub(super) mod metadata;
 pub(super) mod mirror_append;
-mod nearest;
+mod nearest/*>nearest_replica*/;
 pub(super) mod offset_commit;
 pub(super) mod offset_fetch;
 pub(super) mod offset_for_leader_epoch;
-pub mod operations;
+pub mod operations/*>authorized_operations*/;
 pub mod parts;
 pub(super) mod produce;
 mod produce_response;

@@ -1,21 +1,23 @@
-//! Reading from the nearest replica (KIP-392).
+//! Fetching from the nearest replica (KIP-392).
 //!
-//! The leader sends a consumer that names its rack to an in-sync replica there. A follower that is out of sync sends it back.
+//! The leader redirects a consumer that names its rack to an in-sync replica in that rack. A
+//! follower that is out of sync redirects the consumer back.
 
 use corelog_base::{Member, NodeId};
 use corelog_broker::{Broker, PartitionKey, Route};
 
-/// Where a consumer should read a partition instead.
+/// The node from which a consumer should read a partition instead of this one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Redirect {
-    /// From the leader to a replica in the consumer's rack.
-    Nearer(NodeId),
-    /// From a follower that gets no new records.
-    Away(NodeId),
+pub(super) enum Redirect/*>ReplicaRedirect*/ {
+    /// The leader redirects the consumer to this replica in the consumer's rack.
+    Nearer/*>ToSameRack*/(NodeId),
+    /// A follower that receives no new records redirects the consumer to this node.
+    Away/*>FromStaleFollower*/(NodeId),
 }
 
-/// `rack` is the consumer's, and empty if it names none.
-pub(super) fn redirect(broker: &Broker, rack: &str, key: PartitionKey) -> Option<Redirect> {
+/// Returns the replica that a consumer should read from instead, if any. `rack` is the consumer's
+/// rack, and empty if it names none.
+pub(super) fn redirect/*>find_redirect*/(broker: &Broker, rack: &str, key: PartitionKey) -> Option<Redirect> {
     if rack.is_empty() {
         return None;
     }
@@ -28,22 +30,26 @@ pub(super) fn redirect(broker: &Broker, rack: &str, key: PartitionKey) -> Option
             image.broker_settings().reads_nearest
                 && node.is_some_and(|node| node.rack.as_deref() == Some(rack))
         };
-        let here = Here {
+        let local = Here {
             node: broker.node(),
             is_cut_off,
         };
-        decide(here, &route, &partition.replicas, is_near)
+        decide(local, &route, &partition.replicas, is_near)
     })
 }
 
+/// The id and connectivity of the node that has received the fetch.
 #[derive(Clone, Copy)]
-struct Here {
+struct Here/*>LocalNodeState*/ {
     node: NodeId,
+    /// Whether this node has lost contact with the controller or its quorum.
     is_cut_off: bool,
 }
 
-fn decide(
-    here: Here,
+/// Chooses a consumer's redirect from a partition's leader and ISR. `is_near` returns whether a
+/// node is in the consumer's rack.
+fn decide/*>choose_redirect*/(
+    local: Here,
     route: &Route,
     replicas: &[Member],
     is_near: impl Fn(NodeId) -> bool,
@@ -51,15 +57,17 @@ fn decide(
     let nodes = || replicas.iter().map(|replica| replica.node);
     let is_in_sync = |node: &NodeId| !route.out_of_sync.contains(node);
     match route.leadership.leader {
-        Some(leader) if leader == here.node => {
+        Some(leader) if leader == local.node => {
             let nearest = nodes().filter(is_in_sync).find(|node| is_near(*node));
             nearest.filter(|_| !is_near(leader)).map(Redirect::Nearer)
         }
-        _ if nodes().all(|node| node != here.node) => None,
-        Some(leader) => (!is_in_sync(&here.node)).then_some(Redirect::Away(leader)),
-        // Another replica leads, follows the leader, or knows where to go. One that is known to be up comes first.
-        None if here.is_cut_off => {
-            let others = nodes().filter(|node| *node != here.node);
+        // This node has no replica, so the fetch fails with an error that names the leader.
+        _ if nodes().all(|node| node != local.node) => None,
+        Some(leader) => (!is_in_sync(&local.node)).then_some(Redirect::Away(leader)),
+        // Any other replica leads, follows the leader, or can name it. Prefer a replica that is
+        // known to be up.
+        None if local.is_cut_off => {
+            let others = nodes().filter(|node| *node != local.node);
             others
                 .min_by_key(|node| route.offline.contains(node))
                 .map(Redirect::Away)
@@ -75,8 +83,9 @@ mod tests {
 
     use super::*;
 
-    /// The replicas are on nodes 1, 2 and 3, and the consumer is in the rack of node 3.
-    fn ask(
+    /// Returns the redirect that `node` chooses. The replicas are on nodes 1, 2 and 3, and the
+    /// consumer is in the rack of node 3.
+    fn ask/*>redirect_at*/(
         node: i32,
         leader: Option<i32>,
         out_of_sync: &[i32],

@@ -13,20 +13,21 @@ use crate::connection::Reply;
 use crate::operation::TopicRef;
 use crate::operation::offsets::{Refusals, confirm_names};
 
-/// From this version on, topics are named by their ids.
-const IDS_VERSION_MIN: i16 = 10;
-/// The mirror of version 0.3.0 commits with this client id. A newer mirror must be able to replace
-/// those offsets.
+/// The first version that identifies topics by id.
+const IDS_VERSION_MIN/*>TOPIC_IDS_VERSION_MIN*/: i16 = 10;
+/// The client id with which the mirror of version 0.3.0 commits offsets. A newer mirror must be
+/// able to replace those offsets.
 const MIRROR_CLIENT_ID: &str = "corelog-mirror";
 
+/// Handles OffsetCommit: stores a group's offsets, and returns one error code per partition.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetCommitRequest::decode(call.version, call.body())?;
-    let confirmed = match call.version {
+    let names_confirmed = match call.version {
         IDS_VERSION_MIN.. => Ok(()),
         _ => confirm_names(&call.context.broker).await,
     };
-    let rights = call.rights();
-    let mut refusals = Refusals::default();
+    let authorizer = call.rights();
+    let mut filter = Refusals::default();
     let topics = request.topics.iter().filter_map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| CommitPartition {
             partition: partition.partition_index,
@@ -34,7 +35,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
             metadata: partition.committed_metadata.unwrap_or_default().to_owned(),
         });
-        refusals.sift(&rights, request.group_id, named(call, &topic), partitions)
+        filter.sift(&authorizer, request.group_id, named(call, &topic), partitions)
     });
     let commit = Commit {
         group: request.group_id.to_owned(),
@@ -46,17 +47,17 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         retention_ms: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
         topics: topics.collect(),
     };
-    let asked = if commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID {
+    let group_request = if commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID {
         Request::MirrorCommit(commit)
     } else {
         Request::Commit(commit)
     };
-    let answer = match confirmed {
-        Ok(()) => ask(call, request.group_id, asked).await,
+    let reply = match names_confirmed {
+        Ok(()) => ask(call, request.group_id, group_request).await,
         Err(code) => Err(code),
     };
-    let mut codes = refusals.merge(answer).into_iter();
-    let rows = request.topics.iter().map(|topic| {
+    let mut codes = filter.merge(reply).into_iter();
+    let topic_responses = request.topics.iter().map(|topic| {
         let outcomes = topic.partitions.iter().zip(&mut codes);
         OffsetCommitResponseTopic {
             name: topic.name,
@@ -70,12 +71,13 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         }
     });
     Ok(call.reply(&OffsetCommitResponse {
-        topics: rows.collect(),
+        topics: topic_responses.collect(),
         ..Default::default()
     }))
 }
 
-fn named<'t>(call: &Call, topic: &OffsetCommitRequestTopic<'t>) -> TopicRef<'t> {
+/// Returns the topic's id or name, whichever the request's version uses.
+fn named/*>to_topic_ref*/<'t>(call: &Call, topic: &OffsetCommitRequestTopic<'t>) -> TopicRef<'t> {
     match call.version {
         IDS_VERSION_MIN.. => TopicRef::Id(topic.topic_id),
         _ => TopicRef::Name(topic.name),

@@ -1,4 +1,4 @@
-//! OffsetFetch: of one group, or since version 8 of many; topics by name, or since version 10 by id.
+//! OffsetFetch: returns the committed offsets of groups.
 
 use corelog_coordinator::groups::{Committed, Membership};
 use corelog_wire::kafka::{
@@ -12,48 +12,56 @@ use super::groups::membership;
 use crate::connection::Reply;
 use crate::operation::offsets::{Told, Wanted, fetch, prepare_fetch};
 
+/// The first version whose response has a top-level error code.
+const TOP_LEVEL_ERROR_VERSION_MIN: i16 = 2;
+/// The first version with several groups per request.
+const BATCHED_VERSION_MIN: i16 = 8;
+/// The first version that identifies topics by id.
+const TOPIC_IDS_VERSION_MIN: i16 = 10;
+
+/// Handles OffsetFetch: returns the committed offsets of one or several groups.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetFetchRequest::decode(call.version, call.body())?;
-    let rights = call.rights();
+    let authorizer = call.rights();
     let confirmed = prepare_fetch(&call.context.broker).await;
-    if call.version < 8 {
-        let wanted = request.topics.as_ref().map(|topics| {
+    if call.version < BATCHED_VERSION_MIN {
+        let requested = request.topics.as_ref().map(|topics| {
             let topics = topics.iter();
             topics
                 .map(|topic| Wanted::by_name(topic.name, topic.partition_indexes.iter().collect()))
                 .collect::<Vec<_>>()
         });
         let stable = request.require_stable;
-        let told = fetch(&rights, request.group_id, None, &wanted, stable, confirmed).await;
-        return Ok(call.reply(&single(&told, wanted.as_deref(), call.version)));
+        let result = fetch(&authorizer, request.group_id, None, &requested, stable, confirmed).await;
+        return Ok(call.reply(&single(&result, requested.as_deref(), call.version)));
     }
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     for group in request.groups.iter() {
-        let wanted = group.topics.as_ref().map(|topics| {
+        let requested = group.topics.as_ref().map(|topics| {
             let topics = topics.iter();
             topics.map(|topic| wanted(call, &topic)).collect::<Vec<_>>()
         });
-        let told = fetch(
-            &rights,
+        let result = fetch(
+            &authorizer,
             group.group_id,
             member(&group),
-            &wanted,
+            &requested,
             request.require_stable,
             confirmed,
         );
-        let told = told.await.map(|told| match wanted {
-            Some(_) => told,
-            None => told
-                .into_iter()
-                .filter_map(|told| with_id(call, told))
+        let result = result.await.map(|topics| match requested {
+        Some(_) => topics,
+        None => topics
+        .into_iter()
+        .filter_map(|topic| with_id(call, topic))
                 .collect(),
         });
-        found.push((group.group_id, told));
+        results.push((group.group_id, result));
     }
-    let groups = found.iter().map(|(group_id, told)| match told {
-        Ok(told) => OffsetFetchResponseGroup {
+    let groups = results.iter().map(|(group_id, result)| match result {
+        Ok(topics) => OffsetFetchResponseGroup {
             group_id,
-            topics: told.iter().map(row).collect(),
+            topics: topics.iter().map(row).collect(),
             error_code: ErrorCode::NONE,
         },
         Err(error_code) => OffsetFetchResponseGroup {
@@ -68,9 +76,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn member(group: &OffsetFetchRequestGroup<'_>) -> Option<Membership> {
-    let named = group.member_id.is_some() || group.member_epoch >= 0;
-    named.then(|| {
+/// Returns the member that fetches the offsets, or `None` if the request has neither a member id
+/// nor an epoch.
+fn member/*>requesting_member*/(group: &OffsetFetchRequestGroup<'_>) -> Option<Membership> {
+    let has_member = group.member_id.is_some() || group.member_epoch >= 0;
+    has_member.then(|| {
         membership(
             group.member_epoch,
             group.member_id.unwrap_or_default(),
@@ -79,41 +89,46 @@ fn member(group: &OffsetFetchRequestGroup<'_>) -> Option<Membership> {
     })
 }
 
-fn wanted(call: &Call, topic: &OffsetFetchRequestTopics<'_>) -> Wanted {
+/// Converts one requested topic, by name or by id as the request's version requires.
+fn wanted/*>to_topic_request*/(call: &Call, topic: &OffsetFetchRequestTopics<'_>) -> Wanted {
     let partitions = topic.partition_indexes.iter().collect();
     match call.version {
-        ..10 => Wanted::by_name(topic.name, partitions),
+        ..TOPIC_IDS_VERSION_MIN => Wanted::by_name(topic.name, partitions),
         _ => Wanted::by_id(&call.context.broker, topic.topic_id, partitions),
     }
 }
 
-/// Of all topics: those that are there, where they are told by id.
-fn with_id(call: &Call, told: Told) -> Option<Told> {
-    if call.version < 10 {
-        return Some(told);
+/// Adds the topic's id to its offsets if this version identifies topics by id. Returns `None` if
+/// the id is needed and the topic no longer exists.
+fn with_id/*>with_topic_id*/(call: &Call, offsets: Told) -> Option<Told> {
+    if call.version < TOPIC_IDS_VERSION_MIN {
+        return Some(offsets);
     }
     let broker = &call.context.broker;
-    let id = broker.image(|image| image.topic_named(&told.name).map(|topic| topic.id))?;
-    Some(Told { id, ..told })
+    let id = broker.image(|image| image.topic_named(&offsets.name).map(|topic| topic.id))?;
+    Some(Told { id, ..offsets })
 }
 
-fn row(told: &Told) -> OffsetFetchResponseTopics<'_> {
+/// Builds one topic of the response, in the format of version 8 and later.
+fn row/*>build_topic*/(offsets: &Told) -> OffsetFetchResponseTopics<'_> {
     OffsetFetchResponseTopics {
-        name: &told.name,
-        topic_id: told.id,
-        partitions: told
+        name: &offsets.name,
+        topic_id: offsets.id,
+        partitions: offsets
             .partitions
             .iter()
-            .map(|(index, found)| partition(*index, found))
+            .map(|(index, result)| partition(*index, result))
             .collect(),
     }
 }
 
-fn partition(
+/// Builds one partition of the response. The offset is -1 if none is committed or the fetch has
+/// failed.
+fn partition/*>build_partition*/(
     partition_index: i32,
-    found: &Result<Option<Committed>, ErrorCode>,
+    result: &Result<Option<Committed>, ErrorCode>,
 ) -> OffsetFetchResponsePartitions<'_> {
-    match found {
+    match result {
         Ok(Some(committed)) => OffsetFetchResponsePartitions {
             partition_index,
             committed_offset: committed.offset.0,
@@ -134,10 +149,11 @@ fn partition(
     }
 }
 
-/// The answer before version 8. Version 1 has no place for an error of the whole.
-fn single<'t>(
-    told: &'t Result<Vec<Told>, ErrorCode>,
-    wanted: Option<&'t [Wanted]>,
+/// Builds the response for versions below 8. Version 1 has no top-level error code, so each
+/// partition repeats the error.
+fn single/*>build_single_group_response*/<'t>(
+    result: &'t Result<Vec<Told>, ErrorCode>,
+    requested: Option<&'t [Wanted]>,
     version: i16,
 ) -> OffsetFetchResponse<'t> {
     let topic = |name: &'t str, rows: Array<'t, OffsetFetchResponsePartitions<'t>>| {
@@ -153,25 +169,25 @@ fn single<'t>(
             partitions: partitions.collect(),
         }
     };
-    match told {
-        Ok(told) => OffsetFetchResponse {
-            topics: told
+    match result {
+        Ok(topics) => OffsetFetchResponse {
+            topics: topics
                 .iter()
-                .map(|told| topic(&told.name, row(told).partitions))
+                .map(|offsets| topic(&offsets.name, row(offsets).partitions))
                 .collect(),
             ..Default::default()
         },
-        Err(code) if version < 2 => OffsetFetchResponse {
-            topics: wanted
+        Err(code) if version < TOP_LEVEL_ERROR_VERSION_MIN => OffsetFetchResponse {
+            topics: requested
                 .unwrap_or_default()
                 .iter()
-                .map(|wanted| {
-                    let rows = wanted.partitions.iter();
+                .map(|requested| {
+                    let rows = requested.partitions.iter();
                     let rows = rows.map(|index| OffsetFetchResponsePartitions {
                         error_code: *code,
                         ..partition(*index, &Ok(None))
                     });
-                    topic(wanted.name.as_deref().unwrap_or_default(), rows.collect())
+                    topic(requested.name.as_deref().unwrap_or_default(), rows.collect())
                 })
                 .collect(),
             ..Default::default()

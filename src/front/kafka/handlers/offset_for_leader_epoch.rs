@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch: where an epoch ends, so that a consumer finds out that the log was cut
-//! behind its position (KIP-320).
+//! OffsetForLeaderEpoch: returns where an epoch ends, so that a consumer can detect that the log
+//! was truncated below its position (KIP-320).
 
 use corelog_base::LeaderEpoch;
 use corelog_broker::EpochPart;
@@ -13,6 +13,7 @@ use super::parts::{good, key_of, merge};
 use crate::connection::Reply;
 use crate::operation::ask_leaders;
 
+/// Handles OffsetForLeaderEpoch: returns the end offset of the requested epoch in each partition.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetForLeaderEpochRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
@@ -28,9 +29,9 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         }
     }
     let broker = &call.context.broker;
-    let ask = async |parts| broker.epoch_ends(parts).await;
-    let found = ask_leaders(broker, good(&parts), |part| part.key, ask).await;
-    let mut found = merge(parts, found).into_iter();
+    let query = async |parts| broker.epoch_ends(parts).await;
+    let results = ask_leaders(broker, good(&parts), |part| part.key, query).await;
+    let mut results = merge(parts, results).into_iter();
     let topics = request
         .topics
         .iter()
@@ -39,16 +40,16 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             partitions: topic
                 .partitions
                 .iter()
-                .zip(&mut found)
-                .map(|(partition, found)| match found {
-                    Ok(found) => EpochEndOffset {
+                .zip(&mut results)
+                .map(|(partition, result)| match result {
+                    Ok(epoch_end) => EpochEndOffset {
                         error_code: ErrorCode::NONE,
                         partition: partition.partition,
-                        leader_epoch: found.epoch.0,
-                        end_offset: found.end.0,
+                        leader_epoch: epoch_end.epoch.0,
+                        end_offset: epoch_end.end.0,
                     },
-                    Err(fault) => EpochEndOffset {
-                        error_code: fault.code,
+                    Err(api_error) => EpochEndOffset {
+                        error_code: api_error.code,
                         partition: partition.partition,
                         ..Default::default()
                     },

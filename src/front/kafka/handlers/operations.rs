@@ -1,4 +1,5 @@
-//! Bit sets of the operations that a client may do on a resource (KIP-430). Bit n stands for the operation numbered n.
+//! The `authorized_operations` fields of responses (KIP-430). Bit n is set if the client may
+//! perform the ACL operation with number n on the resource.
 
 use corelog_cluster::AclOperation::{
     self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
@@ -10,9 +11,11 @@ use corelog_wire::kafka::ErrorCode;
 use super::super::call::Call;
 use crate::access::Want;
 
-const NOT_ASKED: i32 = i32::MIN;
+/// The value of an `authorized_operations` field that was not requested or is withheld.
+const NOT_ASKED/*>OPERATIONS_OMITTED*/: i32 = i32::MIN;
 
-const TOPIC: &[AclOperation] = &[
+/// The ACL operations that apply to a topic.
+const TOPIC/*>TOPIC_OPERATIONS*/: &[AclOperation] = &[
     Read,
     Write,
     Create,
@@ -22,7 +25,8 @@ const TOPIC: &[AclOperation] = &[
     DescribeConfigs,
     AlterConfigs,
 ];
-const CLUSTER: &[AclOperation] = &[
+/// The ACL operations that apply to the cluster.
+const CLUSTER/*>CLUSTER_OPERATIONS*/: &[AclOperation] = &[
     Create,
     Alter,
     Describe,
@@ -31,10 +35,12 @@ const CLUSTER: &[AclOperation] = &[
     AlterConfigs,
     IdempotentWrite,
 ];
-const GROUP: &[AclOperation] = &[Read, Delete, Describe, DescribeConfigs, AlterConfigs];
+/// The ACL operations that apply to a group.
+const GROUP/*>GROUP_OPERATIONS*/: &[AclOperation] = &[Read, Delete, Describe, DescribeConfigs, AlterConfigs];
 
-/// A topic without a name was asked for by an id that is unknown or forbidden.
-pub fn of_topic(call: &Call, image: &Image, name: Option<&str>) -> i32 {
+/// Returns the bit set of the client's authorized operations on a topic. `name` is `None` if the
+/// topic was requested by an unknown or denied id.
+pub fn of_topic/*>for_topic*/(call: &Call, image: &Image, name: Option<&str>) -> i32 {
     if name.is_none() && call.context.access.is_enforced() {
         return NOT_ASKED;
     }
@@ -42,45 +48,51 @@ pub fn of_topic(call: &Call, image: &Image, name: Option<&str>) -> i32 {
     allowed(call, image, ResourceType::Topic, name, TOPIC).unwrap_or(NOT_ASKED)
 }
 
-pub fn of_group(call: &Call, asked: bool, name: &str) -> i32 {
-    let look = |image: &Image| allowed(call, image, ResourceType::Group, name, GROUP);
-    let found = asked.then(|| call.context.broker.image(look));
-    found.flatten().unwrap_or(NOT_ASKED)
+/// Returns the bit set of the client's authorized operations on a group, if it is requested and the
+/// client may describe the group.
+pub fn of_group/*>for_group*/(call: &Call, is_requested: bool, name: &str) -> i32 {
+    let compute = |image: &Image| allowed(call, image, ResourceType::Group, name, GROUP);
+    let bits = is_requested.then(|| call.context.broker.image(compute));
+    bits.flatten().unwrap_or(NOT_ASKED)
 }
 
-/// Kafka tells nothing of a group whose members have a topic that the client may not describe.
-pub fn of_described<T>(call: &Call, asked: bool, name: &str, found: &Result<T, ErrorCode>) -> i32 {
-    let is_hidden = found.as_ref().err() == Some(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    of_group(call, asked && !is_hidden, name)
+/// Returns the bit set of authorized operations for a group's description. As in Kafka, it is
+/// omitted if the members have a topic that the client may not describe.
+pub fn of_described/*>for_described_group*/<T>(call: &Call, is_requested: bool, name: &str, description: &Result<T, ErrorCode>) -> i32 {
+    let is_hidden = description.as_ref().err() == Some(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    of_group(call, is_requested && !is_hidden, name)
 }
 
-pub fn of_cluster(call: &Call, asked: bool) -> i32 {
+/// Returns the bit set of the client's authorized operations on the cluster, if it is requested. It
+/// is empty if the client may not describe the cluster.
+pub fn of_cluster/*>for_cluster*/(call: &Call, is_requested: bool) -> i32 {
     let kind = ResourceType::Cluster;
-    let look = |image: &Image| allowed(call, image, kind, CLUSTER_RESOURCE, CLUSTER);
-    if asked {
-        call.context.broker.image(look).unwrap_or(0)
+    let compute = |image: &Image| allowed(call, image, kind, CLUSTER_RESOURCE, CLUSTER);
+    if is_requested {
+        call.context.broker.image(compute).unwrap_or(0)
     } else {
         NOT_ASKED
     }
 }
 
-/// None if the client may not describe the resource.
-fn allowed(
+/// Returns the bit set of those `operations` that the ACLs allow on a resource, or `None` if the
+/// client may not describe it.
+fn allowed/*>allowed_operation_bits*/(
     call: &Call,
     image: &Image,
     resource_type: ResourceType,
     name: &str,
     operations: &[AclOperation],
 ) -> Option<i32> {
-    let rights = call.rights();
+    let authorizer = call.rights();
     let is_allowed = |&operation: &AclOperation| {
-        let want = Want {
+        let permission = Want {
             operation,
             resource_type,
             name,
         };
-        !rights.access.is_enforced() || rights.allows(image, want)
+        !authorizer.access.is_enforced() || authorizer.allows(image, permission)
     };
-    let all = operations.iter().copied().filter(is_allowed);
-    is_allowed(&Describe).then(|| all.fold(0, |bits, operation| bits | 1 << operation.number()))
+    let granted = operations.iter().copied().filter(is_allowed);
+    is_allowed(&Describe).then(|| granted.fold(0, |bits, operation| bits | 1 << operation.number()))
 }

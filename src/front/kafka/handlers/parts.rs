@@ -1,4 +1,4 @@
-//! Topics by name with partitions, as most requests have them.
+//! Helpers for requests whose parts, such as partitions, succeed or fail one by one.
 
 use corelog_base::PartitionIndex;
 use corelog_broker::{Error, PartitionKey};
@@ -6,11 +6,13 @@ use corelog_broker::{Error, PartitionKey};
 use super::super::call::Call;
 use crate::operation::Denied;
 
-/// A partition of a topic by name.
+/// Checks a topic's ACLs, and resolves its name to a partition key. The broker checks later whether
+/// the topic has that partition.
 ///
 /// # Errors
-/// `TopicForbidden`, whether it exists or not; `UnknownPartition`. Whether the topic has the partition is for the broker to say.
-pub fn key_of(call: &Call, topic: &str, partition: i32) -> Result<PartitionKey, Error> {
+/// `TopicForbidden` if the ACLs deny the topic, whether it exists or not. `UnknownPartition` if it
+/// doesn't exist.
+pub fn key_of/*>resolve_partition_key*/(call: &Call, topic: &str, partition: i32) -> Result<PartitionKey, Error> {
     call.rights().topic(topic).map_err(Denied::of_topic)?;
     let id = call
         .context
@@ -22,13 +24,14 @@ pub fn key_of(call: &Call, topic: &str, partition: i32) -> Result<PartitionKey, 
     })
 }
 
-/// The parts that may be asked of the broker.
-pub fn good<P: Clone, E>(parts: &[Result<P, E>]) -> Vec<P> {
+/// Returns the parts without an error, which can be sent to the broker.
+pub fn good/*>collect_valid*/<P: Clone, E>(parts: &[Result<P, E>]) -> Vec<P> {
     parts.iter().flatten().cloned().collect()
 }
 
-/// Puts the outcomes of the good parts back among the others.
-pub fn merge<P, T, E>(
+/// Replaces each valid part with its outcome from the broker, in order. The other parts keep their
+/// errors.
+pub fn merge/*>merge_outcomes*/<P, T, E>(
     parts: Vec<Result<P, E>>,
     outcomes: Vec<Result<T, Error>>,
 ) -> Vec<Result<T, E>>

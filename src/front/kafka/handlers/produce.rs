@@ -1,5 +1,5 @@
-//! Produce: each batch is checked, split out of the frame without a copy, and submitted; the
-//! answer follows once all are committed or refused.
+//! Produce: each batch is validated, split out of the frame without a copy, and submitted. The
+//! response follows once all batches are committed or refused.
 
 use std::time::Duration;
 
@@ -21,26 +21,35 @@ use crate::operation::{
     Batches, Checked, Place, Refusal, Rules, TopicRef, Turn, Zstd, lacks_leader, outlast,
 };
 
-/// With acks 0 and 1, which Kafka answers at the append, clients may send any timeout.
+/// The minimum timeout for the commit with acks=0 and acks=1. Kafka responds to these at the
+/// append, so clients may send any timeout.
 const COMMIT_WAIT_MIN: Duration = Duration::from_secs(30);
 
-/// From this version on, a client that can read zstd may send it.
+/// The first version in which a client may send zstd batches.
 const ZSTD_VERSION_MIN: i16 = 7;
 
-/// From this version on, partitions join a transaction by being written.
-const IMPLICIT_VERSION_MIN: i16 = 12;
+/// The first version in which a write adds its partition to the transaction (KIP-890).
+const IMPLICIT_VERSION_MIN/*>IMPLICIT_ADD_VERSION_MIN*/: i16 = 12;
 
-/// What is left of a request once its batches are on their way.
-struct Pending {
-    caller: Caller,
+/// The first version that identifies topics by id.
+const TOPIC_IDS_VERSION_MIN: i16 = 13;
+
+/// The `acks` value of a producer that waits for all in-sync replicas.
+const ACKS_ALL: i16 = -1;
+
+/// A Produce request whose batches have been submitted, and which waits for their outcomes.
+struct Pending/*>PendingProduce*/ {
+    caller/*>responder*/: Caller,
     acks: i16,
     timeout: Duration,
+    /// The request's topics and partitions, in the order of the response.
     topics: SmallVec<[TopicAnswer; 1]>,
-    /// For batches that were recompressed.
-    _recompressed: Vec<Credit>,
+    /// The memory reservations of recompressed batches, which are held until the response is built.
+    _recompressed/*>_recompression_credits*/: Vec<Credit>,
 }
 
-/// Decodes, checks and submits. When the task ends, the batches have their place in the order.
+/// Decodes, validates and submits a Produce request. When the task ends, later requests can't
+/// overtake its batches. The task that it returns waits for the outcomes and builds the response.
 pub(in super::super) fn start(mut call: Call) -> Task<Started> {
     Box::pin(async move {
         let mut plan = Plan::default();
@@ -51,14 +60,14 @@ pub(in super::super) fn start(mut call: Call) -> Task<Started> {
             // Boxed, so that the future of any other request stays small.
             Box::pin(plan.verify(&call)).await;
         }
-        let timed = call.timed.take();
-        let (caller, body, credit) = call.take_body();
+        let timing = call.timed.take();
+        let (responder, body, credit) = call.take_body();
         let (parts, recompressed) = plan.batches.split(body);
         let (acks, timeout) = match plan.acks {
-            -1 => (Acks::InSync, plan.timeout),
+            ACKS_ALL => (Acks::InSync, plan.timeout),
             _ => (Acks::Commit, plan.timeout.max(COMMIT_WAIT_MIN)),
         };
-        let submitted = caller
+        let submitted = responder
             .context
             .broker
             .submit_timed(
@@ -67,11 +76,11 @@ pub(in super::super) fn start(mut call: Call) -> Task<Started> {
                     timeout,
                     parts,
                 },
-                timed,
+                timing,
             )
             .await;
         let mut pending = Pending {
-            caller,
+            caller: responder,
             acks: plan.acks,
             timeout: plan.timeout,
             topics: plan.topics,
@@ -84,77 +93,85 @@ pub(in super::super) fn start(mut call: Call) -> Task<Started> {
             }
             pending.pass_on_retriable_errors(&outcomes);
             let reply = pending.reply(&outcomes);
+            // The batches are slices of the frame, so its memory stays reserved until here.
             drop(credit);
             reply
         }))
     })
 }
 
+/// A decoded and validated Produce request, before its batches are submitted.
 #[derive(Default)]
-struct Plan {
+struct Plan/*>ProducePlan*/ {
     transactional_id: Option<String>,
     acks: i16,
     timeout: Duration,
+    /// The request's topics and partitions, in the order of the response.
     topics: SmallVec<[TopicAnswer; 1]>,
     batches: Batches,
-    /// Reasons that may still be told, of [`REASONS_MAX`].
-    reasons_left: usize,
+    /// How many more error messages the response may carry, out of [`REASONS_MAX`].
+    reasons_left/*>messages_left*/: usize,
 }
 
 impl Plan {
-    /// Checks each batch. Others have their turn between them where that takes long.
-    async fn read(&mut self, call: &Call) -> Result<(), Malformed> {
+    /// Decodes the request into this plan, and validates each batch. Yields between batches if that
+    /// takes long.
+    async fn read/*>decode_and_validate*/(&mut self, call: &Call) -> Result<(), Malformed> {
         let request = kafka::ProduceRequest::decode(call.version, call.body())?;
         self.transactional_id = request.transactional_id.map(str::to_owned);
         self.timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        (self.acks, self.reasons_left) = (request.acks, REASONS_MAX);
-        let refusal = match (check_transactions(call, &request), request.acks) {
+        self.acks = request.acks;
+        self.reasons_left = REASONS_MAX;
+        // An error of the whole request is reported for each of its partitions.
+        let rejection = match (check_transactions(call, &request), request.acks) {
             (Err(denied), _) => Some(Fault::from(denied).into()),
             (Ok(()), -1..=1) => None,
             (Ok(()), _) => Some(Refusal::from(ErrorCode::INVALID_REQUIRED_ACKS)),
         };
         let rt = call.context.broker.runtime();
-        let mut turn = Turn::begin(rt);
+        let mut time_slice = Turn::begin(rt);
         for topic in request.topic_data.iter() {
-            let rules = match &refusal {
-                Some(refusal) => Err(refusal.clone()),
+            let validator = match &rejection {
+                Some(rejection) => Err(rejection.clone()),
                 None => rules(call, topic.name, topic.topic_id),
             };
-            let mut answers = SmallVec::new();
+            let mut slots = SmallVec::new();
             for partition in topic.partition_data.iter() {
-                let checked = rules.as_ref().map_err(Refusal::clone);
+                let checked = validator.as_ref().map_err(Refusal::clone);
                 let checked = checked
-                    .and_then(|rules| self.check(rules, &partition, &call.session.pools().records));
-                turn.next(rt).await;
-                let refused = |refusal| Outcome::Refused(Box::new(self.shorten(refusal)));
-                answers.push(Answer {
+                    .and_then(|validator| self.check(validator, &partition, &call.session.pools().records));
+                time_slice.next(rt).await;
+                let refused = |rejection| Outcome::Refused(Box::new(self.shorten(rejection)));
+                slots.push(Answer {
                     index: partition.index,
                     producer: partition.records.bytes().and_then(ProducerState::of_batch),
                     outcome: checked.map_or_else(refused, Outcome::Submitted),
                 });
             }
             self.topics
-                .push((topic.name.to_owned(), topic.topic_id, answers));
+                .push((topic.name.to_owned(), topic.topic_id, slots));
         }
         Ok(())
     }
 
-    /// Keeps what [`REASONS_MAX`] leaves room for.
-    fn shorten(&mut self, mut refusal: Refusal) -> Refusal {
+    /// Removes those messages of a rejection that would exceed [`REASONS_MAX`] for this response.
+    /// The error code stays.
+    fn shorten/*>limit_messages*/(&mut self, mut rejection: Refusal) -> Refusal {
         if self.reasons_left == 0 {
-            return refusal.fault.code.into();
+            return rejection.fault.code.into();
         }
         self.reasons_left -= 1;
-        refusal.records.truncate(self.reasons_left);
-        refusal.records.shrink_to_fit();
-        self.reasons_left -= refusal.records.len();
-        refusal
+        rejection.records.truncate(self.reasons_left);
+        rejection.records.shrink_to_fit();
+        self.reasons_left -= rejection.records.len();
+        rejection
     }
 
-    /// Batches in a transaction that is not known to be open where they go: their coordinator is
-    /// asked, and those that it does not know of are refused.
-    async fn verify(&mut self, call: &Call) {
-        // Without an id nobody can be asked: the partition refuses them.
+    /// Verifies the transactional batches with their coordinator, unless the transaction is already
+    /// open in their partition. Marks the batches that fail as refused.
+    async fn verify/*>verify_transactions*/(&mut self, call: &Call) {
+        // Without a transactional id there is no coordinator. The partition refuses such batches
+        // itself.
         let Some(id) = self.transactional_id.as_deref() else {
             return;
         };
@@ -162,46 +179,47 @@ impl Plan {
             IMPLICIT_VERSION_MIN.. => Protocol::Epochs,
             _ => Protocol::Classic,
         };
-        let places = self
+        let new_indexes = self
             .batches
             .verify(&call.context.broker, id, protocol)
             .await;
         let mut topics = std::mem::take(&mut self.topics);
-        for answer in topics.iter_mut().flat_map(|(_, _, answers)| answers) {
-            if let Outcome::Submitted(place) = answer.outcome {
-                answer.outcome = match places[place].clone() {
-                    Ok(place) => Outcome::Submitted(place),
-                    Err(fault) => Outcome::Refused(Box::new(self.shorten(fault.into()))),
+        for slot in topics.iter_mut().flat_map(|(_, _, slots)| slots) {
+            if let Outcome::Submitted(index) = slot.outcome {
+                slot.outcome = match new_indexes[index].clone() {
+                    Ok(index) => Outcome::Submitted(index),
+                    Err(api_error) => Outcome::Refused(Box::new(self.shorten(api_error.into()))),
                 };
             }
         }
         self.topics = topics;
     }
 
-    /// The place of a good batch among those to submit.
-    fn check(
+    /// Validates and accepts one partition's batch. Returns its index among the batches to submit.
+    fn check/*>accept_batch*/(
         &mut self,
-        rules: &Rules,
+        validator: &Rules,
         partition: &kafka::PartitionProduceData<'_>,
-        records: &Credits,
+        record_memory: &Credits,
     ) -> Result<usize, Refusal> {
-        let none = "a partition needs exactly one batch";
+        let message = "a partition needs exactly one batch";
         let (Some(bytes), Some(range)) = (partition.records.bytes(), partition.records.range())
         else {
-            return Err(Fault::new(ErrorCode::INVALID_RECORD, none).into());
+            return Err(Fault::new(ErrorCode::INVALID_RECORD, message).into());
         };
-        let place = Place {
+        let location = Place {
             partition: partition.index,
             range,
         };
-        self.batches.accept(rules, place, bytes, records)
+        self.batches.accept(validator, location, bytes, record_memory)
     }
 }
 
-/// The rules of a topic by name, or from version 13 on by id.
-fn rules(call: &Call, name: &str, id: TopicId) -> Result<Rules, Refusal> {
+/// Authorizes a topic by name or by id, as the request's version requires, and returns the
+/// validator for its batches.
+fn rules/*>topic_validator*/(call: &Call, name: &str, id: TopicId) -> Result<Rules, Refusal> {
     let topic = match call.version {
-        13.. => TopicRef::Id(id),
+        TOPIC_IDS_VERSION_MIN.. => TopicRef::Id(id),
         _ => TopicRef::Name(name),
     };
     let zstd = match call.version {
@@ -211,8 +229,9 @@ fn rules(call: &Call, name: &str, id: TopicId) -> Result<Rules, Refusal> {
     Rules::of(&call.rights(), topic, zstd, call.context.request_bytes_max)
 }
 
-/// One forbidden transactional id refuses the whole request.
-fn check_transactions(call: &Call, request: &kafka::ProduceRequest<'_>) -> Checked {
+/// Checks the ACLs of the transactional id for each transactional batch. One denial fails the whole
+/// request.
+fn check_transactions/*>authorize_transactional_batches*/(call: &Call, request: &kafka::ProduceRequest<'_>) -> Checked {
     if !call.context.access.is_enforced() {
         return Ok(());
     }
@@ -226,72 +245,76 @@ fn check_transactions(call: &Call, request: &kafka::ProduceRequest<'_>) -> Check
 }
 
 impl Pending {
-    /// Batches that were refused during an election stay refused, and are told who has won it.
-    async fn name_leaders(&self, outcomes: &mut [Result<Produced, Error>]) {
+    /// Waits for the elections during which batches were refused, and adds the new leaders to their
+    /// errors. The batches stay refused.
+    async fn name_leaders/*>await_leader_hints*/(&self, outcomes: &mut [Result<Produced, Error>]) {
         let broker = &self.caller.context.broker;
         let mut keys = vec![None; outcomes.len()];
-        for (name, id, answers) in &self.topics {
-            let named = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
-            let topic = named.unwrap_or(*id);
-            for answer in answers {
-                if let Outcome::Submitted(place) = answer.outcome {
-                    let partition = PartitionIndex(answer.index);
-                    keys[place] = Some(PartitionKey { topic, partition });
+        for (name, id, slots) in &self.topics {
+            let id_by_name = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
+            let topic = id_by_name.unwrap_or(*id);
+            for slot in slots {
+                if let Outcome::Submitted(index) = slot.outcome {
+                    let partition = PartitionIndex(slot.index);
+                    keys[index] = Some(PartitionKey { topic, partition });
                 }
             }
         }
-        let key_of = |place: usize, error: &Error| keys[place].filter(|_| lacks_leader(error));
-        let ask = async |places: &[usize]| {
-            let keys = places.iter().filter_map(|place| keys[*place]);
-            let known = keys.map(|key| broker.route(key).leadership);
-            let refusal = |Leadership { leader, epoch }| Err(Error::NotLeader { leader, epoch });
-            known.map(refusal).collect()
+        let key_of = |index: usize, error: &Error| keys[index].filter(|_| lacks_leader(error));
+        let retry = async |indexes: &[usize]| {
+            let keys = indexes.iter().filter_map(|index| keys[*index]);
+            let leaders = keys.map(|key| broker.route(key).leadership);
+            let rejection = |Leadership { leader, epoch }| Err(Error::NotLeader { leader, epoch });
+            leaders.map(rejection).collect()
         };
-        outlast(broker, outcomes, self.timeout, key_of, ask).await;
+        outlast(broker, outcomes, self.timeout, key_of, retry).await;
     }
 
-    /// Gives a batch the error of an earlier one, if the refusal of that one has made its gap.
+    /// Replaces a batch's sequence gap with the retriable error of the earlier batch that has
+    /// caused the gap.
     ///
-    /// A connection finishes its requests in their order, so the earlier batch is already noted.
+    /// A connection finishes its requests in order, so the earlier batch is already recorded.
     fn pass_on_retriable_errors(&mut self, outcomes: &[Result<Produced, Error>]) {
-        let why = "an earlier batch of this producer was refused, and must be sent again first";
+        let message = "an earlier batch of this producer was refused, and must be sent again first";
         self.caller.refused_batches.with(|refused| {
-            for (name, id, answers) in &mut self.topics {
-                for answer in answers {
-                    let Some(producer) = answer.producer else {
+            for (name, id, slots) in &mut self.topics {
+                for slot in slots {
+                    let Some(producer) = slot.producer else {
                         continue;
                     };
-                    let code = answer.code(outcomes);
+                    let code = slot.code(outcomes);
                     if code.is_none() && refused.is_empty() {
                         continue;
                     }
-                    let key = SequenceKey::new(name, *id, answer.index, producer);
+                    let key = SequenceKey::new(name, *id, slot.index, producer);
                     if let Some(code) = refused.note(key, producer.base_sequence, code) {
-                        answer.outcome = Outcome::Refused(Box::new(Fault::new(code, why).into()));
+                        slot.outcome = Outcome::Refused(Box::new(Fault::new(code, message).into()));
                     }
                 }
             }
         });
     }
 
-    fn reply(&self, outcomes: &[Result<Produced, Error>]) -> Reply {
+    /// Builds the response from the outcomes. With acks=0 it sends nothing, and closes the
+    /// connection on an error.
+    fn reply/*>build_reply*/(&self, outcomes: &[Result<Produced, Error>]) -> Reply {
         if self.acks == 0 {
-            // The client hears of an error only by losing the connection.
+            // Closing the connection is the only way to report an error to this client.
             return match self.failure(outcomes) {
                 None => Reply::Silence,
                 Some(code) => {
                     let api = ApiId::kafka(self.caller.api.key.number());
                     self.caller.context.meter.outcome(api, code.0);
-                    tracing::debug!(peer = %self.caller.peer, %code, "a Produce with acks=0 failed: closed");
+                    tracing::debug!(peer = %self.caller.peer, %code, "closing the connection: a Produce with acks=0 failed");
                     Reply::Close
                 }
             };
         }
-        // The usual answer needs no lists.
-        if let ([(name, topic_id, answers)], [Ok(_)]) = (&self.topics[..], outcomes)
-            && let [answer] = &answers[..]
+        // The usual response has one successful partition, and needs no allocated lists.
+        if let ([(name, topic_id, slots)], [Ok(_)]) = (&self.topics[..], outcomes)
+            && let [slot] = &slots[..]
         {
-            let partitions = [partition(answer, outcomes, &[])];
+            let partitions = [partition(slot, outcomes, &[])];
             let topics = [TopicProduceResponse {
                 name,
                 topic_id: *topic_id,
@@ -302,20 +325,20 @@ impl Pending {
                 ..Default::default()
             });
         }
-        let moved = outcomes.iter().filter_map(|outcome| match outcome {
+        let new_leaders = outcomes.iter().filter_map(|outcome| match outcome {
             Err(Error::NotLeader { leader, .. }) => *leader,
             _ => None,
         });
-        let endpoints = self.caller.context.endpoints_of(moved);
+        let endpoints = self.caller.context.endpoints_of(new_leaders);
         let reasons = reasons(outcomes);
         self.caller
             .reply(&response(&self.topics, outcomes, &reasons, &endpoints))
     }
 
-    /// The first error, if there is one.
-    fn failure(&self, outcomes: &[Result<Produced, Error>]) -> Option<ErrorCode> {
-        let answers = self.topics.iter().flat_map(|(_, _, answers)| answers);
-        let mut codes = answers.map(|answer| answer.code(outcomes));
+    /// Returns the error code of the first partition that has failed, if any.
+    fn failure/*>first_error*/(&self, outcomes: &[Result<Produced, Error>]) -> Option<ErrorCode> {
+        let slots = self.topics.iter().flat_map(|(_, _, slots)| slots);
+        let mut codes = slots.map(|slot| slot.code(outcomes));
         codes.find(|code| !code.is_none())
     }
 }

@@ -12,32 +12,39 @@ use smallvec::SmallVec;
 use super::super::context::Endpoint;
 use crate::operation::Refusal;
 
-/// So many partitions and records of a request are told in words why they are refused. The others have
-/// only the code: a request may have a million small batches, and no budget counts the words.
-pub(super) const REASONS_MAX: usize = 1000;
+/// The maximum number of partitions and records per request that get an error message.
+///
+/// The others get only the code. A request may have a million small batches, and no memory budget
+/// covers the messages.
+pub(super) const REASONS_MAX/*>ERROR_MESSAGES_MAX*/: usize = 1000;
 
-/// A topic as the client named it, and its partitions.
-pub(super) type TopicAnswer = (String, TopicId, SmallVec<[Answer; 1]>);
+/// The name and id of a topic as the Produce request has them, and the response slots of its
+/// partitions.
+pub(super) type TopicAnswer/*>TopicSlots*/ = (String, TopicId, SmallVec<[Answer; 1]>);
 
-/// What a client is told of one partition.
-pub(super) struct Answer {
-    pub(super) index: i32,
-    /// None if the batch is not of an idempotent producer.
+/// One partition's slot in a Produce response, which refers to the outcome of its batch.
+pub(super) struct Answer/*>PartitionSlot*/ {
+    pub(super) index/*>partition_index*/: i32,
+    /// The producer id, epoch and sequence of the batch, or `None` if the producer is not
+    /// idempotent.
     pub(super) producer: Option<ProducerState>,
-    pub(super) outcome: Outcome,
+    pub(super) outcome/*>status*/: Outcome,
 }
 
-pub(super) enum Outcome {
-    /// Its place among the parts that were submitted.
+/// Whether a produced batch gets its outcome from the broker, or is refused by the listener.
+pub(super) enum Outcome/*>BatchStatus*/ {
+    /// The batch's outcome has this index among those of the submitted batches.
     Submitted(usize),
+    /// The listener refuses the batch for this reason.
     Refused(Box<Refusal>),
 }
 
 impl Answer {
-    pub(super) fn code(&self, outcomes: &[Result<Produced, Error>]) -> ErrorCode {
+    /// Returns this partition's error code, given the outcomes of all submitted batches.
+    pub(super) fn code/*>error_code*/(&self, outcomes: &[Result<Produced, Error>]) -> ErrorCode {
         match &self.outcome {
-            Outcome::Refused(refusal) => refusal.fault.code,
-            Outcome::Submitted(place) => match &outcomes[*place] {
+            Outcome::Refused(rejection) => rejection.fault.code,
+            Outcome::Submitted(index) => match &outcomes[*index] {
                 Ok(_) => ErrorCode::NONE,
                 Err(error) => super::super::error::code(error),
             },
@@ -45,33 +52,36 @@ impl Answer {
     }
 }
 
-/// What the codes of some batches mean, by the batch's place. A client that asks another broker needs none.
-pub(super) fn reasons(outcomes: &[Result<Produced, Error>]) -> Vec<(usize, String)> {
-    let failed = outcomes.iter().enumerate().filter_map(|(place, outcome)| {
+/// Returns the index and the error message of up to [`REASONS_MAX`] failed batches, sorted by
+/// index. `NotLeader` gets no message, because the client just retries on another broker.
+pub(super) fn reasons/*>error_messages*/(outcomes: &[Result<Produced, Error>]) -> Vec<(usize, String)> {
+    let failed = outcomes.iter().enumerate().filter_map(|(index, outcome)| {
         let error = outcome.as_ref().err();
-        error.map(|error| (place, error))
+        error.map(|error| (index, error))
     });
     failed
         .filter(|(_, error)| !matches!(error, Error::NotLeader { .. }))
         .take(REASONS_MAX)
-        .map(|(place, error)| (place, error.to_string()))
+        .map(|(index, error)| (index, error.to_string()))
         .collect()
 }
 
-pub(super) fn response<'a>(
+/// Builds the Produce response. `endpoints` has the addresses of the new leaders that its errors
+/// name.
+pub(super) fn response/*>build_response*/<'a>(
     topics: &'a [TopicAnswer],
     outcomes: &'a [Result<Produced, Error>],
-    reasons: &'a [(usize, String)],
+    messages: &'a [(usize, String)],
     endpoints: &'a [Endpoint],
 ) -> ProduceResponse<'a> {
     let topics = topics
         .iter()
-        .map(|(name, topic_id, answers)| TopicProduceResponse {
+        .map(|(name, topic_id, slots)| TopicProduceResponse {
             name,
             topic_id: *topic_id,
-            partition_responses: answers
+            partition_responses: slots
                 .iter()
-                .map(|answer| partition(answer, outcomes, reasons))
+                .map(|slot| partition(slot, outcomes, messages))
                 .collect(),
         });
     ProduceResponse {
@@ -81,61 +91,66 @@ pub(super) fn response<'a>(
     }
 }
 
-pub(super) fn partition<'a>(
-    answer: &'a Answer,
+/// Builds one partition of the Produce response from its offsets or its error.
+pub(super) fn partition/*>build_partition_response*/<'a>(
+    slot: &'a Answer,
     outcomes: &'a [Result<Produced, Error>],
-    reasons: &'a [(usize, String)],
+    messages: &'a [(usize, String)],
 ) -> PartitionProduceResponse<'a> {
-    let failed = PartitionProduceResponse {
-        index: answer.index,
+    let defaults = PartitionProduceResponse {
+        index: slot.index,
         base_offset: -1,
         ..Default::default()
     };
-    let outcome = match &answer.outcome {
-        Outcome::Refused(refusal) => Err(refusal),
-        Outcome::Submitted(place) => Ok((*place, &outcomes[*place])),
+    let outcome = match &slot.outcome {
+        Outcome::Refused(rejection) => Err(rejection),
+        Outcome::Submitted(index) => Ok((*index, &outcomes[*index])),
     };
     match outcome {
         Ok((_, Ok(produced))) => PartitionProduceResponse {
             base_offset: produced.base.0,
             log_append_time_ms: produced.append_time.0,
             log_start_offset: produced.log_start.0,
-            ..failed
+            ..defaults
         },
-        Ok((failed_at, Err(error))) => PartitionProduceResponse {
+        Ok((failed_index, Err(error))) => PartitionProduceResponse {
             error_code: super::super::error::code(error),
-            error_message: reasons
-                .binary_search_by_key(&failed_at, |(place, _)| *place)
+            error_message: messages
+                .binary_search_by_key(&failed_index, |(index, _)| *index)
                 .ok()
-                .map(|found| reasons[found].1.as_str()),
+                .map(|position| messages[position].1.as_str()),
             current_leader: current_leader(error),
-            ..failed
+            ..defaults
         },
-        Err(refusal) => PartitionProduceResponse {
-            error_code: refusal.fault.code,
-            error_message: refusal.fault.message.as_deref(),
-            record_errors: record_errors(refusal),
-            ..failed
+        Err(rejection) => PartitionProduceResponse {
+            error_code: rejection.fault.code,
+            error_message: rejection.fault.message.as_deref(),
+            record_errors: record_errors(rejection),
+            ..defaults
         },
     }
 }
 
-fn record_errors(refusal: &Refusal) -> Array<'_, BatchIndexAndErrorMessage<'_>> {
-    let each = refusal.records.iter();
-    each.map(|(record, why)| BatchIndexAndErrorMessage {
+/// Converts the invalid records of a rejected batch to the response's `record_errors` (KIP-467).
+fn record_errors(rejection: &Refusal) -> Array<'_, BatchIndexAndErrorMessage<'_>> {
+    let errors = rejection.records.iter();
+    errors.map(|(record, message)| BatchIndexAndErrorMessage {
         batch_index: *record,
-        batch_index_error_message: Some(*why),
+        batch_index_error_message: Some(*message),
     })
     .collect()
 }
 
-pub(super) fn current_leader(error: &Error) -> LeaderIdAndEpoch {
+/// Returns the leader that a `NotLeader` error names, or the empty default for any other error.
+pub(super) fn current_leader/*>leader_hint_from_error*/(error: &Error) -> LeaderIdAndEpoch {
     match *error {
         Error::NotLeader { leader, epoch } => leader_hint(Leadership { leader, epoch }),
         _ => LeaderIdAndEpoch::default(),
     }
 }
 
+/// Converts a leader and its epoch to the `current_leader` field of a response (KIP-951). The id is
+/// -1 if there is no leader.
 pub(super) fn leader_hint(leadership: Leadership) -> LeaderIdAndEpoch {
     LeaderIdAndEpoch {
         leader_id: leadership.leader.map_or(-1, |node| node.0),
@@ -150,14 +165,14 @@ mod tests {
 
     use super::*;
 
-    /// What a client reads at a version.
-    fn read(version: i16, error: Error, test: impl FnOnce(&ProduceResponse<'_>)) {
-        let answer = Answer {
+    /// Encodes a response with this error, and passes `test` what a client of this version decodes.
+    fn read/*>with_decoded_response*/(version: i16, error: Error, test: impl FnOnce(&ProduceResponse<'_>)) {
+        let slot = Answer {
             index: 4,
             producer: None,
             outcome: Outcome::Submitted(0),
         };
-        let topics = [("t".to_owned(), TopicId::ZERO, [answer].into())];
+        let topics = [("t".to_owned(), TopicId::ZERO, [slot].into())];
         let endpoint = Endpoint {
             node: NodeId(2),
             host: "other.test".into(),

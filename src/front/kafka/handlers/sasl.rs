@@ -1,5 +1,6 @@
-//! SaslHandshake and SaslAuthenticate where no login is due: on a listener without SASL, or after the login. As in Kafka,
-//! the answer is ILLEGAL_SASL_STATE and the connection goes on. Logins themselves are in `kafka/login.rs`.
+//! SaslHandshake and SaslAuthenticate when no login is expected: on a listener without SASL, or
+//! after the login. As in Kafka, the response is ILLEGAL_SASL_STATE and the connection stays open.
+//! Logins themselves are in `kafka/login.rs`.
 
 use corelog_wire::kafka::{
     ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
@@ -9,9 +10,11 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 
-pub(in super::super) const NO_LOGIN: &str =
+/// The error message for a SaslAuthenticate request outside a login.
+pub(in super::super) const NO_LOGIN/*>UNEXPECTED_LOGIN_MESSAGE*/: &str =
     "no login is due: this listener has no SASL, or the client has logged in already";
 
+/// Handles a SaslHandshake when no login is expected: responds with ILLEGAL_SASL_STATE.
 pub(in super::super) async fn handshake(call: &Call) -> Result<Reply, Malformed> {
     SaslHandshakeRequest::decode(call.version, call.body())?;
     Ok(call.reply(&SaslHandshakeResponse {
@@ -20,6 +23,7 @@ pub(in super::super) async fn handshake(call: &Call) -> Result<Reply, Malformed>
     }))
 }
 
+/// Handles a SaslAuthenticate when no login is expected: responds with ILLEGAL_SASL_STATE.
 pub(in super::super) async fn authenticate(call: &Call) -> Result<Reply, Malformed> {
     SaslAuthenticateRequest::decode(call.version, call.body())?;
     Ok(call.reply(&SaslAuthenticateResponse {

@@ -1,29 +1,32 @@
-//! The batches of a share fetch: which were read, and which of them a member gets.
+//! Describes the batches that a share fetch has read, and selects those that the member has
+//! acquired.
 
 use bytes::Bytes;
 use corelog_broker::Fetched;
 use corelog_coordinator::shares::{Acquired, Batch};
 use corelog_record::{BatchHeader, batches};
 
-/// Where the batches are that were read, up to the first one that cannot be told: what is missing
-/// between two of them counts as gone. Nobody gets what belongs to an aborted transaction, or the offsets of an
-/// empty batch, which may be billions.
-pub(super) fn spans(fetched: &Fetched) -> Vec<Batch> {
+/// Returns the offset range of each fetched batch, for the share coordinator.
+///
+/// It stops at the first batch that can't be parsed, because the coordinator treats offsets between
+/// two ranges as deleted. Aborted and empty batches are marked like control batches, so no member
+/// acquires them. An empty batch may span billions of offsets.
+pub(super) fn spans/*>batch_offset_ranges*/(fetched: &Fetched) -> Vec<Batch> {
     let is_aborted = |header: &BatchHeader| {
         let mut aborted = fetched.aborted.iter();
-        aborted.any(|gone| {
-            let within = gone.first <= header.base_offset && header.base_offset <= gone.last;
-            within && gone.producer == header.producer_id
+        aborted.any(|transaction| {
+            let within = transaction.first <= header.base_offset && header.base_offset <= transaction.last;
+            within && transaction.producer == header.producer_id
         })
     };
-    let mut spans = Vec::new();
+    let mut ranges = Vec::new();
     for chunk in &fetched.batches {
-        let mut all = batches(chunk);
-        for batch in all.by_ref() {
+        let mut remaining = batches(chunk);
+        for batch in remaining.by_ref() {
             let Ok((header, _)) = batch else {
-                return spans;
+                return ranges;
             };
-            spans.push(Batch {
+            ranges.push(Batch {
                 first: header.base_offset,
                 last: header.last_offset(),
                 control: header.attributes.is_control()
@@ -31,37 +34,37 @@ pub(super) fn spans(fetched: &Fetched) -> Vec<Batch> {
                     || header.attributes.is_transactional() && is_aborted(&header),
             });
         }
-        if all.remaining_bytes() > 0 {
-            return spans;
+        if remaining.remaining_bytes() > 0 {
+            return ranges;
         }
     }
-    spans
+    ranges
 }
 
-/// The batches of which the member gets something, without a copy.
-pub(super) fn given(chunks: &[Bytes], acquired: &[Acquired]) -> Vec<Bytes> {
-    let mut given = Vec::new();
+/// Returns the batches that contain at least one acquired record, without a copy.
+pub(super) fn given/*>select_acquired_batches*/(chunks: &[Bytes], acquired: &[Acquired]) -> Vec<Bytes> {
+    let mut selected = Vec::new();
     for chunk in chunks {
-        // Batches that stand together are one slice.
+        // Adjacent batches are merged into one slice, `begin..end`.
         let mut begin = 0;
         let mut end = 0;
-        let mut at = 0;
+        let mut position = 0;
         for (header, batch) in batches(chunk).flatten() {
-            let place = acquired.partition_point(|a| a.last < header.base_offset);
-            let first = acquired.get(place).map(|a| a.first);
+            let index = acquired.partition_point(|range| range.last < header.base_offset);
+            let first = acquired.get(index).map(|range| range.first);
             if first.is_some_and(|first| first <= header.last_offset()) {
-                if end != at {
-                    given.push(chunk.slice(begin..end));
-                    begin = at;
+                if end != position {
+                    selected.push(chunk.slice(begin..end));
+                    begin = position;
                 }
-                end = at + batch.len();
+                end = position + batch.len();
             }
-            at += batch.len();
+            position += batch.len();
         }
-        given.push(chunk.slice(begin..end));
+        selected.push(chunk.slice(begin..end));
     }
-    given.retain(|slice| !slice.is_empty());
-    given
+    selected.retain(|slice| !slice.is_empty());
+    selected
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! ShareFetch: verdicts first, then records that nobody else holds.
+//! ShareFetch: applies a member's acknowledgements, and then acquires records that no other member
+//! holds.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use corelog_base::{Monotonic, Offset};
 use corelog_broker::{Error, FetchPart, FetchRequest, Fetched, Isolation, Source};
 use corelog_cluster::ShareSettings;
 use corelog_coordinator::shares::{
-    Acquire, Acquired, ConnectionId, Mode, Next, Reply as Answer, Request,
+    Acquire, Acquired, ConnectionId, Mode, Next, Reply as ShareReply, Request,
 };
 use corelog_wire::kafka::{
     AcquiredRecords, ErrorCode, Records, ShareFetchPartitionData, ShareFetchRequest,
@@ -25,38 +26,45 @@ use super::shares::{
 };
 use crate::connection::Reply;
 
-/// Of one response.
-const BYTES_MAX: u64 = 1 << 20;
-const RECORDS_MAX: u32 = 2_000;
+/// The upper limit for a request's `max_bytes`.
+const BYTES_MAX/*>RESPONSE_BYTES_MAX*/: u64 = 1 << 20;
+/// The upper limit for a request's `max_records`.
+const RECORDS_MAX/*>RESPONSE_RECORDS_MAX*/: u32 = 2_000;
+/// The longest time that a ShareFetch waits for records.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// How often one looks for records that others have given back.
-const LOOK: Duration = Duration::from_millis(200);
-/// Looks at a partition within one request: past markers, and past records that another was
-/// quicker to take.
-const LOOKS_MAX: u32 = 8;
+/// How often a waiting request checks for records that other members have released.
+const LOOK/*>RELEASE_POLL_INTERVAL*/: Duration = Duration::from_millis(200);
+/// The maximum number of consecutive attempts to acquire records of one partition. An attempt may
+/// find only markers, or records that another member has acquired first.
+const LOOKS_MAX/*>ACQUIRE_ATTEMPTS_MAX*/: u32 = 8;
 
-/// What is told of one partition.
+/// The result of a ShareFetch for one partition.
 #[derive(Default)]
-struct Row {
-    acknowledged: ErrorCode,
-    code: ErrorCode,
+struct Row/*>SharePartitionResult*/ {
+    /// The error code of the request's acknowledgements for this partition.
+    acknowledged/*>acknowledge_error*/: ErrorCode,
+    code/*>fetch_error*/: ErrorCode,
+    /// The batches that contain the acquired records.
     records: Vec<Bytes>,
+    /// The offset ranges that the member has acquired.
     acquired: Vec<Acquired>,
 }
 
-/// What a look at a partition found.
-enum Found {
+/// The result of trying to acquire records of one partition.
+enum Found/*>AcquireOutcome*/ {
+    /// The member has acquired these offset ranges, which lie in these batches.
     Records(Vec<Bytes>, Vec<Acquired>),
-    /// Nothing yet at this offset, the end.
-    Nothing(Offset),
-    /// Everything is held by others.
-    Held,
+    /// The group has reached the end of the partition, which is at this offset.
+    Nothing/*>AtEnd*/(Offset),
+    /// All available records are locked, or the group has reached its limit of locks.
+    Held/*>AllLocked*/,
 }
 
-/// What may be given, and to whom.
-struct Wanted<'a> {
+/// The member that a ShareFetch acquires records for, and how much it may still acquire.
+struct Wanted/*>AcquireBudget*/<'a> {
     member: &'a Member,
     connection: ConnectionId,
+    /// Whether the record limit is strict, or whole batches are acquired.
     mode: Mode,
     records_left: u32,
     bytes_left: u64,
@@ -64,11 +72,12 @@ struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    fn is_spent(&self) -> bool {
+    /// Whether the response has reached its limit of records or bytes.
+    fn is_spent/*>is_exhausted*/(&self) -> bool {
         self.records_left == 0 || self.bytes_left == 0
     }
 
-    /// Of records in transactions, only those that are committed.
+    /// Returns the isolation level that the share group is configured with.
     fn isolation(&self) -> Isolation {
         if self.settings.committed {
             Isolation::Committed
@@ -77,10 +86,11 @@ impl Wanted<'_> {
         }
     }
 
-    fn take(&mut self, read: &[Bytes], acquired: Vec<Acquired>) -> Found {
-        let count = acquired.iter().map(|a| a.last.0 - a.first.0 + 1);
+    /// Selects the batches that contain the acquired records, and deducts them from the budget.
+    fn take/*>deduct_acquired*/(&mut self, batches: &[Bytes], acquired: Vec<Acquired>) -> Found {
+        let count = acquired.iter().map(|range| range.last.0 - range.first.0 + 1);
         let count = u32::try_from(count.sum::<i64>()).unwrap_or(u32::MAX);
-        let records = given(read, &acquired);
+        let records = given(batches, &acquired);
         let bytes = records.iter().map(|records| records.len() as u64);
         self.records_left = self.records_left.saturating_sub(count);
         self.bytes_left = self.bytes_left.saturating_sub(bytes.sum());
@@ -88,89 +98,92 @@ impl Wanted<'_> {
     }
 }
 
+/// Handles ShareFetch: updates the session, applies the acknowledgements, and acquires records.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ShareFetchRequest::decode(call.version, call.body())?;
-    let refused = |error_code: ErrorCode| ShareFetchResponse {
+    let error_response = |error_code: ErrorCode| ShareFetchResponse {
         error_code,
         error_message: error_code.name(),
         ..Default::default()
     };
     let (Some(group), Some(member)) = (request.group_id, request.member_id) else {
-        return Ok(call.reply(&refused(ErrorCode::INVALID_REQUEST)));
+        return Ok(call.reply(&error_response(ErrorCode::INVALID_REQUEST)));
     };
     let member = (group.to_owned(), member.to_owned());
     let epoch = request.share_session_epoch;
-    let (adds, forgets) = named(&request);
-    let says = request.topics.iter().any(|topic| {
+    let (added, forgotten) = named(&request);
+    let has_acknowledgements = request.topics.iter().any(|topic| {
         let mut partitions = topic.partitions.iter();
         partitions.any(|partition| !partition.acknowledgement_batches.is_empty())
     });
-    let entry = Entry {
+    let update = Entry {
         epoch,
-        adds: &adds,
-        forgets: &forgets,
+        adds: &added,
+        forgets: &forgotten,
     };
-    let entered = if epoch == OPEN && says {
-        // Nothing can be held before there is a session.
+    let session_result = if epoch == OPEN && has_acknowledgements {
+        // A member can't have acquired records before it has a session.
         Err(ErrorCode::INVALID_REQUEST)
     } else {
-        enter(call, &member, &entry).await
+        enter(call, &member, &update).await
     };
-    let connection = match entered {
+    let connection = match session_result {
         Ok(connection) => connection,
-        Err(code) => return Ok(call.reply(&refused(code))),
+        Err(code) => return Ok(call.reply(&error_response(code))),
     };
-    let until = patience(&call.context);
+    let deadline = patience(&call.context);
     let settings = settings(call, group);
-    let mut rows: Vec<(Place, Row)> = Vec::new();
+    let mut results: Vec<(Place, Row)> = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
-            let place = (topic.topic_id, partition.partition_index);
+            let key = (topic.topic_id, partition.partition_index);
             let batches = verdicts(&partition.acknowledgement_batches);
             if !batches.is_empty() {
-                let acknowledged = acknowledge(call, &member, place, batches, until).await;
-                let row = Row {
+                let acknowledged = acknowledge(call, &member, key, batches, deadline).await;
+                let result = Row {
                     acknowledged,
                     ..Row::default()
                 };
-                rows.push((place, row));
+                results.push((key, result));
             }
         }
     }
     if epoch == CLOSE {
         close(call, &member).await;
     } else if !request.is_renew_ack {
-        let mut wanted = Wanted::of(&request, &member, connection, settings);
-        wanted.bytes_left = wanted
+        let mut budget = Wanted::of(&request, &member, connection, settings);
+        budget.bytes_left = budget
             .bytes_left
             .min(call.session.account().fetch_bytes_max());
-        fetch(call, wanted, request.max_wait_ms, &mut rows).await;
+        fetch(call, budget, request.max_wait_ms, &mut results).await;
     }
-    let bytes = rows
+    let bytes = results
         .iter()
-        .flat_map(|(_, row)| &row.records)
+        .flat_map(|(_, result)| &result.records)
         .map(|r| r.len() as u64);
     let credit = call.session.pools().take_work(bytes.sum()).await;
-    Ok(answer(call, rows, settings.lock).holding(credit))
+    Ok(answer(call, results, settings.lock).holding(credit))
 }
 
-fn named(request: &ShareFetchRequest<'_>) -> (Vec<Place>, Vec<Place>) {
+/// Returns the partitions that the request adds to its session, and those that it removes.
+fn named/*>added_and_forgotten*/(request: &ShareFetchRequest<'_>) -> (Vec<Place>, Vec<Place>) {
     let topics = request.topics.iter();
-    let adds = topics.flat_map(|topic| {
+    let added = topics.flat_map(|topic| {
         let partitions = topic.partitions.iter().map(|p| p.partition_index);
-        let places = partitions.map(move |index| (topic.topic_id, index));
-        places.collect::<Vec<_>>()
+        let keys = partitions.map(move |index| (topic.topic_id, index));
+        keys.collect::<Vec<_>>()
     });
     let topics = request.forgotten_topics_data.iter();
-    let forgets = topics.flat_map(|topic| {
-        let places = topic.partitions.iter().map(|index| (topic.topic_id, index));
-        places.collect::<Vec<_>>()
+    let forgotten = topics.flat_map(|topic| {
+        let keys = topic.partitions.iter().map(|index| (topic.topic_id, index));
+        keys.collect::<Vec<_>>()
     });
-    (adds.collect(), forgets.collect())
+    (added.collect(), forgotten.collect())
 }
 
 impl<'a> Wanted<'a> {
-    fn of(
+    /// Takes the limits from the request, capped at [`RECORDS_MAX`] and [`BYTES_MAX`].
+    fn of/*>from_request*/(
         request: &ShareFetchRequest<'_>,
         member: &'a Member,
         connection: ConnectionId,
@@ -192,74 +205,78 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// Looks at every partition of the session until there is something, or the time is up.
-async fn fetch(
+/// Tries all partitions of the session repeatedly, until one has records or an error, or the wait
+/// ends. Adds the outcomes to `results`.
+async fn fetch/*>acquire_or_wait*/(
     call: &Call,
-    mut wanted: Wanted<'_>,
+    mut budget: Wanted<'_>,
     max_wait_ms: i32,
-    rows: &mut Vec<(Place, Row)>,
+    results: &mut Vec<(Place, Row)>,
 ) {
-    // A member that only acknowledges asks for 0 bytes, and is answered at once.
-    if wanted.is_spent() {
+    // A member that only acknowledges requests 0 bytes, and gets its response at once.
+    if budget.is_spent() {
         return;
     }
     let rt = call.context.broker.runtime();
     let wait = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0));
     let deadline = rt.now() + wait.min(WAIT_MAX);
-    while call.rights().group(&wanted.member.0).is_ok() {
+    // The ACLs may change during the wait.
+    while call.rights().group(&budget.member.0).is_ok() {
         let mut ends = Vec::new();
-        let mut told = false;
+        let mut has_result = false;
         let shares = &call.context.shares;
-        let places = shares.with(|shares| shares.places(wanted.member));
-        for place in places {
-            if wanted.is_spent() {
+        let partitions = shares.with(|shares| shares.places(budget.member));
+        for partition in partitions {
+            if budget.is_spent() {
                 break;
             }
-            match look(call, place, &mut wanted).await {
+            match look(call, partition, &mut budget).await {
                 Ok(Found::Records(records, acquired)) => {
-                    told = true;
-                    let row = row(rows, place);
-                    row.records = records;
-                    row.acquired = acquired;
+                    has_result = true;
+                    let result = row(results, partition);
+                    result.records = records;
+                    result.acquired = acquired;
                 }
-                Ok(Found::Nothing(end)) => ends.push((place, end)),
+                Ok(Found::Nothing(end)) => ends.push((partition, end)),
                 Ok(Found::Held) => {}
-                // The next look, or the next request, finds it there.
+                // The coordinator will be ready for a later round or request.
                 Err(code) if is_coming(code) => {}
                 Err(code) => {
-                    told = true;
-                    row(rows, place).code = code;
+                    has_result = true;
+                    row(results, partition).code = code;
                 }
             }
         }
-        if told || rt.now() >= deadline {
+        if has_result || rt.now() >= deadline {
             return;
         }
-        pause(call, &ends, wanted.isolation(), deadline).await;
+        pause(call, &ends, budget.isolation(), deadline).await;
     }
 }
 
-fn row(rows: &mut Vec<(Place, Row)>, place: Place) -> &mut Row {
-    let at = match rows.iter().position(|(known, _)| *known == place) {
-        Some(at) => at,
+/// Returns a partition's entry in `results`, and adds an empty one if there is none.
+fn row/*>find_or_insert_result*/(results: &mut Vec<(Place, Row)>, partition: Place) -> &mut Row {
+    let index = match results.iter().position(|(existing, _)| *existing == partition) {
+        Some(index) => index,
         None => {
-            rows.push((place, Row::default()));
-            rows.len() - 1
+            results.push((partition, Row::default()));
+            results.len() - 1
         }
     };
-    &mut rows[at].1
+    &mut results[index].1
 }
 
-/// Waits for new records at the ends, or for a moment.
-async fn pause(call: &Call, ends: &[(Place, Offset)], isolation: Isolation, deadline: Monotonic) {
+/// Waits until a partition has records beyond its offset in `ends`, for at most [`LOOK`] and not
+/// beyond `deadline`.
+async fn pause/*>wait_for_records*/(call: &Call, ends: &[(Place, Offset)], isolation: Isolation, deadline: Monotonic) {
     let broker = &call.context.broker;
     let rt = broker.runtime();
     let wait_max = deadline.since(rt.now()).min(LOOK);
     if ends.is_empty() {
         return rt.sleep(wait_max).await;
     }
-    let parts = ends.iter().map(|(place, offset)| FetchPart {
-        key: partition_key(*place),
+    let parts = ends.iter().map(|(partition, offset)| FetchPart {
+        key: partition_key(*partition),
         offset: *offset,
         leader_epoch: None,
         bytes_max: 1,
@@ -272,20 +289,23 @@ async fn pause(call: &Call, ends: &[(Place, Offset)], isolation: Isolation, dead
         isolation,
         parts: parts.collect(),
     };
-    let until = rt.now() + wait_max;
+    let wait_end = rt.now() + wait_max;
     let fetched = broker.fetch(request).await;
-    let is_news =
+    let has_records =
         |part: &Result<Fetched, Error>| part.as_ref().is_ok_and(|f| !f.batches.is_empty());
-    if !fetched.iter().any(is_news) {
-        rt.sleep(until.since(rt.now())).await;
+    // The fetch may have returned early with an error. Sleep, so that the caller doesn't spin.
+    if !fetched.iter().any(has_records) {
+        rt.sleep(wait_end.since(rt.now())).await;
     }
 }
 
-async fn look(call: &Call, place: Place, wanted: &mut Wanted<'_>) -> Result<Found, ErrorCode> {
-    check(call, place)?;
+/// Tries to acquire records of one partition: gets the next available offset from the coordinator,
+/// reads from there, and requests the locks.
+async fn look/*>acquire_from_partition*/(call: &Call, partition: Place, budget: &mut Wanted<'_>) -> Result<Found, ErrorCode> {
+    check(call, partition)?;
     let context = &call.context;
-    let member = wanted.member;
-    let key = key(&member.0, place);
+    let member = budget.member;
+    let key = key(&member.0, partition);
     let mut log_start = Offset(0);
     for _ in 0..LOOKS_MAX {
         let next = Request::Next(Next {
@@ -293,26 +313,30 @@ async fn look(call: &Call, place: Place, wanted: &mut Wanted<'_>) -> Result<Foun
             log_start,
         });
         let offset = match ask(context, &key, next, None).await? {
-            Answer::Next(Some(offset)) => offset,
-            Answer::Next(None) => return Ok(Found::Held),
+            ShareReply::Next(Some(offset)) => offset,
+            ShareReply::Next(None) => return Ok(Found::Held),
+            // The group has no state in this partition yet.
             _ => {
-                begin(call, place, wanted).await?;
+                begin(call, partition, budget).await?;
                 continue;
             }
         };
-        let fetched = match read(call, place, offset, wanted).await {
+        let fetched = match read(call, partition, offset, budget).await {
             Ok(fetched) => fetched,
+            // The records have been deleted. The next attempt reports the log start to the
+            // coordinator.
             Err(Error::OffsetOutOfRange { start, .. }) if offset < start => {
                 log_start = start;
                 continue;
             }
+            // The group's position is beyond the end of the log.
             Err(Error::OffsetOutOfRange { end, .. }) => {
-                let cut = Request::Cut {
+                let truncation = Request::Cut {
                     key: key.clone(),
                     read: offset,
                     end,
                 };
-                ask(context, &key, cut, None).await?;
+                ask(context, &key, truncation, None).await?;
                 continue;
             }
             Err(error) => return Err(code(&error)),
@@ -320,51 +344,55 @@ async fn look(call: &Call, place: Place, wanted: &mut Wanted<'_>) -> Result<Foun
         if fetched.batches.is_empty() {
             return Ok(Found::Nothing(offset));
         }
-        // Noted first: the connection may end before the answer is here.
+        // Record the acquisition first, because the connection may close before the reply arrives.
         let shares = &context.shares;
-        shares.with(|shares| shares.hold(member, call.peer, place));
-        let asked = Request::Acquire(Acquire {
+        shares.with(|shares| shares.hold(member, call.peer, partition));
+        let acquire = Request::Acquire(Acquire {
             key: key.clone(),
             member: member.1.clone(),
-            connection: wanted.connection,
+            connection: budget.connection,
             from: offset,
             batches: spans(&fetched),
-            records_max: wanted.records_left,
-            mode: wanted.mode,
+            records_max: budget.records_left,
+            mode: budget.mode,
         });
-        if let Answer::Acquired(acquired) = ask(context, &key, asked, None).await?
+        if let ShareReply::Acquired(acquired) = ask(context, &key, acquire, None).await?
             && !acquired.is_empty()
         {
-            return Ok(wanted.take(&fetched.batches, acquired));
+            return Ok(budget.take(&fetched.batches, acquired));
         }
     }
     Ok(Found::Held)
 }
 
-/// Stores where the group starts in a partition. That is for good, and its settings may have changed a moment ago.
-async fn begin(call: &Call, place: Place, wanted: &mut Wanted<'_>) -> Result<(), ErrorCode> {
+/// Stores the offset at which the group starts in a partition.
+///
+/// That offset is permanent, and the group's settings may have changed a moment ago. So the
+/// metadata is confirmed first.
+async fn begin/*>initialize_start_offset*/(call: &Call, partition: Place, budget: &mut Wanted<'_>) -> Result<(), ErrorCode> {
     if !call.context.broker.confirm_metadata().await {
         return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
-    let group = &wanted.member.0;
-    wanted.settings = settings(call, group);
-    let key = key(group, place);
+    let group = &budget.member.0;
+    budget.settings = settings(call, group);
+    let key = key(group, partition);
     let begin = Request::Begin {
         key: key.clone(),
-        start: start(call, place, wanted.settings.start).await?,
+        start: start(call, partition, budget.settings.start).await?,
     };
     ask(&call.context, &key, begin, None).await.map(drop)
 }
 
-async fn read(
+/// Reads a partition from `offset` up to the remaining byte budget, without waiting.
+async fn read/*>read_partition*/(
     call: &Call,
-    place: Place,
+    partition: Place,
     offset: Offset,
-    wanted: &Wanted<'_>,
+    budget: &Wanted<'_>,
 ) -> Result<Fetched, Error> {
-    let bytes_max = wanted.bytes_left;
+    let bytes_max = budget.bytes_left;
     let part = FetchPart {
-        key: partition_key(place),
+        key: partition_key(partition),
         offset,
         leader_epoch: None,
         bytes_max,
@@ -374,64 +402,66 @@ async fn read(
         wait_max: Duration::ZERO,
         bytes_min: 0,
         bytes_max,
-        isolation: wanted.isolation(),
+        isolation: budget.isolation(),
         parts: vec![part],
     };
     let fetched = call.context.broker.fetch(request).await;
     fetched.into_iter().next().unwrap_or(Err(Error::Stopping))
 }
 
-fn answer(call: &Call, rows: Vec<(Place, Row)>, lock: Duration) -> Reply {
-    // The leader is named with the error that sends the member to it (KIP-951).
-    let leader = |place: Place, row: &Row| {
-        let has_moved = row.code == ErrorCode::NOT_LEADER_OR_FOLLOWER;
-        let route = has_moved.then(|| call.context.broker.route(partition_key(place)));
+/// Builds the ShareFetch response, and counts its records in the metrics.
+fn answer/*>build_response*/(call: &Call, results: Vec<(Place, Row)>, lock_timeout: Duration) -> Reply {
+    // NOT_LEADER_OR_FOLLOWER comes with the current leader (KIP-951).
+    let leader = |partition: Place, result: &Row| {
+        let has_moved = result.code == ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        let route = has_moved.then(|| call.context.broker.route(partition_key(partition)));
         route.map(|route| route.leadership)
     };
-    let leaders = rows.iter().filter_map(|(at, row)| leader(*at, row)?.leader);
+    let leaders = results.iter().filter_map(|(key, result)| leader(*key, result)?.leader);
     let endpoints = call.context.endpoints_of(leaders);
-    for (place, row) in &rows {
+    for (partition, result) in &results {
         let broker = &call.context.broker;
-        broker.count_delivered(partition_key(*place), &row.records);
+        broker.count_delivered(partition_key(*partition), &result.records);
     }
-    let topics = by_topic(rows);
+    let topics = by_topic(results);
     let responses = topics
         .iter()
         .map(|(topic_id, partitions)| ShareFetchableTopicResponse {
             topic_id: *topic_id,
             partitions: partitions
                 .iter()
-                .map(|(index, row)| ShareFetchPartitionData {
-                    current_leader: leader((*topic_id, *index), row)
+                .map(|(index, result)| ShareFetchPartitionData {
+                    current_leader: leader((*topic_id, *index), result)
                         .map(produce_response::leader_hint)
                         .unwrap_or_default(),
-                    ..data(*index, row)
+                    ..data(*index, result)
                 })
                 .collect(),
         });
     call.reply(&ShareFetchResponse {
-        acquisition_lock_timeout_ms: millis(lock),
+        acquisition_lock_timeout_ms: millis(lock_timeout),
         responses: responses.collect(),
-        node_endpoints: endpoints.iter().map(|e| e.to_wire()).collect(),
+        node_endpoints: endpoints.iter().map(|endpoint| endpoint.to_wire()).collect(),
         ..Default::default()
     })
 }
 
-fn data(index: i32, row: &Row) -> ShareFetchPartitionData<'_> {
-    let acquired = row.acquired.iter().map(|acquired| AcquiredRecords {
+/// Builds one partition of the ShareFetch response, without the leader hint.
+fn data/*>build_partition_data*/(index: i32, result: &Row) -> ShareFetchPartitionData<'_> {
+    let acquired = result.acquired.iter().map(|acquired| AcquiredRecords {
         first_offset: acquired.first.0,
         last_offset: acquired.last.0,
         delivery_count: acquired.count,
     });
     ShareFetchPartitionData {
         partition_index: index,
-        error_code: row.code,
-        error_message: row.code.name().filter(|_| !row.code.is_none()),
-        acknowledge_error_code: row.acknowledged,
-        records: if row.records.is_empty() {
+        error_code: result.code,
+        error_message: result.code.name().filter(|_| !result.code.is_none()),
+        acknowledge_error_code: result.acknowledged,
+        records: if result.records.is_empty() {
             Records::EMPTY
         } else {
-            row.records.clone().into()
+            result.records.clone().into()
         },
         acquired_records: acquired.collect(),
         ..Default::default()

@@ -2,7 +2,7 @@
 
 use corelog_coordinator::Error;
 use corelog_coordinator::groups::{
-    DescribedShare, DescribedShareMember, Reply as Answer, Request, ShareHeartbeat,
+    DescribedShare, DescribedShareMember, Reply as GroupReply, Request, ShareHeartbeat,
 };
 use corelog_wire::kafka::{
     DescribedShareGroup, ErrorCode, ShareGroupDescribeAssignment, ShareGroupDescribeMember,
@@ -19,6 +19,8 @@ use super::shares::{millis, settings};
 use crate::connection::Reply;
 use crate::operation::groups::{admit, client, consult};
 
+/// Handles ShareGroupHeartbeat: returns the member's epoch, and its assignment if the coordinator
+/// has sent one.
 pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed> {
     let request = ShareGroupHeartbeatRequest::decode(call.version, call.body())?;
     let topics = request.subscribed_topic_names.as_ref();
@@ -36,7 +38,7 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
             }));
         }
     };
-    let beat = ShareHeartbeat {
+    let heartbeat = ShareHeartbeat {
         group: request.group_id.to_owned(),
         client: client(&call.rights()),
         member: request.member_id.to_owned(),
@@ -44,22 +46,24 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
         rack: request.rack_id.map(str::to_owned),
         topics: topics.map(|topics| topics.iter().map(str::to_owned).collect()),
     };
-    let flaw = beat.flaw();
-    let asked = Request::ShareHeartbeat(Box::new(beat));
-    let told = match consult(&call.context.broker, group, asked).await {
-        Ok(Answer::Beat(told)) => told,
-        Ok(_) => unreachable!("a heartbeat is answered by an epoch"),
+    // The coordinator's error carries no reason, so determine the reason before the heartbeat is
+    // moved.
+    let validation_error = heartbeat.flaw();
+    let group_request = Request::ShareHeartbeat(Box::new(heartbeat));
+    let reply = match consult(&call.context.broker, group, group_request).await {
+        Ok(GroupReply::Beat(reply)) => reply,
+        Ok(_) => unreachable!("unexpected reply to a share heartbeat"),
         Err(error) => {
-            let why = flaw.filter(|_| error == Error::InvalidRequest);
-            let why = why.map_or_else(|| error.to_string(), str::to_owned);
+            let message = validation_error.filter(|_| error == Error::InvalidRequest);
+            let message = message.map_or_else(|| error.to_string(), str::to_owned);
             return Ok(call.reply(&ShareGroupHeartbeatResponse {
                 error_code: coordinator_code(error),
-                error_message: Some(&why),
+                error_message: Some(&message),
                 ..Default::default()
             }));
         }
     };
-    let assignment = told.assignment.as_ref().map(|topics| {
+    let assignment = reply.assignment.as_ref().map(|topics| {
         let topics = topics.iter();
         ShareGroupHeartbeatAssignment {
             topic_partitions: topics
@@ -72,32 +76,34 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
                 .collect(),
         }
     });
-    let heartbeat = settings(call, request.group_id).heartbeat;
+    let interval = settings(call, request.group_id).heartbeat;
     Ok(call.reply(&ShareGroupHeartbeatResponse {
-        member_id: Some(&told.member),
-        member_epoch: told.epoch,
-        heartbeat_interval_ms: millis(heartbeat),
+        member_id: Some(&reply.member),
+        member_epoch: reply.epoch,
+        heartbeat_interval_ms: millis(interval),
         assignment,
         ..Default::default()
     }))
 }
 
+/// Handles ShareGroupDescribe. A group fails if its members have a topic that the client may not
+/// describe.
 pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = ShareGroupDescribeRequest::decode(call.version, call.body())?;
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     for group in request.group_ids.iter() {
         let described = described(call, group).await.and_then(|described| {
             call.rights()
                 .topics(described.members.iter().flat_map(topics))?;
             Ok(described)
         });
-        found.push((group, described));
+        results.push((group, described));
     }
-    let asked = request.include_authorized_operations;
-    let groups = found.iter().map(|(group_id, found)| DescribedShareGroup {
+    let with_operations = request.include_authorized_operations;
+    let groups = results.iter().map(|(group_id, result)| DescribedShareGroup {
         group_id,
-        authorized_operations: operations::of_described(call, asked, group_id, found),
-        ..row(found)
+        authorized_operations: operations::of_described(call, with_operations, group_id, result),
+        ..row(result)
     });
     Ok(call.reply(&ShareGroupDescribeResponse {
         groups: groups.collect(),
@@ -105,22 +111,25 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     }))
 }
 
-pub async fn described(call: &Call, group: &str) -> Result<DescribedShare, ErrorCode> {
+/// Checks a share group's ACLs, and gets its description from its coordinator.
+pub async fn described/*>describe_share_group*/(call: &Call, group: &str) -> Result<DescribedShare, ErrorCode> {
     match ask(call, group, Request::DescribeShare(group.to_owned())).await? {
-        Answer::DescribedShare(described) => Ok(described),
-        _ => unreachable!("a group is described"),
+        GroupReply::DescribedShare(described) => Ok(described),
+        _ => unreachable!("expected the description of a share group"),
     }
 }
 
-/// All that the description of a member names. A topic that is gone has no name.
-fn topics(member: &DescribedShareMember) -> impl Iterator<Item = &str> {
+/// Returns the names of a member's subscribed and assigned topics. A deleted topic has no name, and
+/// is skipped.
+fn topics/*>member_topic_names*/(member: &DescribedShareMember) -> impl Iterator<Item = &str> {
     let assigned = member.assigned.iter().map(|(_, name, _)| name);
     let names = member.topics.iter().chain(assigned).map(String::as_str);
     names.filter(|name| !name.is_empty())
 }
 
-fn row(found: &Result<DescribedShare, ErrorCode>) -> DescribedShareGroup<'_> {
-    match found {
+/// Builds one group of the ShareGroupDescribe response from its description or its error.
+fn row/*>build_group*/(result: &Result<DescribedShare, ErrorCode>) -> DescribedShareGroup<'_> {
+    match result {
         Ok(described) => DescribedShareGroup {
             group_state: described.state,
             group_epoch: described.epoch,
@@ -141,7 +150,8 @@ fn row(found: &Result<DescribedShare, ErrorCode>) -> DescribedShareGroup<'_> {
     }
 }
 
-fn member(member: &DescribedShareMember) -> ShareGroupDescribeMember<'_> {
+/// Builds one member of the ShareGroupDescribe response.
+fn member/*>build_member*/(member: &DescribedShareMember) -> ShareGroupDescribeMember<'_> {
     let topics = member.assigned.iter();
     ShareGroupDescribeMember {
         member_id: &member.id,

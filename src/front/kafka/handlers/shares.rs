@@ -1,4 +1,4 @@
-//! What the handlers of share consumers share.
+//! Helpers for the handlers of the share group APIs.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use corelog_base::{Monotonic, Offset, PartitionIndex, TimestampMs, TopicId};
 use corelog_broker::{Isolation, OffsetPart, OffsetQuery, PartitionKey};
 use corelog_cluster::{ShareSettings, ShareStart};
 use corelog_coordinator::shares::{Acknowledge, ConnectionId, Key, Reply, Request, Verdicts};
-use corelog_coordinator::{Kind, Reply as Answer, Request as Asked};
+use corelog_coordinator::{Kind, Reply as CoordinatorReply, Request as CoordinatorRequest};
 use corelog_wire::kafka::{AcknowledgementBatch, Array, ErrorCode};
 
 use super::super::call::Call;
@@ -15,14 +15,16 @@ use super::super::context::Context;
 use super::super::error::{code, coordinator_code};
 use super::super::share_sessions::{Entry, Member, OPEN, Place};
 
-/// Longer than any commit takes on a disk that still works.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// How long a request waits for a coordinator that is made, or loads.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How often it asks meanwhile.
-const PAUSE: Duration = Duration::from_millis(50);
+/// How long a request waits for a coordinator's reply. It is longer than any commit takes on a
+/// working disk.
+const ANSWER_MAX/*>COORDINATOR_TIMEOUT*/: Duration = Duration::from_secs(30);
+/// How long a request waits for a coordinator that is being created or is loading.
+const PATIENCE/*>COORDINATOR_LOAD_WAIT_MAX*/: Duration = Duration::from_secs(10);
+/// The pause between two requests to a coordinator that is not ready.
+const PAUSE/*>COORDINATOR_RETRY_INTERVAL*/: Duration = Duration::from_millis(50);
 
-pub fn key(group: &str, (topic, partition): Place) -> Key {
+/// Returns the key of a share group's state in one partition.
+pub fn key/*>share_partition_key*/(group: &str, (topic, partition): Place) -> Key {
     Key {
         group: group.to_owned(),
         topic,
@@ -30,6 +32,7 @@ pub fn key(group: &str, (topic, partition): Place) -> Key {
     }
 }
 
+/// Converts a topic id and a partition index to the broker's key.
 pub(super) fn partition_key((topic, partition): Place) -> PartitionKey {
     PartitionKey {
         topic,
@@ -37,14 +40,17 @@ pub(super) fn partition_key((topic, partition): Place) -> PartitionKey {
     }
 }
 
-/// Until when a request may wait for its coordinators, all in all.
-pub fn patience(context: &Context) -> Monotonic {
+/// Returns the time until which a request that starts now may wait for all of its coordinators to
+/// become ready.
+pub fn patience/*>coordinator_deadline*/(context: &Context) -> Monotonic {
     context.broker.runtime().now() + PATIENCE
 }
 
-/// The coordinator will be there in a moment. Share consumers take this refusal for a failure: their
-/// `poll` ends with it. So it is not told as long as one can wait.
-pub(super) fn is_coming(code: ErrorCode) -> bool {
+/// Whether the error means that the coordinator will be ready soon.
+///
+/// Share consumers treat these errors as fatal to their `poll`. So handlers wait for as long as
+/// they can before they return one.
+pub(super) fn is_coming/*>is_coordinator_pending*/(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
@@ -53,40 +59,43 @@ pub(super) fn is_coming(code: ErrorCode) -> bool {
     )
 }
 
-/// Asks the coordinator of a share group's place in a partition; once, or until it is there.
-pub async fn ask(
+/// Sends a request to the coordinator of a share partition. With a `deadline`, it retries until
+/// then while the coordinator is not ready.
+pub async fn ask/*>send_share_request*/(
     context: &Context,
     key: &Key,
     request: Request,
-    until: Option<Monotonic>,
+    deadline: Option<Monotonic>,
 ) -> Result<Reply, ErrorCode> {
     let broker = &context.broker;
     let rt = broker.runtime();
-    let of = key.coordinator_key();
+    let coordinator_key = key.coordinator_key();
     loop {
-        let asked = Asked::Share(request.clone());
-        let told = broker.coordinate(Kind::ShareState, &of, asked, ANSWER_MAX);
-        let code = match told.await {
-            Ok(Answer::Share(reply)) => return Ok(reply),
-            Ok(_) => unreachable!("a coordinator of share groups answers about them"),
+        let attempt = CoordinatorRequest::Share(request.clone());
+        let pending = broker.coordinate(Kind::ShareState, &coordinator_key, attempt, ANSWER_MAX);
+        let code = match pending.await {
+            Ok(CoordinatorReply::Share(reply)) => return Ok(reply),
+            Ok(_) => unreachable!("unexpected reply from a share coordinator"),
             Err(error) => coordinator_code(error),
         };
-        if !is_coming(code) || until.is_none_or(|until| rt.now() >= until) {
+        if !is_coming(code) || deadline.is_none_or(|deadline| rt.now() >= deadline) {
             return Err(code);
         }
         rt.sleep(PAUSE).await;
     }
 }
 
-/// Takes a request into its member's session. A member that may not read the group any more loses the session, and
-/// others get its records.
-pub(super) async fn enter(
+/// Checks the group's ACLs, and applies a request to its member's session.
+///
+/// A member that may no longer read the group loses its session, and its records are released.
+pub(super) async fn enter/*>update_session*/(
     call: &Call,
     member: &Member,
-    entry: &Entry<'_>,
+    update: &Entry<'_>,
 ) -> Result<ConnectionId, ErrorCode> {
     let shares = &call.context.shares;
     if let Err(denied) = call.rights().group(&member.0) {
+        // A denied client must not be able to close the session of another connection.
         if shares.with(|shares| shares.is_own(member, call.peer)) {
             close(call, member).await;
         }
@@ -94,69 +103,71 @@ pub(super) async fn enter(
     }
     let random = call.context.broker.runtime().random();
     shares.with(|shares| {
-        if entry.epoch == OPEN && call.context.access.is_enforced() {
-            shares.open_as(call.session.principal(), member, call.peer, random, entry)
+        if update.epoch == OPEN && call.context.access.is_enforced() {
+            shares.open_as(call.session.principal(), member, call.peer, random, update)
         } else {
-            shares.enter(member, call.peer, random, entry)
+            shares.enter(member, call.peer, random, update)
         }
     })
 }
 
-/// Whether the ACLs allow the topic, and the partition is there.
-pub fn check(call: &Call, (topic, partition): Place) -> Result<(), ErrorCode> {
+/// Checks that the ACLs allow the topic, and that the partition exists.
+pub fn check/*>authorize_existing_partition*/(call: &Call, (topic, partition): Place) -> Result<(), ErrorCode> {
     call.rights().topic_id(topic)?;
     call.context.broker.image(|image| {
         let topic = image.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
-        let found = topic.partition(PartitionIndex(partition));
-        found.map(drop).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+        let existing = topic.partition(PartitionIndex(partition));
+        existing.map(drop).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     })
 }
 
-/// The end of a partition.
-pub async fn end(call: &Call, place: Place) -> Result<Offset, ErrorCode> {
-    let end = call.context.broker.end(partition_key(place)).await;
+/// Returns the latest offset of a partition, even if another node leads it.
+pub async fn end/*>partition_end_offset*/(call: &Call, partition: Place) -> Result<Offset, ErrorCode> {
+    let end = call.context.broker.end(partition_key(partition)).await;
     end.map_err(|error| code(&error))
 }
 
-/// Where a share group begins in a partition.
-pub(super) async fn start(
+/// Returns the offset at which a share group starts in a partition, by its offset reset strategy.
+pub(super) async fn start/*>resolve_start_offset*/(
     call: &Call,
-    place: Place,
+    partition: Place,
     start: ShareStart,
 ) -> Result<Offset, ErrorCode> {
     let query = match start {
         ShareStart::Latest => OffsetQuery::Latest,
         ShareStart::Earliest => OffsetQuery::Earliest,
-        ShareStart::Back(time) => {
-            let back = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        ShareStart::Back(duration) => {
+            let duration_ms = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
             let now = call.context.broker.steady_time();
-            OffsetQuery::AtTime(TimestampMs(now.0.saturating_sub(back).max(0)))
+            OffsetQuery::AtTime(TimestampMs(now.0.saturating_sub(duration_ms).max(0)))
         }
     };
-    let found = find(call, place, query).await?;
-    match found.0 {
-        // Nothing is as young.
-        ..0 => end(call, place).await,
-        _ => Ok(found),
+    let offset = find(call, partition, query).await?;
+    match offset.0 {
+        // No record is that recent, so start at the end.
+        ..0 => end(call, partition).await,
+        _ => Ok(offset),
     }
 }
 
-async fn find(call: &Call, place: Place, query: OffsetQuery) -> Result<Offset, ErrorCode> {
+/// Runs one offset query on a partition, with read_uncommitted.
+async fn find/*>list_offset*/(call: &Call, partition: Place, query: OffsetQuery) -> Result<Offset, ErrorCode> {
     let part = OffsetPart {
-        key: partition_key(place),
+        key: partition_key(partition),
         leader_epoch: None,
         isolation: Isolation::Uncommitted,
         query,
     };
-    let found = call.context.broker.list_offsets(vec![part]).await;
-    match found.into_iter().next() {
-        Some(Ok(found)) => Ok(found.offset),
+    let outcomes = call.context.broker.list_offsets(vec![part]).await;
+    match outcomes.into_iter().next() {
+        Some(Ok(listed)) => Ok(listed.offset),
         Some(Err(error)) => Err(code(&error)),
         None => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }
 }
 
-pub(super) fn verdicts(batches: &Array<'_, AcknowledgementBatch<'_>>) -> Vec<Verdicts> {
+/// Converts a request's acknowledgement batches to the coordinator's type.
+pub(super) fn verdicts/*>acknowledgements_from_wire*/(batches: &Array<'_, AcknowledgementBatch<'_>>) -> Vec<Verdicts> {
     let batches = batches.iter();
     batches
         .map(|batch| Verdicts {
@@ -167,84 +178,89 @@ pub(super) fn verdicts(batches: &Array<'_, AcknowledgementBatch<'_>>) -> Vec<Ver
         .collect()
 }
 
-/// A member's verdicts on records of one partition.
+/// Sends a member's acknowledgements for one partition to the coordinator, and returns the error
+/// code for the response.
 pub(super) async fn acknowledge(
     call: &Call,
     member: &Member,
-    place: Place,
+    partition: Place,
     batches: Vec<Verdicts>,
-    until: Monotonic,
+    deadline: Monotonic,
 ) -> ErrorCode {
-    if let Err(code) = check(call, place) {
+    if let Err(code) = check(call, partition) {
         return code;
     }
-    let key = key(&member.0, place);
-    let asked = Request::Acknowledge(Acknowledge {
+    let key = key(&member.0, partition);
+    let request = Request::Acknowledge(Acknowledge {
         key: key.clone(),
         member: member.1.clone(),
         batches,
     });
-    match ask(&call.context, &key, asked, Some(until)).await {
-        // A lock that has gone with a leader or a coordinator is no mistake of the member. Kafka's leaders are both.
+    match ask(&call.context, &key, request, Some(deadline)).await {
+        // The lock was lost with a leader or a coordinator, which is not the member's mistake. In
+        // Kafka the leader has both roles.
         Ok(Reply::Unknown) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         Ok(_) => ErrorCode::NONE,
         Err(code) => code,
     }
 }
 
-/// A member has closed its session: what it holds is free.
-pub(super) async fn close(call: &Call, member: &Member) {
+/// Closes a member's share session, and releases the records that it holds.
+pub(super) async fn close/*>close_session*/(call: &Call, member: &Member) {
     let context = &call.context;
-    let places = context
+    let partitions = context
         .shares
         .with(|shares| shares.close(member, call.peer));
-    for place in places {
-        release(context, member, place, None).await;
+    for partition in partitions {
+        release(context, member, partition, None).await;
     }
 }
 
-/// A connection has ended, and the sessions of its members with it.
-pub(in super::super) async fn leave(context: &Context, peer: SocketAddr) {
-    let left = context.shares.with(|shares| shares.leave(peer));
-    let Some((connection, left)) = left else {
+/// Removes the share sessions of a closed connection, and releases the records that were acquired
+/// through it.
+pub(in super::super) async fn leave/*>on_connection_closed*/(context: &Context, peer: SocketAddr) {
+    let to_release = context.shares.with(|shares| shares.leave(peer));
+    let Some((connection, to_release)) = to_release else {
         return;
     };
-    for (member, place) in left {
-        release(context, &member, place, Some(connection)).await;
+    for (member, partition) in to_release {
+        release(context, &member, partition, Some(connection)).await;
     }
 }
 
-/// If this fails, the locks end by themselves.
-async fn release(
+/// Releases a member's records in one partition, or only those acquired through `connection`.
+/// Errors are ignored, because the locks expire anyway.
+async fn release/*>release_records*/(
     context: &Context,
     member: &Member,
-    place: Place,
+    partition: Place,
     connection: Option<ConnectionId>,
 ) {
-    let key = key(&member.0, place);
-    let asked = Request::Release {
+    let key = key(&member.0, partition);
+    let request = Request::Release {
         key: key.clone(),
         member: member.1.clone(),
         connection,
     };
-    let _ = ask(context, &key, asked, None).await;
+    let _ = ask(context, &key, request, None).await;
 }
 
-/// What a share group obeys.
-pub(super) fn settings(call: &Call, group: &str) -> ShareSettings {
+/// Returns the current settings of a share group.
+pub(super) fn settings/*>share_settings*/(call: &Call, group: &str) -> ShareSettings {
     let broker = &call.context.broker;
     broker.image(|image| image.group_settings(group).share)
 }
 
-pub(super) fn millis(time: Duration) -> i32 {
-    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
+/// Converts a duration to milliseconds for a response, at most `i32::MAX`.
+pub(super) fn millis/*>saturating_millis*/(duration: Duration) -> i32 {
+    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// Neighbouring partitions of one topic together.
-pub(super) fn by_topic<T>(rows: Vec<(Place, T)>) -> Vec<(TopicId, Vec<(i32, T)>)> {
+/// Groups the results of partitions by topic, in the order in which the topics first appear.
+pub(super) fn by_topic/*>group_by_topic*/<T>(rows: Vec<(Place, T)>) -> Vec<(TopicId, Vec<(i32, T)>)> {
     let mut topics: Vec<(TopicId, Vec<(i32, T)>)> = Vec::new();
     for ((topic, partition), row) in rows {
-        match topics.iter_mut().find(|(known, _)| *known == topic) {
+        match topics.iter_mut().find(|(existing, _)| *existing == topic) {
             Some((_, rows)) => rows.push((partition, row)),
             None => topics.push((topic, vec![(partition, row)])),
         }

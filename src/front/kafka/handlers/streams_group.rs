@@ -8,7 +8,7 @@ use corelog_broker::{AdminReply, AdminRequest};
 use corelog_cluster::{Image, StreamsSettings, TopicSpec};
 use corelog_coordinator::Error;
 use corelog_coordinator::groups::{
-    DescribedStreams, DescribedStreamsMember, EndpointPartitions, InternalTopic, Reply as Answer,
+    DescribedStreams, DescribedStreamsMember, EndpointPartitions, InternalTopic, Reply as GroupReply,
     Request, Status, StreamsBeat, StreamsHeartbeat, Subtopology, Task, Tasks, Topology, task_ids,
 };
 use corelog_wire::kafka::{
@@ -31,21 +31,25 @@ use crate::connection::Reply;
 use crate::operation::groups::{admit, client, consult};
 use crate::operation::{Excess, Mutations};
 
-/// How long a heartbeat waits for topics to be made. If it takes longer, the next one sees them.
-const CREATE_MAX: Duration = Duration::from_secs(5);
+/// How long a heartbeat waits for the creation of internal topics. If that takes longer, a later
+/// heartbeat finds them.
+const CREATE_MAX/*>CREATE_TOPICS_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-/// Memory for what a member says that it has. All tasks of the largest group take less.
-const OWNED_BYTES_MAX: usize = 8 << 20;
+/// The memory limit for the decoded tasks that a member reports as its own. All tasks of the
+/// largest group take less.
+const OWNED_BYTES_MAX/*>OWNED_TASKS_BYTES_MAX*/: usize = 8 << 20;
 
-/// From this version on, clients know each status.
-const STATUSES_VERSION_MIN: i16 = 1;
+/// The first version whose clients know the status of a delayed assignment.
+const STATUSES_VERSION_MIN/*>DELAYED_STATUS_VERSION_MIN*/: i16 = 1;
 
+/// Handles StreamsGroupHeartbeat: passes the heartbeat to the coordinator, and creates the internal
+/// topics that the group lacks.
 pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed> {
     let request = StreamsGroupHeartbeatRequest::decode(call.version, call.body())?;
-    let failed = |error: Error, why: &str| {
+    let error_reply = |error: Error, message: &str| {
         call.reply(&StreamsGroupHeartbeatResponse {
             error_code: coordinator_code(error),
-            error_message: Some(why),
+            error_message: Some(message),
             ..Default::default()
         })
     };
@@ -65,60 +69,63 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
         }
     };
     if names_patterns(&request) {
-        let why =
+        let message =
             "regular expressions for source topics are not supported, as in Kafka: name each topic";
-        return Ok(failed(Error::InvalidRequest, why));
+        return Ok(error_reply(Error::InvalidRequest, message));
     }
     if owned_bytes(&request) > OWNED_BYTES_MAX {
-        let why = "the heartbeat has too many tasks, or ids that are too long";
-        return Ok(failed(Error::InvalidRequest, why));
+        let message = "the heartbeat has too many tasks, or ids that are too long";
+        return Ok(error_reply(Error::InvalidRequest, message));
     }
-    let beat = StreamsHeartbeat {
+    let heartbeat = StreamsHeartbeat {
         client: client(&call.rights()),
         topology,
         ..said(&request)
     };
-    let flaw = beat.flaw();
-    let asked = Request::StreamsHeartbeat(Box::new(beat));
-    let mut told = match consult(&call.context.broker, group, asked).await {
-        Ok(Answer::StreamsBeat(told)) => told,
-        Ok(_) => unreachable!("a heartbeat is answered by an epoch"),
+    // The coordinator's error carries no reason, so determine the reason before the heartbeat is
+    // moved.
+    let validation_error = heartbeat.flaw();
+    let group_request = Request::StreamsHeartbeat(Box::new(heartbeat));
+    let mut reply = match consult(&call.context.broker, group, group_request).await {
+        Ok(GroupReply::StreamsBeat(reply)) => reply,
+        Ok(_) => unreachable!("unexpected reply to a streams heartbeat"),
         Err(error) => {
-            let why = flaw.filter(|_| error == Error::InvalidRequest);
-            let why = why.map_or_else(|| error.to_string(), str::to_owned);
-            return Ok(failed(error, &why));
+            let message = validation_error.filter(|_| error == Error::InvalidRequest);
+            let message = message.map_or_else(|| error.to_string(), str::to_owned);
+            return Ok(error_reply(error, &message));
         }
     };
-    if let Some(why) = create(call, &told.missing).await {
-        let missing = told.statuses.iter_mut();
+    if let Some(message) = create(call, &reply.missing).await {
+        let missing = reply.statuses.iter_mut();
         for (_, text) in missing.filter(|(status, _)| *status == Status::MissingInternal) {
-            text.push_str(&why);
+            text.push_str(&message);
         }
     }
-    let image = |image: &Image| image.group_settings(request.group_id).streams;
-    Ok(answer(call, &told, &call.context.broker.image(image)))
+    let settings = |image: &Image| image.group_settings(request.group_id).streams;
+    Ok(answer(call, &reply, &call.context.broker.image(settings)))
 }
 
-/// Every topic that a topology names.
-fn topics(topology: &Topology) -> impl Iterator<Item = &str> {
-    topology.parts.iter().flat_map(|part| {
-        let internal = part.changelogs.iter().chain(&part.repartitions);
-        let names = part.sources.iter().chain(&part.sinks);
+/// Returns the names of all source, sink, changelog and repartition topics of a topology.
+fn topics/*>topology_topic_names*/(topology: &Topology) -> impl Iterator<Item = &str> {
+    topology.parts.iter().flat_map(|subtopology| {
+        let internal = subtopology.changelogs.iter().chain(&subtopology.repartitions);
+        let names = subtopology.sources.iter().chain(&subtopology.sinks);
         names
             .chain(internal.map(|topic| &topic.name))
             .map(String::as_str)
     })
 }
 
-fn names_patterns(request: &StreamsGroupHeartbeatRequest<'_>) -> bool {
+/// Whether the heartbeat's topology selects any source topics by a regular expression.
+fn names_patterns/*>has_source_topic_regex*/(request: &StreamsGroupHeartbeatRequest<'_>) -> bool {
     let topologies = request.topology.iter();
-    let mut parts = topologies.flat_map(|topology| topology.subtopologies.iter());
-    parts.any(|part| !part.source_topic_regex.is_empty())
+    let mut subtopologies = topologies.flat_map(|topology| topology.subtopologies.iter());
+    subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty())
 }
 
-/// What the member's tasks take once they are read: each has a copy of its part's id, which the request
-/// has only once.
-fn owned_bytes(request: &StreamsGroupHeartbeatRequest<'_>) -> usize {
+/// Returns the memory that the member's tasks take once they are decoded. Each task has a copy of
+/// its subtopology id, which the request has only once.
+fn owned_bytes/*>owned_tasks_bytes*/(request: &StreamsGroupHeartbeatRequest<'_>) -> usize {
     let roles = [
         &request.active_tasks,
         &request.standby_tasks,
@@ -126,23 +133,24 @@ fn owned_bytes(request: &StreamsGroupHeartbeatRequest<'_>) -> usize {
     ];
     let parts = roles.into_iter().flatten().flat_map(Array::iter);
     let bytes = parts.map(|part| {
-        let task = size_of::<Task>() + part.subtopology_id.len();
-        part.partitions.len() * task
+        let task_bytes = size_of::<Task>() + part.subtopology_id.len();
+        part.partitions.len() * task_bytes
     });
     bytes.sum()
 }
 
-fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
+/// Converts the request to the coordinator's heartbeat type, without the client and the topology.
+fn said/*>heartbeat_from_request*/(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
     let tasks = |parts: &Option<Array<'_, StreamsTaskIds<'_>>>| -> Option<BTreeSet<Task>> {
         let parts = parts.as_ref()?.iter();
-        let each = parts.flat_map(|part| {
+        let task_keys = parts.flat_map(|part| {
             let partitions: Vec<i32> = part.partitions.iter().collect();
             let id = part.subtopology_id;
             partitions
                 .into_iter()
                 .map(|partition| (id.to_owned(), partition))
         });
-        Some(each.collect_tree())
+        Some(task_keys.collect_tree())
     };
     let offsets = |offsets: &Option<Array<'_, StreamsTaskOffset<'_>>>| {
         let offsets = offsets.as_ref()?.iter();
@@ -158,7 +166,7 @@ fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
         &request.standby_tasks,
         &request.warmup_tasks,
     ];
-    let says = roles.iter().any(|role| role.is_some());
+    let reports_tasks = roles.iter().any(|role| role.is_some());
     let tags = request.client_tags.as_ref();
     let endpoint = request.user_endpoint.as_ref();
     StreamsHeartbeat {
@@ -169,7 +177,7 @@ fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
         instance: request.instance_id.map(str::to_owned),
         rack: request.rack_id.map(str::to_owned),
         rebalance_ms: (request.rebalance_timeout_ms >= 0).then_some(request.rebalance_timeout_ms),
-        owned: says.then(|| Tasks {
+        owned: reports_tasks.then(|| Tasks {
             active: tasks(&request.active_tasks).unwrap_or_default(),
             standby: tasks(&request.standby_tasks).unwrap_or_default(),
             warmup: tasks(&request.warmup_tasks).unwrap_or_default(),
@@ -188,21 +196,22 @@ fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
     }
 }
 
-/// Makes the topics that an application keeps for itself. Gives what is to be said about those that could
-/// not be made.
-async fn create(call: &Call, missing: &[InternalTopic]) -> Option<String> {
-    let rights = call.rights().needing(Needs::CREATE);
-    let mut forbidden = Vec::new();
+/// Creates an application's missing internal topics. If any can't be created, returns the reasons
+/// as a suffix for the heartbeat's status text.
+async fn create/*>create_internal_topics*/(call: &Call, missing: &[InternalTopic]) -> Option<String> {
+    let authorizer = call.rights().needing(Needs::CREATE);
+    let mut denials = Vec::new();
     let mut missing: Vec<&InternalTopic> = missing.iter().collect();
     missing.retain(|topic| {
-        let denied = rights.topic(&topic.name).err();
-        forbidden.extend(denied.iter().map(ToString::to_string));
+        let denied = authorizer.topic(&topic.name).err();
+        denials.extend(denied.iter().map(ToString::to_string));
         denied.is_none()
     });
     let topics = missing.iter().map(|topic| TopicSpec {
         name: topic.name.clone(),
         partitions: topic.partitions,
         replication: match topic.replication {
+            // The default replication factor is 0 in a topology, and -1 in a new topic.
             0 => -1,
             count => count,
         },
@@ -213,13 +222,14 @@ async fn create(call: &Call, missing: &[InternalTopic]) -> Option<String> {
             .map(|(name, value)| (name.clone(), Some(value.clone())))
             .collect(),
     });
-    // A later heartbeat creates the topics that the quota doesn't permit yet. A pause would end the membership.
+    // A later heartbeat creates the topics that the quota doesn't permit yet. Throttling the
+    // connection could make the member's session expire.
     let mut parts: Vec<_> = topics.map(Ok).collect();
     let broker = &call.context.broker;
     let account = call.session.account();
     let mutations = Mutations::admit(broker, account, &mut parts, Excess::Refused);
     if parts.iter().any(Result::is_err) {
-        forbidden.push("the quota controller_mutation_rate is used up".into());
+        denials.push("the quota controller_mutation_rate is used up".into());
     }
     let admitted = parts
         .into_iter()
@@ -237,35 +247,36 @@ async fn create(call: &Call, missing: &[InternalTopic]) -> Option<String> {
         indexes.len(),
         |reply| match reply {
             AdminReply::Created(outcomes) => outcomes,
-            _ => unreachable!("created topics answer their creation"),
+            _ => unreachable!("unexpected reply to the creation of topics"),
         },
     )
     .await;
-    let ended = indexes.into_iter().zip(&outcomes);
+    let indexed_outcomes = indexes.into_iter().zip(&outcomes);
     mutations.charge_quietly(
-        ended.filter_map(|(index, outcome)| Some((index, code(outcome.as_ref().err()?)))),
+        indexed_outcomes.filter_map(|(index, outcome)| Some((index, code(outcome.as_ref().err()?)))),
     );
     // Another member's heartbeat may have been faster.
-    let refused = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
-    let refused = refused.filter(|error| code(error) != ErrorCode::TOPIC_ALREADY_EXISTS);
-    let mut refused: Vec<String> = refused.map(ToString::to_string).chain(forbidden).collect();
-    refused.dedup();
-    (!refused.is_empty()).then(|| format!("; not made: {}", refused.join("; ")))
+    let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+    let errors = errors.filter(|error| code(error) != ErrorCode::TOPIC_ALREADY_EXISTS);
+    let mut errors: Vec<String> = errors.map(ToString::to_string).chain(denials).collect();
+    errors.dedup();
+    (!errors.is_empty()).then(|| format!("; not created: {}", errors.join("; ")))
 }
 
-fn answer(call: &Call, told: &StreamsBeat, settings: &StreamsSettings) -> Reply {
-    let tasks = told.tasks.as_ref();
-    let known =
+/// Builds the StreamsGroupHeartbeat response from the coordinator's reply and the group's settings.
+fn answer/*>build_heartbeat_response*/(call: &Call, reply: &StreamsBeat, settings: &StreamsSettings) -> Reply {
+    let tasks = reply.tasks.as_ref();
+    let is_supported =
         |status: &Status| call.version >= STATUSES_VERSION_MIN || *status != Status::Delayed;
-    let statuses = told.statuses.iter().filter(|(status, _)| known(status));
+    let statuses = reply.statuses.iter().filter(|(status, _)| is_supported(status));
     let statuses = statuses.map(|(status, status_detail)| StreamsGroupStatus {
         status_code: number(*status),
         status_detail,
     });
-    let endpoints = told.endpoints.as_ref();
+    let endpoints = reply.endpoints.as_ref();
     call.reply(&StreamsGroupHeartbeatResponse {
-        member_id: &told.member,
-        member_epoch: told.epoch,
+        member_id: &reply.member,
+        member_epoch: reply.epoch,
         heartbeat_interval_ms: millis(settings.heartbeat),
         acceptable_recovery_lag_legacy: i32::try_from(settings.lag_max).unwrap_or(i32::MAX),
         task_offset_interval_ms: millis(settings.offsets_interval),
@@ -274,14 +285,14 @@ fn answer(call: &Call, told: &StreamsBeat, settings: &StreamsSettings) -> Reply 
         active_tasks: tasks.map(|tasks| task_ids(&tasks.active)),
         standby_tasks: tasks.map(|tasks| task_ids(&tasks.standby)),
         warmup_tasks: tasks.map(|tasks| task_ids(&tasks.warmup)),
-        endpoint_information_epoch: told.endpoints_epoch,
-        partitions_by_user_endpoint: endpoints.map(|all| all.iter().map(endpoint_row).collect()),
+        endpoint_information_epoch: reply.endpoints_epoch,
+        partitions_by_user_endpoint: endpoints.map(|rows| rows.iter().map(endpoint_row).collect()),
         ..Default::default()
     })
 }
 
-/// A status by Kafka's number.
-fn number(status: Status) -> i8 {
+/// Returns Kafka's code for the status of a streams group.
+fn number/*>status_to_wire*/(status: Status) -> i8 {
     match status {
         Status::StaleTopology => 0,
         Status::MissingSources => 1,
@@ -292,12 +303,15 @@ fn number(status: Status) -> i8 {
     }
 }
 
-fn endpoint((host, port): &(String, u16)) -> StreamsEndpoint<'_> {
+/// Converts a member's host and port for interactive queries to the response's type.
+fn endpoint/*>endpoint_to_wire*/((host, port): &(String, u16)) -> StreamsEndpoint<'_> {
     StreamsEndpoint { host, port: *port }
 }
 
-fn endpoint_row(row: &EndpointPartitions) -> StreamsEndpointPartitions<'_> {
-    fn partitions(topics: &BTreeMap<String, Vec<i32>>) -> Array<'_, StreamsTopicPartitions<'_>> {
+/// Builds the response's list of the active and standby partitions at one member's endpoint.
+fn endpoint_row/*>build_endpoint_partitions*/(row: &EndpointPartitions) -> StreamsEndpointPartitions<'_> {
+    /// Converts partition indexes by topic name to the response's type.
+    fn partitions/*>partitions_to_wire*/(topics: &BTreeMap<String, Vec<i32>>) -> Array<'_, StreamsTopicPartitions<'_>> {
         let topics = topics.iter();
         topics
             .map(|(topic, partitions)| StreamsTopicPartitions {
@@ -313,29 +327,31 @@ fn endpoint_row(row: &EndpointPartitions) -> StreamsEndpointPartitions<'_> {
     }
 }
 
+/// Handles StreamsGroupDescribe. A group fails if its topology has a topic that the client may not
+/// describe.
 pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = StreamsGroupDescribeRequest::decode(call.version, call.body())?;
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     for group in request.group_ids.iter() {
-        let asked = ask(call, group, Request::DescribeStreams(group.to_owned())).await;
-        let asked = asked.and_then(|answer| {
-            if let Answer::DescribedStreams(described) = &answer {
+        let outcome = ask(call, group, Request::DescribeStreams(group.to_owned())).await;
+        let outcome = outcome.and_then(|reply| {
+            if let GroupReply::DescribedStreams(described) = &reply {
                 call.rights()
                     .topics(described.topology.iter().flat_map(topics))?;
             }
-            Ok(answer)
+            Ok(reply)
         });
-        found.push((group, asked));
+        results.push((group, outcome));
     }
-    let asked = request.include_authorized_operations;
-    let groups = found.iter().map(|(group_id, found)| DescribedStreamsGroup {
+    let with_operations = request.include_authorized_operations;
+    let groups = results.iter().map(|(group_id, result)| DescribedStreamsGroup {
         group_id,
-        authorized_operations: operations::of_described(call, asked, group_id, found),
-        // Nobody is asked for one.
+        authorized_operations: operations::of_described(call, with_operations, group_id, result),
+        // No description is ever stored, because no heartbeat response requests one.
         topology_description_status: i8::from(request.include_topology_description),
-        ..match found {
-            Ok(Answer::DescribedStreams(described)) => row(described),
-            Ok(_) => unreachable!("a group is described"),
+        ..match result {
+            Ok(GroupReply::DescribedStreams(described)) => row(described),
+            Ok(_) => unreachable!("expected the description of a streams group"),
             Err(code) => unknown(*code),
         }
     });
@@ -345,8 +361,11 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     }))
 }
 
-/// Kafka stores descriptions only through a plugin, and has none by default. This is its answer without one. Members
-/// send a description only if their heartbeat's answer asks for it, which it never does here.
+/// Handles StreamsGroupTopologyDescriptionUpdate: responds with UNSUPPORTED_VERSION.
+///
+/// Kafka stores descriptions only through a plugin, has none by default, and then responds in the
+/// same way. Members send a description only if a heartbeat response requests it, which never
+/// happens here.
 pub(in super::super) async fn update_description(call: &Call) -> Result<Reply, Malformed> {
     let request = StreamsGroupTopologyDescriptionUpdateRequest::decode(call.version, call.body())?;
     if let Err(denied) = call.rights().group(request.group_id) {
@@ -365,7 +384,8 @@ pub(in super::super) async fn update_description(call: &Call) -> Result<Reply, M
     }))
 }
 
-fn unknown(code: ErrorCode) -> DescribedStreamsGroup<'static> {
+/// Builds the response's entry for a group that can't be described.
+fn unknown/*>build_failed_group*/(code: ErrorCode) -> DescribedStreamsGroup<'static> {
     DescribedStreamsGroup {
         error_code: code,
         error_message: code.name(),
@@ -377,7 +397,8 @@ fn unknown(code: ErrorCode) -> DescribedStreamsGroup<'static> {
     }
 }
 
-fn row(described: &DescribedStreams) -> DescribedStreamsGroup<'_> {
+/// Builds one group of the StreamsGroupDescribe response.
+fn row/*>build_group*/(described: &DescribedStreams) -> DescribedStreamsGroup<'_> {
     let topology = described.topology.as_ref();
     DescribedStreamsGroup {
         group_state: described.state,
@@ -398,25 +419,29 @@ fn row(described: &DescribedStreams) -> DescribedStreamsGroup<'_> {
     }
 }
 
-fn part(part: &Subtopology) -> DescribedStreamsSubtopology<'_> {
+/// Builds one subtopology of the StreamsGroupDescribe response.
+fn part/*>build_subtopology*/(subtopology: &Subtopology) -> DescribedStreamsSubtopology<'_> {
     DescribedStreamsSubtopology {
-        subtopology_id: &part.id,
-        source_topics: part.sources.iter().map(String::as_str).collect(),
-        repartition_sink_topics: part.sinks.iter().map(String::as_str).collect(),
-        state_changelog_topics: part.changelogs.iter().map(Into::into).collect(),
-        repartition_source_topics: part.repartitions.iter().map(Into::into).collect(),
+        subtopology_id: &subtopology.id,
+        source_topics: subtopology.sources.iter().map(String::as_str).collect(),
+        repartition_sink_topics: subtopology.sinks.iter().map(String::as_str).collect(),
+        state_changelog_topics: subtopology.changelogs.iter().map(Into::into).collect(),
+        repartition_source_topics: subtopology.repartitions.iter().map(Into::into).collect(),
     }
 }
 
-fn member(member: &DescribedStreamsMember) -> StreamsGroupDescribeMember<'_> {
-    fn assignment(tasks: &Tasks) -> StreamsGroupDescribeAssignment<'_> {
+/// Builds one member of the StreamsGroupDescribe response.
+fn member/*>build_member*/(member: &DescribedStreamsMember) -> StreamsGroupDescribeMember<'_> {
+    /// Converts active, standby and warm-up tasks to the response's type.
+    fn assignment/*>assignment_to_wire*/(tasks: &Tasks) -> StreamsGroupDescribeAssignment<'_> {
         StreamsGroupDescribeAssignment {
             active_tasks: task_ids(&tasks.active),
             standby_tasks: task_ids(&tasks.standby),
             warmup_tasks: task_ids(&tasks.warmup),
         }
     }
-    fn offsets(offsets: &BTreeMap<Task, i64>) -> Array<'_, StreamsTaskOffset<'_>> {
+    /// Converts the offset of each task to the response's type.
+    fn offsets/*>task_offsets_to_wire*/(offsets: &BTreeMap<Task, i64>) -> Array<'_, StreamsTaskOffset<'_>> {
         let offsets = offsets.iter();
         offsets
             .map(|((subtopology_id, partition), offset)| StreamsTaskOffset {

@@ -1,17 +1,22 @@
-//! SyncGroup.
+//! SyncGroup: distributes the assignment that the leader of a classic group has computed.
 
 use bytes::Bytes;
-use corelog_coordinator::groups::{Reply as Answer, Request, Sync};
+use corelog_coordinator::groups::{Reply as GroupReply, Request, Sync};
 use corelog_wire::kafka::{ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
 use super::super::call::{Call, Malformed};
 use super::groups::{ask, membership};
 use crate::connection::Reply;
 
+/// The first version in which the request must name the group's protocol type and protocol.
+const NAMED_PROTOCOL_VERSION_MIN: i16 = 5;
+
+/// Handles SyncGroup: passes the leader's assignments to the coordinator, and returns this member's
+/// assignment.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = SyncGroupRequest::decode(call.version, call.body())?;
-    let named = request.protocol_type.is_some() && request.protocol_name.is_some();
-    if call.version >= 5 && !named {
+    let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
+    if call.version >= NAMED_PROTOCOL_VERSION_MIN && !has_protocol {
         return Ok(call.reply(&SyncGroupResponse {
             error_code: ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
             ..Default::default()
@@ -33,13 +38,13 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     };
     Ok(
         match ask(call, request.group_id, Request::Sync(sync)).await {
-            Ok(Answer::Synced(synced)) => call.reply(&SyncGroupResponse {
+            Ok(GroupReply::Synced(synced)) => call.reply(&SyncGroupResponse {
                 protocol_type: Some(&synced.protocol_type),
                 protocol_name: Some(&synced.protocol),
                 assignment: &synced.assignment,
                 ..Default::default()
             }),
-            Ok(_) => unreachable!("who syncs is told its assignment"),
+            Ok(_) => unreachable!("unexpected reply to SyncGroup"),
             Err(error_code) => call.reply(&SyncGroupResponse {
                 error_code,
                 ..Default::default()

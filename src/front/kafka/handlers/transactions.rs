@@ -7,19 +7,20 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use crate::connection::Reply as Replied;
+use crate::connection::Reply;
 use crate::operation::transactions::{Transaction, ask, offsets_partition, producer};
 
-/// From this version of EndTxn on, each transaction has an epoch of its own.
+/// The first version of EndTxn in which each transaction has an epoch of its own (KIP-890).
 const EPOCHS_VERSION_MIN: i16 = 5;
 
-pub(in super::super) async fn add_offsets(call: &Call) -> Result<Replied, Malformed> {
+/// Handles AddOffsetsToTxn: adds the partition with a group's offsets to a transaction.
+pub(in super::super) async fn add_offsets(call: &Call) -> Result<Reply, Malformed> {
     let request = AddOffsetsToTxnRequest::decode(call.version, call.body())?;
     let id = request.transactional_id;
-    let rights = call.rights();
-    if let Err(denied) = rights
+    let authorizer = call.rights();
+    if let Err(denied) = authorizer
         .transactional_id(id)
-        .and_then(|()| rights.group(request.group_id))
+        .and_then(|()| authorizer.group(request.group_id))
     {
         return Ok(call.reply(&AddOffsetsToTxnResponse {
             error_code: denied.code(),
@@ -45,7 +46,8 @@ pub(in super::super) async fn add_offsets(call: &Call) -> Result<Replied, Malfor
     }))
 }
 
-pub(in super::super) async fn end(call: &Call) -> Result<Replied, Malformed> {
+/// Handles EndTxn: commits or aborts a transaction.
+pub(in super::super) async fn end(call: &Call) -> Result<Reply, Malformed> {
     let request = EndTxnRequest::decode(call.version, call.body())?;
     let transaction = Transaction {
         id: request.transactional_id,

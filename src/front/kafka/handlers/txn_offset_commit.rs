@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: offsets of a group that count once a transaction is committed.
+//! TxnOffsetCommit: stores offsets of a group that take effect once a transaction commits.
 
 use corelog_base::{LeaderEpoch, Offset};
 use corelog_coordinator::groups::{Commit, CommitPartition};
@@ -16,20 +16,24 @@ use crate::operation::TopicRef;
 use crate::operation::offsets::{Refusals, confirm_names};
 use crate::operation::transactions::{Joined, Transaction, producer};
 
-/// From this version on, the offsets' partition joins the transaction by itself (KIP-890).
-const IMPLICIT_VERSION_MIN: i16 = 5;
+/// The first version in which the commit itself adds the offsets' partition to the transaction
+/// (KIP-890).
+const IMPLICIT_VERSION_MIN/*>IMPLICIT_ADD_VERSION_MIN*/: i16 = 5;
 
-/// From this version on, topics are named by their ids (KIP-1319).
-const IDS_VERSION_MIN: i16 = 6;
+/// The first version that identifies topics by id (KIP-1319).
+const IDS_VERSION_MIN/*>TOPIC_IDS_VERSION_MIN*/: i16 = 6;
 
+/// Handles TxnOffsetCommit: verifies the transaction, writes the offsets, and returns one error
+/// code per partition.
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = TxnOffsetCommitRequest::decode(call.version, call.body())?;
-    let rights = call.rights();
-    let allowed = rights.transactional_id(request.transactional_id);
-    let codes = match allowed.and_then(|()| rights.group(request.group_id)) {
+    let authorizer = call.rights();
+    let allowed = authorizer.transactional_id(request.transactional_id);
+    let codes = match allowed.and_then(|()| authorizer.group(request.group_id)) {
         Err(denied) => refused(&request, |_| denied.code()),
         Ok(()) => match join(call, &request).await {
-            Ok(joined) => commit(call, &request, joined).await,
+            Ok(verified) => commit(call, &request, verified).await,
+            // A denied topic reports its denial instead of the transaction's error.
             Err(code) => refused(&request, |topic| check(call, topic).err().unwrap_or(code)),
         },
     };
@@ -53,30 +57,33 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-/// One code per partition.
-fn refused(
+/// Returns one error code per requested partition, which is the code of its topic.
+fn refused/*>fail_all_partitions*/(
     request: &TxnOffsetCommitRequest<'_>,
-    code: impl Fn(&TxnOffsetCommitRequestTopic<'_>) -> ErrorCode,
+    code_for_topic: impl Fn(&TxnOffsetCommitRequestTopic<'_>) -> ErrorCode,
 ) -> Vec<ErrorCode> {
     let topics = request.topics.iter();
-    let codes = topics.flat_map(|topic| std::iter::repeat_n(code(&topic), topic.partitions.len()));
+    let codes = topics.flat_map(|topic| std::iter::repeat_n(code_for_topic(&topic), topic.partitions.len()));
     codes.collect()
 }
 
-/// Whether the ACLs allow the topic.
-fn check(call: &Call, topic: &TxnOffsetCommitRequestTopic<'_>) -> Result<(), ErrorCode> {
+/// Checks that the ACLs allow the topic.
+fn check/*>authorize_topic*/(call: &Call, topic: &TxnOffsetCommitRequestTopic<'_>) -> Result<(), ErrorCode> {
     let allowed = call.rights().topic_ref(named(call, topic));
     allowed.map_err(ErrorCode::from)
 }
 
-fn named<'t>(call: &Call, topic: &TxnOffsetCommitRequestTopic<'t>) -> TopicRef<'t> {
+/// Returns the topic's id or name, whichever the request's version uses.
+fn named/*>to_topic_ref*/<'t>(call: &Call, topic: &TxnOffsetCommitRequestTopic<'t>) -> TopicRef<'t> {
     match call.version {
         IDS_VERSION_MIN.. => TopicRef::Id(topic.topic_id),
         _ => TopicRef::Name(topic.name),
     }
 }
 
-async fn join(call: &Call, request: &TxnOffsetCommitRequest<'_>) -> Result<Joined, ErrorCode> {
+/// Confirms that the topic names are current, and ensures that the partition with the group's
+/// offsets is part of the transaction.
+async fn join/*>prepare_commit*/(call: &Call, request: &TxnOffsetCommitRequest<'_>) -> Result<Joined, ErrorCode> {
     let broker = &call.context.broker;
     if call.version < IDS_VERSION_MIN {
         confirm_names(broker).await?;
@@ -89,17 +96,19 @@ async fn join(call: &Call, request: &TxnOffsetCommitRequest<'_>) -> Result<Joine
             _ => Protocol::Classic,
         },
     };
-    let joined = transaction.join(broker, request.group_id).await;
-    joined.map_err(coordinator_code)
+    let verified = transaction.join(broker, request.group_id).await;
+    verified.map_err(coordinator_code)
 }
 
-async fn commit(
+/// Writes the offsets of the allowed and existing partitions. Returns one error code per requested
+/// partition.
+async fn commit/*>commit_offsets*/(
     call: &Call,
     request: &TxnOffsetCommitRequest<'_>,
-    joined: Joined,
+    verified: Joined,
 ) -> Vec<ErrorCode> {
-    let rights = call.rights();
-    let mut refusals = Refusals::default();
+    let authorizer = call.rights();
+    let mut filter = Refusals::default();
     let topics = request.topics.iter().filter_map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| CommitPartition {
             partition: partition.partition_index,
@@ -107,7 +116,7 @@ async fn commit(
             leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
             metadata: partition.committed_metadata.unwrap_or_default().to_owned(),
         });
-        refusals.sift(&rights, request.group_id, named(call, &topic), partitions)
+        filter.sift(&authorizer, request.group_id, named(call, &topic), partitions)
     });
     let commit = Commit {
         group: request.group_id.to_owned(),
@@ -119,5 +128,5 @@ async fn commit(
         retention_ms: None,
         topics: topics.collect(),
     };
-    refusals.merge(joined.commit(rights.broker, commit).await)
+    filter.merge(verified.commit(authorizer.broker, commit).await)
 }
