@@ -1,4 +1,5 @@
-//! Appending: a batch is checked, gets its offsets, and is proposed. Or it waits, or is refused.
+//! The append path of a leader: it checks a batch, assigns its offsets, and proposes it to Raft. A
+//! batch that can't be proposed yet is held or refused.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,79 +22,96 @@ use crate::step::job::{IdsJob, Job};
 use crate::step::visits::ItemId;
 use crate::{Error, MirrorRefusal, Result};
 
-/// Between nodes, a batch travels in one frame. Nodes of version 0.1 take 64 MiB at most: a longer batch would never get
-/// to them, and keep all that follow it waiting. Later ones take any batch, so only the journal bounds it.
-const COPIED_BYTES_MAX: u64 = 63 << 20;
+/// The size of the largest batch that is replicated while a node may still run version 0.1.
+///
+/// A batch travels between nodes in one frame, and version 0.1 accepts frames of 64 MiB at most. A
+/// larger batch would never arrive, and would block all batches after it. Later versions accept any
+/// size, so only the journal limits a batch.
+const COPIED_BYTES_MAX/*>LEGACY_REPLICATED_BATCH_BYTES_MAX*/: u64 = 63 << 20;
 
-/// A batch on its way into a partition.
-pub(crate) struct Append {
+/// A request to append one record batch to a partition.
+pub(crate) struct Append/*>BatchAppend*/ {
     pub(crate) appender: Appender,
+    /// The kind of writer, which decides the checks that the batch must pass.
     pub(crate) origin: Origin,
     pub(crate) header: BatchHeader,
+    /// The encoded batch, including its header.
     pub(crate) batch: BytesMut,
-    /// Asks for `min.insync.replicas`: so many members keep up now, and hold the batch before its producer
-    /// is answered.
-    pub(crate) in_sync: bool,
+    /// Whether `min.insync.replicas` applies, as with `acks=all`. That many replicas must be in
+    /// sync before the append, and must store the batch before it is acknowledged.
+    pub(crate) in_sync/*>needs_min_isr*/: bool,
 }
 
-/// The party that is told what becomes of a batch.
+/// The receiver of an append's outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Appender {
-    /// A produce request.
-    Item(ItemId),
-    /// A request for markers, answered once they are flushed.
-    Flushed(ItemId),
-    /// The coordinator that lives in the partition; the number tells one instance from the next.
+    /// One batch of a produce request.
+    Item/*>Produce*/(ItemId),
+    /// One transaction marker of a request, which gets its reply once the markers are flushed.
+    Flushed/*>Marker*/(ItemId),
+    /// The coordinator that the partition hosts, identified by its instance number.
     Coordinator(u64),
-    /// Nobody: the partition itself has written it.
-    Nobody,
+    /// The replica itself, which writes abort markers. The outcome is dropped.
+    Nobody/*>Internal*/,
 }
 
-/// Batches of one partition that wait; bounded by the listeners' requests in flight.
+/// The batches of one partition whose appenders still wait for an outcome. The listeners' limit on
+/// requests in flight bounds their number.
 #[derive(Default)]
-pub(super) struct Batches {
-    /// For their commit.
+pub(super) struct Batches/*>PendingBatches*/ {
+    /// The appenders of proposed batches, which wait for the commit.
     pub(super) proposed: CommitWaiters<CommitWait>,
-    /// Committed up to an entry that fewer members than `min.insync.replicas` hold, in log order.
-    pub(super) spreading: VecDeque<(LogIndex, CommitWait)>,
-    /// What is proposed takes of the log's budget.
+    /// Committed batches that wait until `min.insync.replicas` replicas store the entry at the
+    /// given index, in log order.
+    pub(super) spreading/*>awaiting_min_isr*/: VecDeque<(LogIndex, CommitWait)>,
+    /// The part of the log's memory budget that uncommitted batches use.
     pub(super) uncommitted: Uncommitted,
-    /// Until this replica, newly elected, knows what is committed, until the log has room, or until
-    /// the next commit: in order of arrival.
+    /// Batches that can't be proposed yet, in order of arrival. They wait for a new leader to
+    /// become ready, for capacity in the log, for the next commit, or for the end of a leader
+    /// transfer.
     held: Vec<Append>,
-    /// What is known of their producers refuses them, in order of arrival: each waits for a barrier
-    /// of its own, proposed after it came.
-    doubted: VecDeque<Append>,
-    /// Nothing is known of their producers' ids, and something is missing before them, in order of
-    /// arrival: each waits until this node has heard of all ids that were given out before it came.
-    unheard: VecDeque<(u64, Append)>,
-    /// The number of the last one that did so.
-    last_unheard: u64,
+    /// Batches that failed the producer checks and are checked again once the leadership is
+    /// confirmed, in order of arrival. Each waits for its own barrier entry, proposed after the
+    /// batch arrived.
+    doubted/*>awaiting_barrier*/: VecDeque<Append>,
+    /// Batches with an unknown producer id and a sequence gap, each with its ticket, in order of
+    /// arrival. Each waits until the local metadata has all producer ids that were allocated before
+    /// the batch arrived.
+    unheard/*>awaiting_producer_ids*/: VecDeque<(u64, Append)>,
+    /// The ticket of the last batch that began to wait for the allocated producer ids.
+    last_unheard/*>last_producer_ids_ticket*/: u64,
 }
 
-pub(super) struct CommitWait {
+/// An acknowledgement that is sent to an appender once its batch is committed.
+pub(super) struct CommitWait/*>PendingAck*/ {
     pub(super) appender: Appender,
+    /// The offsets and the append time to report on success.
     pub(super) produced: Produced,
-    pub(super) in_sync: bool,
+    /// Whether the acknowledgement also waits until `min.insync.replicas` replicas store the batch.
+    pub(super) in_sync/*>needs_min_isr*/: bool,
 }
 
-/// What this replica is sure of when it judges a batch.
+/// The facts that a leader has confirmed since a batch arrived. A refusal by producer state is
+/// final, so it must not rest on stale state.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sure {
-    /// It may have been replaced without knowing, and the metadata here may lag behind.
+enum Sure/*>ConfirmedSinceArrival*/ {
+    /// Another leader may have been elected, and the local metadata may be stale.
     Nothing,
-    /// It has led after the batch came.
-    Leads,
-    /// And this node knows all producer ids that were given out before the batch came.
-    KnowsIds,
+    /// This replica was still the leader after the batch arrived.
+    Leads/*>Leadership*/,
+    /// The leadership is confirmed, and the local metadata has all producer ids that were allocated
+    /// before the batch arrived.
+    KnowsIds/*>LeadershipAndProducerIds*/,
 }
 
-/// Whether the log takes a batch now.
+/// Whether the log has the capacity for a batch now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Room {
-    Some,
-    None,
-    /// The log has room, but this partition has taken its share.
+pub(crate) enum Room/*>AppendCapacity*/ {
+    Some/*>Available*/,
+    /// The batch must wait until the core's log accepts appends again.
+    None/*>LogOverloaded*/,
+    /// The batch must wait for the next commit: the log has capacity, but this partition has used
+    /// its share.
     AfterCommit,
 }
 
@@ -108,68 +126,72 @@ impl Append {
 }
 
 impl Batches {
-    /// Takes all: nobody knows what becomes of them.
+    /// Removes all pending batches, and returns their appenders. Proposed batches may still commit.
     pub(super) fn drain(&mut self) -> Vec<Appender> {
         self.uncommitted = Uncommitted::default();
-        let proposed = self.proposed.drain().map(|wait| wait.appender);
-        let mut all: Vec<Appender> = proposed.collect();
-        all.extend(self.spreading.drain(..).map(|(_, wait)| wait.appender));
-        all.extend(self.held.drain(..).map(|held| held.appender));
-        all.extend(self.doubted.drain(..).map(|held| held.appender));
-        all.extend(self.unheard.drain(..).map(|(_, held)| held.appender));
-        all
+        let proposed = self.proposed.drain().map(|ack| ack.appender);
+        let mut appenders: Vec<Appender> = proposed.collect();
+        appenders.extend(self.spreading.drain(..).map(|(_, ack)| ack.appender));
+        appenders.extend(self.held.drain(..).map(|held| held.appender));
+        appenders.extend(self.doubted.drain(..).map(|held| held.appender));
+        appenders.extend(self.unheard.drain(..).map(|(_, held)| held.appender));
+        appenders
     }
 
-    /// None was proposed that is not committed and held by as many as it asked for, or is in doubt.
-    pub(super) fn are_settled(&self) -> bool {
-        let are_known = self.doubted.is_empty() && self.unheard.is_empty();
-        self.proposed.is_empty() && self.spreading.is_empty() && are_known
+    /// Returns whether no batch waits for its commit, for `min.insync.replicas`, or for a repeated
+    /// producer check. Held batches don't count.
+    pub(super) fn are_settled/*>has_none_in_flight*/(&self) -> bool {
+        let are_all_checked = self.doubted.is_empty() && self.unheard.is_empty();
+        self.proposed.is_empty() && self.spreading.is_empty() && are_all_checked
     }
 
-    pub(super) fn are_held(&self) -> bool {
+    /// Returns whether any batch waits to be proposed.
+    pub(super) fn are_held/*>has_held*/(&self) -> bool {
         !self.held.is_empty()
     }
 
-    /// Whether a marker of this producer is among those that are held.
-    pub(super) fn hold_marker_of(&self, producer: ProducerId) -> bool {
+    /// Returns whether a transaction marker of `producer` waits to be proposed.
+    pub(super) fn hold_marker_of/*>has_held_marker*/(&self, producer: ProducerId) -> bool {
         let is_marker = |held: &&Append| held.is_marker();
         let mut markers = self.held.iter().filter(is_marker);
         markers.any(|marker| marker.header.producer_id == producer)
     }
 
-    /// The offset after the last mirrored batch that is held.
-    pub(super) fn mirrored_end(&self) -> Option<Offset> {
+    /// Returns the offset after the last mirrored batch that waits to be proposed.
+    pub(super) fn mirrored_end/*>held_mirrored_end*/(&self) -> Option<Offset> {
         let last = self.held.iter().rfind(|held| held.is_mirrored());
         last.map(|last| last.header.next_offset())
     }
 
-    /// Takes those that were held, so that the caller can append something before them.
+    /// Removes and returns the batches that wait to be proposed, so that the caller can append
+    /// something before them.
     pub(super) fn take_held(&mut self) -> Vec<Append> {
         std::mem::take(&mut self.held)
     }
 }
 
-/// Whether a batch is held here, or waits for its commit.
-pub(crate) fn has_waits(replica: &Replica) -> bool {
+/// Returns whether any batch waits to be proposed or committed.
+pub(crate) fn has_waits/*>has_pending_appends*/(replica: &Replica) -> bool {
     replica.batches.are_held() || !replica.batches.proposed.is_empty()
 }
 
-/// Answers the producers whose requests have timed out. A batch that is held leaves with its request, or each
-/// retry would add one more to the memory. One that was proposed may still commit, but gives back its request's
-/// place between two cores.
-pub(crate) fn end_waits(replica: &mut Replica, is_over: &dyn Fn(ItemId) -> bool, cx: &mut Cx<'_>) {
-    let is_over = |appender| matches!(appender, Appender::Item(item) if is_over(item));
-    for wait in replica
+/// Fails the pending batches of expired produce requests with `TimedOut`.
+///
+/// A held batch is dropped, or each retry would add another copy in memory. A proposed batch may
+/// still commit, but the reply frees its request's slot in the channel between two cores.
+pub(crate) fn end_waits/*>expire_appends*/(replica: &mut Replica, is_expired: &dyn Fn(ItemId) -> bool, cx: &mut Cx<'_>) {
+    let is_expired = |appender| matches!(appender, Appender::Item(item) if is_expired(item));
+    for ack in replica
         .batches
         .proposed
-        .take_if(|wait| is_over(wait.appender))
+        .take_if(|ack| is_expired(ack.appender))
     {
-        cx.refuse(wait.appender, Error::TimedOut);
+        cx.refuse(ack.appender, Error::TimedOut);
     }
     for held in replica
         .batches
         .held
-        .extract_if(.., |held| is_over(held.appender))
+        .extract_if(.., |held| is_expired(held.appender))
     {
         cx.refuse(held.appender, Error::TimedOut);
     }
@@ -177,24 +199,25 @@ pub(crate) fn end_waits(replica: &mut Replica, is_over: &dyn Fn(ItemId) -> bool,
 }
 
 impl Replica {
-    /// Proposes a batch, joins the wait of the batch that it repeats, holds it behind those that
-    /// are held already, or refuses it.
+    /// Proposes a batch, or holds or refuses it. A duplicate waits for the commit of the original
+    /// batch. The outcome is reported by [`News::Appended`].
     pub(crate) fn append(&mut self, append: Append, cx: &mut Cx<'_>) {
+        // A batch must not overtake those that are held already.
         if self.is_transferring || self.batches.are_held() {
             return self.batches.held.push(append);
         }
-        let in_sync = append.in_sync;
+        let needs_min_isr = append.in_sync;
         let bytes = append.batch.len() as u64;
-        let room = if append.is_marker() {
-            self.room_for_marker(in_sync, bytes, cx)
+        let capacity = if append.is_marker() {
+            self.room_for_marker(needs_min_isr, bytes, cx)
         } else {
-            self.room(in_sync, bytes, cx)
+            self.room(needs_min_isr, bytes, cx)
         };
-        match room {
+        match capacity {
             Ok(Room::Some) => admit(self, append, Sure::Nothing, cx),
             Ok(Room::None) => {
-                // Connections that feed it stop reading once their requests in flight are many, so
-                // nothing is refused and order is kept.
+                // Holding the batch keeps the order and refuses nothing. The queue stays bounded,
+                // because a connection stops reading once it has many requests in flight.
                 self.batches.held.push(append);
                 cx.tell(News::Blocked);
             }
@@ -209,8 +232,8 @@ impl Replica {
         }
     }
 
-    /// Ends a producer's transaction here, by a marker.
-    pub(crate) fn end(&mut self, item: &MarkerItem, appender: Appender, cx: &mut Cx<'_>) {
+    /// Appends the commit or abort marker that ends a producer's transaction in this partition.
+    pub(crate) fn end/*>append_marker*/(&mut self, item: &MarkerItem, appender: Appender, cx: &mut Cx<'_>) {
         if self.assigned.is_lone()
             && let Err(error) = cx.outside.admit(self.log, 0)
             && error.kind == Kind::Corrupt
@@ -222,35 +245,43 @@ impl Replica {
         let append = Append {
             appender,
             origin: Origin::Marker(item.marker, item.rule),
-            header: BatchHeader::parse(&batch).expect("it was just built"),
+            header: BatchHeader::parse(&batch).expect("a newly built marker has a valid header"),
             batch,
             in_sync: true,
         };
         self.append(append, cx);
     }
 
-    /// What is refused before anything is appended.
-    pub(crate) fn room(&self, in_sync: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
-        let room = self.room_here(in_sync, bytes, cx)?;
-        // Full followers store what their quorum needs, so the leader must keep new records from their reserve.
+    /// Checks whether this replica can append a batch of `bytes` now.
+    ///
+    /// # Errors
+    /// If the replica is not a healthy leader, too few replicas are in sync or have disk space, the
+    /// local disk is full, or the batch is too large.
+    pub(crate) fn room/*>check_capacity*/(&self, needs_min_isr: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
+        let capacity = self.room_here(needs_min_isr, bytes, cx)?;
+        // A follower with a full disk still stores what its quorum needs, from its reserve. So the
+        // leader must refuse new records to protect that reserve.
         if !self.assigned.is_lone() && cx.consensus.lacks_space(self.assigned.group) {
             Err(Error::NotEnoughReplicas)
         } else {
-            Ok(room)
+            Ok(capacity)
         }
     }
 
-    /// A marker may use the reserve, because an open transaction holds back readers and compaction.
-    fn room_for_marker(&self, in_sync: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
-        match self.room_here(in_sync, bytes, cx) {
+    /// Checks whether this replica can append a transaction marker now. A marker may use the disk's
+    /// reserve, because an open transaction holds back consumers and compaction.
+    fn room_for_marker/*>check_marker_capacity*/(&self, needs_min_isr: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
+        match self.room_here(needs_min_isr, bytes, cx) {
             Err(Error::DiskFull) if cx.outside.fill() == Fill::Reserve => {
                 uncommitted::room(self, bytes, cx)
             }
-            room => room,
+            capacity => capacity,
         }
     }
 
-    fn room_here(&self, in_sync: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
+    /// Checks the leadership, the minimum ISR, and the capacity of the local log for a batch of
+    /// `bytes`. Ignores the followers' disk space.
+    fn room_here/*>check_local_capacity*/(&self, needs_min_isr: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
         check_leads(self, cx.node)?;
         self.check_health()?;
         // Check the minimum ISR before the append. Otherwise each retry would add the record again.
@@ -258,11 +289,11 @@ impl Replica {
             ..=2 => cx.image.broker_settings().replica_lag_time_max,
             _ => SPREADING_MAX,
         };
-        if in_sync && !has_in_sync(self, lag_max, cx) {
+        if needs_min_isr && !has_in_sync(self, lag_max, cx) {
             return Err(Error::NotEnoughReplicas);
         }
-        let may_be_old = || cx.image.level() < LEVEL_OF_SAFETY_RULES;
-        if bytes > COPIED_BYTES_MAX && may_be_old() && !self.assigned.is_lone() {
+        let may_have_old_nodes = || cx.image.level() < LEVEL_OF_SAFETY_RULES;
+        if bytes > COPIED_BYTES_MAX && may_have_old_nodes() && !self.assigned.is_lone() {
             return Err(Error::TooLarge);
         }
         match cx.outside.admit(self.log, bytes) {
@@ -276,68 +307,74 @@ impl Replica {
         }
     }
 
-    /// The log may have room: what was held goes on in its order.
-    pub(crate) fn release(&mut self, cx: &mut Cx<'_>) {
+    /// Tries again to append the batches that wait to be proposed, in their order of arrival.
+    pub(crate) fn release/*>retry_held_batches*/(&mut self, cx: &mut Cx<'_>) {
         for held in self.batches.take_held() {
             self.append(held, cx);
         }
     }
 
-    /// Another instance of the coordinator lives here, or none. What the last one had left and what
-    /// is not proposed yet must not follow on what the next one reads.
-    pub(crate) fn host(&mut self, instance: Option<u64>) {
+    /// Sets the instance number of the coordinator that the partition hosts, and drops the held
+    /// batches of the previous instance. The new instance would miss them when it loads its state
+    /// from the log.
+    pub(crate) fn host/*>set_coordinator*/(&mut self, instance: Option<u64>) {
         self.coordinator = instance;
-        let others = |held: &Append| !matches!(held.appender, Appender::Coordinator(_));
-        self.batches.held.retain(others);
+        let is_from_others = |held: &Append| !matches!(held.appender, Appender::Coordinator(_));
+        self.batches.held.retain(is_from_others);
     }
 }
 
-fn admit(replica: &mut Replica, append: Append, sure: Sure, cx: &mut Cx<'_>) {
+/// Checks a batch against the producer state and the mirror role, and proposes it if it passes. If
+/// the reason for a refusal may be stale, the batch waits for a second check.
+fn admit/*>check_and_propose*/(replica: &mut Replica, append: Append, confirmed: Sure, cx: &mut Cx<'_>) {
     let appender = append.appender;
     let producer = append.header.producer_id;
     if let Appender::Coordinator(instance) = appender
         && replica.coordinator != Some(instance)
     {
-        // Another instance reads the log: it would not know of this batch.
+        // The coordinator was replaced. The next instance loads the log, and would miss this batch.
         return;
     }
-    let is_unheard = producer.0 >= cx.image.next_producer();
-    if is_unheard && sure == Sure::KnowsIds {
-        // This cluster never gave out the id: the producer is older than the data directory, and
-        // goes on where it was.
+    let is_unknown_id = producer.0 >= cx.image.next_producer();
+    if is_unknown_id && confirmed == Sure::KnowsIds {
+        // This cluster never allocated the id. The producer is older than the data directory, and
+        // may continue with its sequence.
         let ids = producer..ProducerId(producer.0.saturating_add(1));
         replica.partition.producers_mut().assume_forgotten(ids);
     }
     let error = match replica.partition.admit(&append.header, append.origin) {
         Ok(Admission::Append { .. }) => return propose(replica, append, cx),
         Ok(Admission::Duplicate { base, last }) => {
-            let wait = CommitWait {
+            let ack = CommitWait {
                 appender,
                 produced: produced(replica, base, TimestampMs::NONE),
                 in_sync: append.in_sync,
             };
+            // A duplicate is not acknowledged before the original batch is committed.
             if replica.partition.high_watermark() <= last {
-                return replica.batches.proposed.wait(last.plus(1), wait);
+                return replica.batches.proposed.wait(last.plus(1), ack);
             }
-            return answer(replica, wait, cx);
+            return answer(replica, ack, cx);
         }
-        // Producer states of earlier leaders count only once they are known to be committed.
+        // The producer state of earlier leaders is valid only once their entries are known to be
+        // committed.
         Err(Refusal::NotReady) => return replica.batches.held.push(append),
         Err(Refusal::NotLeader) => replica.leadership.not_leader(cx.node),
         Err(Refusal::Misplaced) => Error::Mirror(MirrorRefusal::Offset {
             end: replica.partition.next_offset(),
         }),
         Err(Refusal::Role) if append.is_mirrored() => Error::Mirror(MirrorRefusal::Role),
-        // Producers try again. A coordinator gives its marker up, so that refusal must be the truth.
+        // A producer retries this error. A coordinator abandons its marker instead, so a marker is
+        // refused only once the leadership is confirmed.
         Err(Refusal::Role) if !matches!(append.origin, Origin::Marker(..)) => read_only(replica),
-        // What else it says of producers may be outdated too.
-        Err(_) if sure == Sure::Nothing && !replica.assigned.is_lone() => {
+        // All other refusals rest on state that is stale if another leader has been elected.
+        Err(_) if confirmed == Sure::Nothing && !replica.assigned.is_lone() => {
             return doubt(replica, append, cx);
         }
-        Err(Refusal::Gap) if is_unheard && sure != Sure::KnowsIds => {
+        Err(Refusal::Gap) if is_unknown_id && confirmed != Sure::KnowsIds => {
             return ask_for_ids(replica, append, cx);
         }
-        // The marker has nothing to end here.
+        // The producer has no open transaction here, so the marker succeeds without an offset.
         Err(Refusal::Role) if replica.partition.role().role == Role::Fenced => {
             let end = replica.partition.high_watermark();
             return cx.appended(appender, Ok(produced(replica, end, TimestampMs::NONE)));
@@ -354,8 +391,10 @@ fn admit(replica: &mut Replica, append: Append, sure: Sure, cx: &mut Cx<'_>) {
     refuse(replica, appender, error, cx);
 }
 
-/// Nothing of a coordinator may follow a batch that it has lost: it hears of it after this step.
-fn refuse(replica: &mut Replica, appender: Appender, error: Error, cx: &mut Cx<'_>) {
+/// Fails an append. If the hosted coordinator wrote the batch, the coordinator is detached at once.
+/// It receives the error only after this step, and none of its later batches may follow the lost
+/// one.
+fn refuse/*>refuse_append*/(replica: &mut Replica, appender: Appender, error: Error, cx: &mut Cx<'_>) {
     if let Appender::Coordinator(instance) = appender
         && replica.coordinator == Some(instance)
     {
@@ -364,65 +403,73 @@ fn refuse(replica: &mut Replica, appender: Appender, error: Error, cx: &mut Cx<'
     cx.refuse(appender, error);
 }
 
-/// A refusal by what is known of a producer ends its sequence, so it must be the truth. A replica
-/// that was cut off or stood still may believe that it leads while a newer leader has taken batches:
-/// it finds a gap before the next one of a producer that did nothing wrong. So an empty entry is
-/// proposed, and the batch is judged again once that has committed; a replica that leads no more
-/// tells the producer so instead.
-fn doubt(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
-    // It takes memory until the next commit, as a proposed batch does.
+/// Defers the refusal of a batch until a barrier entry confirms that this replica still leads.
+///
+/// A refusal by producer state ends the producer's sequence, so it must be correct. A leader that
+/// was partitioned or paused may have missed batches that a newer leader accepted. It then finds a
+/// sequence gap for a producer that did nothing wrong. So it proposes an empty entry, and checks
+/// the batch again once that entry commits. A deposed leader returns `NotLeader` instead.
+fn doubt/*>await_barrier*/(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
+    // The batch uses memory until the next commit, as a proposed batch does.
     uncommitted::proposed(replica, append.batch.len() as u64, cx);
     replica.batches.doubted.push_back(append);
-    let at = replica.partition.next_offset();
-    cx.propose(replica.assigned.group, EntryKind::Opening, at, Bytes::new());
+    let offset = replica.partition.next_offset();
+    cx.propose(replica.assigned.group, EntryKind::Opening, offset, Bytes::new());
 }
 
-/// An empty entry of this leadership has committed after its first: it is the barrier of the batch
-/// that has waited longest. This replica led when that batch came.
-pub(super) fn settle_doubt(replica: &mut Replica, cx: &mut Cx<'_>) {
+/// Checks again the oldest batch that waits for a barrier. A barrier is any empty entry of this
+/// term after the first, and its commit proves that this replica led when the batch arrived.
+pub(super) fn settle_doubt/*>handle_barrier_commit*/(replica: &mut Replica, cx: &mut Cx<'_>) {
     if let Some(append) = replica.batches.doubted.pop_front() {
         admit(replica, append, Sure::Leads, cx);
     }
 }
 
-/// A producer's later batch came first, and this node has not heard of its id. If the id is new, the
-/// first batch was refused somewhere and comes again; it must not find the later one written.
-fn ask_for_ids(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
+/// Defers a batch with a sequence gap and an unknown producer id, and starts a job that brings the
+/// allocated ids up to date.
+///
+/// If the id is newly allocated, the producer's first batch was refused somewhere and will be
+/// retried. The later batch must not be written before it.
+fn ask_for_ids/*>await_producer_ids*/(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
     let batches = &mut replica.batches;
     batches.last_unheard += 1;
-    let number = batches.last_unheard;
-    batches.unheard.push_back((number, append));
+    let ticket = batches.last_unheard;
+    batches.unheard.push_back((ticket, append));
     cx.fx.jobs.push(Job::Ids(IdsJob {
         group: replica.assigned.group,
         epoch: replica.leadership.epoch,
-        number,
+        number: ticket,
     }));
 }
 
-/// This node knows all producer ids that were given out before a batch began to wait for them: it is judged
-/// again, and those that came before it. If nobody could tell, its producer is asked to come again.
-pub(crate) fn heard_of_ids(replica: &mut Replica, job: &IdsJob, are_known: bool, cx: &mut Cx<'_>) {
-    // The batches of an earlier leadership were turned away.
+/// Resumes the batches that waited for `job` to bring the allocated producer ids up to date.
+///
+/// On success, the job's batch and all earlier ones are checked again. On failure, only the job's
+/// batch is refused, with the retriable `TimedOut`.
+pub(crate) fn heard_of_ids/*>handle_producer_ids_result*/(replica: &mut Replica, job: &IdsJob, are_ids_current: bool, cx: &mut Cx<'_>) {
+    // The batches of an earlier leader epoch were refused when it ended.
     if job.epoch != replica.leadership.epoch {
         return;
     }
-    let unheard = &mut replica.batches.unheard;
-    if !are_known {
-        let at = unheard.iter().position(|(number, _)| *number == job.number);
-        if let Some((_, append)) = at.and_then(|at| unheard.remove(at)) {
+    let waiting = &mut replica.batches.unheard;
+    if !are_ids_current {
+        let position = waiting.iter().position(|(ticket, _)| *ticket == job.number);
+        if let Some((_, append)) = position.and_then(|position| waiting.remove(position)) {
             refuse(replica, append.appender, Error::TimedOut, cx);
         }
         return;
     }
-    let known = unheard.partition_point(|(number, _)| *number <= job.number);
-    let known: Vec<Append> = unheard.drain(..known).map(|(_, append)| append).collect();
-    for append in known {
+    let ready_count = waiting.partition_point(|(ticket, _)| *ticket <= job.number);
+    let ready: Vec<Append> = waiting.drain(..ready_count).map(|(_, append)| append).collect();
+    for append in ready {
         admit(replica, append, Sure::KnowsIds, cx);
     }
 }
 
-fn propose(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
+/// Assigns offsets to a checked batch, stamps its header, and proposes it to Raft.
+fn propose/*>propose_batch*/(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
     let accepted = replica.partition.accept(&append.header, append.origin);
+    // A mirrored batch keeps the timestamps of its source.
     let stamps_time = replica.assigned.settings.append_time && !append.is_mirrored();
     let mut batch = append.batch;
     let mut append_time = TimestampMs::NONE;
@@ -431,12 +478,12 @@ fn propose(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
         stamp_append_time(&mut batch, append_time);
     }
     stamp(&mut batch, accepted.base, accepted.epoch);
-    let wait = CommitWait {
+    let ack = CommitWait {
         appender: append.appender,
         produced: produced(replica, accepted.base, append_time),
         in_sync: append.in_sync,
     };
-    replica.batches.proposed.wait(accepted.next, wait);
+    replica.batches.proposed.wait(accepted.next, ack);
     uncommitted::proposed(replica, batch.len() as u64, cx);
     if !append.header.attributes.is_control() {
         replica.traffic.in_batches += 1;
@@ -453,7 +500,8 @@ fn propose(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
     );
 }
 
-fn produced(replica: &Replica, base: Offset, append_time: TimestampMs) -> Produced {
+/// Builds the successful outcome of a batch that starts at `base`.
+fn produced/*>produce_result*/(replica: &Replica, base: Offset, append_time: TimestampMs) -> Produced {
     Produced {
         base,
         log_start: replica.partition.visible_start(),
@@ -461,19 +509,21 @@ fn produced(replica: &Replica, base: Offset, append_time: TimestampMs) -> Produc
     }
 }
 
-/// Whether `min.insync.replicas` voters have kept up within `lag_max`, this one included. All are enough,
-/// however many are asked for. Replicas that are being added have no vote until they have caught up.
-pub(super) fn has_in_sync(replica: &Replica, lag_max: Duration, cx: &Cx<'_>) -> bool {
-    let least = replica.assigned.settings.min_insync_replicas;
+/// Returns whether `min.insync.replicas` voters, including the leader, have caught up within
+/// `lag_max`.
+///
+/// The setting is capped at the number of voters. A replica that is being added is no voter until
+/// it has caught up.
+pub(super) fn has_in_sync/*>has_min_isr*/(replica: &Replica, lag_max: Duration, cx: &Cx<'_>) -> bool {
+    let min_isr = replica.assigned.settings.min_insync_replicas;
     // A leader is in sync with itself.
-    if least <= 1 || replica.assigned.is_lone() {
+    if min_isr <= 1 || replica.assigned.is_lone() {
         return true;
     }
     let voters = cx
         .consensus
         .standings(replica.assigned.group, cx.outside.now(), lag_max);
-    let in_sync = voters.iter().filter(|voter| voter.behind_since.is_none());
-    let in_sync = in_sync.count();
-    // Nobody is, if this replica leads no more.
-    in_sync > 0 && in_sync >= (least as usize).min(voters.len())
+    let isr_size = voters.iter().filter(|voter| voter.behind_since.is_none()).count();
+    // The ISR is empty if this replica no longer leads.
+    isr_size > 0 && isr_size >= (min_isr as usize).min(voters.len())
 }

@@ -1,88 +1,102 @@
-//! The time that a node believes. It follows the wall clock only where that has kept a change for a while.
+//! A node's *steady time*, which follows a jump of the wall clock only once the jump has lasted.
 //!
-//! A node stamps by the later of the two, and judges ages by the earlier. So a jump in either direction makes nothing
-//! look older than it is.
+//! A node takes timestamps from the later of the two clocks, and measures ages by the earlier. So a
+//! jump in either direction makes nothing look older than it is.
 
 use corelog_base::{Monotonic, TimestampMs};
 
-/// What the wall clock says must hold for one whole window. So a jump counts after one to two.
-const WINDOW_MS: i64 = 1_800_000;
-/// A start believes a clock that is at most this far ahead of the stored time. That is enough for a reboot.
+/// How long a jump of the wall clock must last before the steady time follows it. The jump must
+/// span one whole window, so it takes effect after one to two windows.
+const WINDOW_MS/*>OBSERVATION_WINDOW_MS*/: i64 = 1_800_000;
+/// The difference between the wall clock and the steady time above which the wall clock has jumped.
+/// At startup, a wall clock that is at most this far ahead of the stored time is accepted, which is
+/// enough for a reboot.
 const JUMP_MS_MIN: i64 = 300_000;
-/// Stamps are those of the wall clock unless it is behind by more than this. No two clocks agree exactly.
-const SLACK_MS: i64 = 1_000;
+/// How far the wall clock may be behind and still be used for timestamps. No two clocks agree
+/// exactly.
+const SLACK_MS/*>TIMESTAMP_SLACK_MS*/: i64 = 1_000;
 
-/// Of one core. Each time in it is kept as its difference to the monotonic clock, in ms.
+/// One core's estimate of the real time, which ignores short-lived jumps of the wall clock.
+///
+/// Each time is stored as its offset from the monotonic clock, so it advances without updates.
 pub(crate) struct SteadyClock {
-    believed: i64,
-    /// When the process started, in ms of the monotonic clock.
-    started: i64,
-    /// When this window began, in ms of the monotonic clock.
-    since: i64,
-    /// The least and the most that the wall clock has said in this window.
-    least: i64,
-    most: i64,
-    /// The two times of [`Compared`].
-    reached: Option<i64>,
-    latest: Option<i64>,
+    /// The steady time minus the monotonic clock.
+    believed/*>steady_offset_ms*/: i64,
+    /// The monotonic time at which the process started.
+    started/*>started_at_ms*/: i64,
+    /// The monotonic time at which the current observation window began.
+    since/*>window_start_ms*/: i64,
+    /// The wall clock's lowest offset from the monotonic clock in the current window.
+    least/*>wall_offset_ms_min*/: i64,
+    /// The wall clock's highest offset from the monotonic clock in the current window.
+    most/*>wall_offset_ms_max*/: i64,
+    /// The time that a majority of the nodes has reached, minus the monotonic clock.
+    reached/*>cluster_lower_offset_ms*/: Option<i64>,
+    /// The time that a majority of the nodes has not passed, minus the monotonic clock.
+    latest/*>cluster_upper_offset_ms*/: Option<i64>,
 }
 
-/// What the next start goes on from.
+/// The state of a [`SteadyClock`] that is stored on disk for the next start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct StoredTime {
-    pub(crate) believed: TimestampMs,
-    /// How much of the window has passed.
-    pub(crate) waited_ms: i64,
-    /// How far the wall clock was ahead of the believed time in the window, at least and at most.
+pub(crate) struct StoredTime/*>ClockCheckpoint*/ {
+    pub(crate) believed/*>steady_time*/: TimestampMs,
+    /// The elapsed part of the current observation window.
+    pub(crate) waited_ms/*>window_elapsed_ms*/: i64,
+    /// The wall clock's smallest lead over the steady time in the current window.
     pub(crate) ahead_ms_min: i64,
+    /// The wall clock's largest lead over the steady time in the current window.
     pub(crate) ahead_ms_max: i64,
 }
 
-/// What the clocks of a cluster say together.
+/// Bounds on the current time, derived from the clocks that a cluster's nodes have reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Compared {
-    /// A majority of all clocks has reached this time. None if no majority has answered.
-    pub(crate) reached: Option<TimestampMs>,
-    /// A majority has not passed this time. If no majority has answered, it is the latest answer.
-    pub(crate) latest: TimestampMs,
-    /// The same of the wall clocks.
-    pub(crate) latest_wall: TimestampMs,
+pub(crate) struct Compared/*>ClusterTime*/ {
+    /// The time that a majority of all nodes has reached. `None` if no majority has responded.
+    pub(crate) reached/*>lower_bound*/: Option<TimestampMs>,
+    /// The time that a majority of all nodes has not passed, or the latest reported time if no
+    /// majority has responded.
+    pub(crate) latest/*>upper_bound*/: TimestampMs,
+    /// The time that a majority of the nodes' raw wall clocks has not passed, or the latest of them
+    /// if no majority has responded.
+    pub(crate) latest_wall/*>wall_upper_bound*/: TimestampMs,
 }
 
 impl SteadyClock {
-    /// For a directory without a stored time.
+    /// Creates a clock that starts at `wall`, for a data directory without a stored time.
     pub(crate) fn new(now: Monotonic, wall: TimestampMs) -> Self {
-        let difference = difference(now, wall);
+        let offset_ms = difference(now, wall);
         Self {
-            believed: difference,
+            believed: offset_ms,
             started: millis(now),
             since: millis(now),
-            least: difference,
-            most: difference,
+            least: offset_ms,
+            most: offset_ms,
             reached: None,
             latest: None,
         }
     }
 
-    /// Nothing tells a long stop from a clock that is ahead, so both count as a jump.
+    /// Restores the clock after a restart. A long downtime can't be distinguished from a wall clock
+    /// that is ahead, so both count as a jump.
     pub(crate) fn resume(stored: StoredTime, now: Monotonic, wall: TimestampMs) -> Self {
         let fresh = Self::new(now, wall);
         if (0..=JUMP_MS_MIN).contains(&wall.0.saturating_sub(stored.believed.0)) {
             return fresh;
         }
-        let believed = difference(now, stored.believed);
+        let steady_offset_ms = difference(now, stored.believed);
         Self {
-            believed,
+            believed: steady_offset_ms,
             since: fresh.since - stored.waited_ms.clamp(0, WINDOW_MS),
             least: fresh
                 .least
-                .min(believed.saturating_add(stored.ahead_ms_min)),
-            most: fresh.most.max(believed.saturating_add(stored.ahead_ms_max)),
+                .min(steady_offset_ms.saturating_add(stored.ahead_ms_min)),
+            most: fresh.most.max(steady_offset_ms.saturating_add(stored.ahead_ms_max)),
             ..fresh
         }
     }
 
-    pub(crate) fn stored(&self, now: Monotonic) -> StoredTime {
+    /// Returns the state to store for the next start.
+    pub(crate) fn stored/*>checkpoint*/(&self, now: Monotonic) -> StoredTime {
         StoredTime {
             believed: time(now, self.believed),
             waited_ms: millis(now) - self.since,
@@ -91,55 +105,66 @@ impl SteadyClock {
         }
     }
 
-    /// To be called once in a few seconds.
-    pub(crate) fn look(&mut self, now: Monotonic, wall: TimestampMs) {
-        let difference = difference(now, wall);
-        self.least = self.least.min(difference);
-        self.most = self.most.max(difference);
+    /// Samples the wall clock, and adjusts the steady time at the end of each window. Must be
+    /// called every few seconds.
+    pub(crate) fn look/*>observe_wall_clock*/(&mut self, now: Monotonic, wall: TimestampMs) {
+        let offset_ms = difference(now, wall);
+        self.least = self.least.min(offset_ms);
+        self.most = self.most.max(offset_ms);
         if millis(now) - self.since >= WINDOW_MS {
+            // Follow only the part of a jump that has lasted for the whole window.
             self.believed = self.believed.clamp(self.least, self.most);
-            (self.since, self.least, self.most) = (millis(now), difference, difference);
+            self.since = millis(now);
+            self.least = offset_ms;
+            self.most = offset_ms;
         }
     }
 
-    /// The wall clock is believed at once as far as a majority confirms it. A minority can only make stamps later.
-    pub(crate) fn hear(&mut self, compared: Compared, now: Monotonic, wall: TimestampMs) {
-        // After a long stop of all nodes, none believes its clock yet, and only those clocks show that this one is behind.
-        let is_new = millis(now) - self.started < 2 * WINDOW_MS;
-        let latest = if is_new {
-            compared.latest_wall
+    /// Applies the times that other nodes have reported. The steady time advances to the wall clock
+    /// at once, as far as a majority confirms it. A minority can only make timestamps later.
+    pub(crate) fn hear/*>apply_cluster_time*/(&mut self, cluster_time: Compared, now: Monotonic, wall: TimestampMs) {
+        // After a long stop of the whole cluster, the steady time of every node lags. Then only the
+        // peers' wall clocks show that the local one is behind.
+        let has_just_started = millis(now) - self.started < 2 * WINDOW_MS;
+        let upper_bound = if has_just_started {
+            cluster_time.latest_wall
         } else {
-            compared.latest
+            cluster_time.latest
         };
-        let latest = Some(difference(now, latest));
-        let Some(reached) = compared.reached else {
-            self.latest = self.latest.max(latest);
+        let upper_bound = Some(difference(now, upper_bound));
+        let Some(lower_bound) = cluster_time.reached else {
+            self.latest = self.latest.max(upper_bound);
             return;
         };
-        (self.reached, self.latest) = (Some(difference(now, reached)), latest);
-        self.believed = self.believed.max(difference(now, reached.min(wall)));
+        self.reached = Some(difference(now, lower_bound));
+        self.latest = upper_bound;
+        self.believed = self.believed.max(difference(now, lower_bound.min(wall)));
     }
 
-    /// The node has no peers, so the clocks of former ones count no more.
+    /// Discards the times reported by former peers, once the node has no peers.
     pub(crate) fn forget_peers(&mut self) {
-        (self.reached, self.latest) = (None, None);
+        self.reached = None;
+        self.latest = None;
     }
 
-    /// What this node judges ages by, and tells other nodes.
-    pub(crate) fn read(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
+    /// Returns the earlier of the steady time and the wall clock. The node measures ages by this
+    /// time, and reports it to other nodes.
+    pub(crate) fn read/*>local_time*/(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
         time(now, self.believed).min(wall)
     }
 
-    /// The same, as far as a majority has reached it. 0 until a majority has answered.
-    pub(crate) fn read_agreed(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
-        let reached = self
+    /// Returns [`Self::read`], capped at the time that a majority of the nodes has reached. Returns
+    /// 0 until a majority has responded.
+    pub(crate) fn read_agreed/*>agreed_time*/(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
+        let lower_bound = self
             .reached
-            .map_or(TimestampMs(0), |reached| time(now, reached));
-        reached.min(self.read(now, wall))
+            .map_or(TimestampMs(0), |lower_bound| time(now, lower_bound));
+        lower_bound.min(self.read(now, wall))
     }
 
-    /// What this node stamps with.
-    pub(crate) fn stamp(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
+    /// Returns the time for new timestamps: the wall clock, unless it is clearly behind the steady
+    /// time or the cluster's time.
+    pub(crate) fn stamp/*>timestamp*/(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
         let later = time(now, self.believed.max(self.latest.unwrap_or(i64::MIN)));
         if later.0.saturating_sub(wall.0) > SLACK_MS {
             later
@@ -148,22 +173,25 @@ impl SteadyClock {
         }
     }
 
-    /// How far the wall clock is ahead of the believed time, or behind it if negative. None if it is near.
+    /// Returns how far the wall clock is ahead of the steady time (negative if behind). `None` if
+    /// the difference is too small for a jump.
     pub(crate) fn jump_ms(&self, now: Monotonic, wall: TimestampMs) -> Option<i64> {
         let ahead_ms = difference(now, wall).saturating_sub(self.believed);
         (ahead_ms.saturating_abs() > JUMP_MS_MIN).then_some(ahead_ms)
     }
 }
 
-fn time(now: Monotonic, difference: i64) -> TimestampMs {
-    TimestampMs(millis(now).saturating_add(difference))
+/// Converts an offset from the monotonic clock into the current timestamp.
+fn time/*>time_from_offset*/(now: Monotonic, offset_ms: i64) -> TimestampMs {
+    TimestampMs(millis(now).saturating_add(offset_ms))
 }
 
-fn difference(now: Monotonic, wall: TimestampMs) -> i64 {
+/// Returns `wall` minus the monotonic time `now`, in milliseconds.
+fn difference/*>offset_from_monotonic*/(now: Monotonic, wall: TimestampMs) -> i64 {
     wall.0.saturating_sub(millis(now))
 }
 
-fn millis(now: Monotonic) -> i64 {
+fn millis/*>monotonic_ms*/(now: Monotonic) -> i64 {
     let since_boot = now.since(Monotonic::default());
     i64::try_from(since_boot.as_millis()).unwrap_or(i64::MAX)
 }
@@ -178,45 +206,46 @@ mod tests {
     const HOUR: i64 = 3_600_000;
     const START: i64 = 1_700_000_000_000;
 
-    /// Looks every ten seconds, for so many hours, at a wall clock that is off by what `skew` says.
-    fn run(hours: i64, mut skew: impl FnMut(i64) -> i64, mut seen: impl FnMut(i64, i64)) {
-        let at = |ms: i64| Monotonic::default() + Duration::from_millis(ms as u64);
+    /// Samples a wall clock every ten seconds. `skew` maps the elapsed milliseconds to the wall
+    /// clock's error. `check` gets the elapsed milliseconds and the steady clock's error.
+    fn run/*>simulate*/(hours: i64, mut skew: impl FnMut(i64) -> i64, mut check: impl FnMut(i64, i64)) {
+        let monotonic = |ms: i64| Monotonic::default() + Duration::from_millis(ms as u64);
         let wall = |ms: i64, skew: i64| TimestampMs(START + ms + skew);
-        let mut clock = SteadyClock::new(at(0), wall(0, skew(0)));
+        let mut clock = SteadyClock::new(monotonic(0), wall(0, skew(0)));
         for ms in (0..hours * HOUR).step_by(10_000) {
             let wall = wall(ms, skew(ms));
-            clock.look(at(ms), wall);
-            let read = clock.read(at(ms), wall);
-            assert!(read <= wall, "never ahead of the wall clock");
-            seen(ms, read.0 - START - ms);
+            clock.look(monotonic(ms), wall);
+            let local_time = clock.read(monotonic(ms), wall);
+            assert!(local_time <= wall, "never ahead of the wall clock");
+            check(ms, local_time.0 - START - ms);
         }
     }
 
     #[test]
-    fn a_clock_that_began_in_the_past_is_believed_after_an_hour() {
+    fn a_clock_that_began_in_the_past_is_believed_after_an_hour/*>a_clock_that_began_in_the_past_is_accepted_after_an_hour*/() {
         let skew = |ms| if ms < 60_000 { -START } else { 0 };
-        run(3, skew, |ms, off| match ms {
-            ..HOUR => assert!(off <= 0),
-            _ => assert_eq!(off, 0, "at {ms}"),
+        run(3, skew, |ms, error_ms| match ms {
+            ..HOUR => assert!(error_ms <= 0),
+            _ => assert_eq!(error_ms, 0, "at {ms}"),
         });
     }
 
     #[test]
     fn the_wait_for_a_jump_in_either_direction_adds_up_across_restarts() {
-        let life_ms = HOUR / 12;
+        let uptime_ms = HOUR / 12;
         let boot = Monotonic::default();
-        let end = boot + Duration::from_millis(life_ms as u64);
+        let end = boot + Duration::from_millis(uptime_ms as u64);
         for skew in [200 * HOUR, -200 * HOUR] {
             let mut stored = SteadyClock::new(boot, TimestampMs(START)).stored(boot);
-            for life in 0..14 {
-                let right = START + life * life_ms;
-                let wall = TimestampMs(right + skew);
+            for restart in 0..14 {
+                let real_time = START + restart * uptime_ms;
+                let wall = TimestampMs(real_time + skew);
                 let mut clock = SteadyClock::resume(stored, boot, wall);
-                let believed = if life < 12 { right } else { wall.0 };
-                assert_eq!(clock.read(boot, wall).0, believed.min(wall.0));
-                assert_eq!(clock.stamp(boot, wall).0, believed.max(wall.0));
-                assert_eq!(clock.jump_ms(boot, wall), (life < 12).then_some(skew));
-                clock.look(end, TimestampMs(wall.0 + life_ms));
+                let steady_time = if restart < 12 { real_time } else { wall.0 };
+                assert_eq!(clock.read(boot, wall).0, steady_time.min(wall.0));
+                assert_eq!(clock.stamp(boot, wall).0, steady_time.max(wall.0));
+                assert_eq!(clock.jump_ms(boot, wall), (restart < 12).then_some(skew));
+                clock.look(end, TimestampMs(wall.0 + uptime_ms));
                 stored = clock.stored(end);
             }
         }
@@ -246,18 +275,18 @@ mod tests {
     fn jumps_ahead_count_only_once_they_last() {
         for seed in 0..50 {
             let mut random = Random::new(seed);
-            // Up to ten minutes in a row that are an hour or a year ahead or behind.
+            // The clock is an hour or a year off, for up to ten minutes at a time.
             let mut until = 0;
-            let mut now = 0;
+            let mut skew_ms = 0;
             let skew = |ms| {
                 if ms >= until {
-                    let off = [0, HOUR, -HOUR, 9_000 * HOUR][random.below(4) as usize];
-                    now = if now == 0 { off } else { 0 };
+                    let error_ms = [0, HOUR, -HOUR, 9_000 * HOUR][random.below(4) as usize];
+                    skew_ms = if skew_ms == 0 { error_ms } else { 0 };
                     until = ms + 10_000 * (1 + random.below(60) as i64);
                 }
-                if ms == 0 { 0 } else { now }
+                if ms == 0 { 0 } else { skew_ms }
             };
-            run(24, skew, |_, off| assert!(off <= 0, "seed {seed}"));
+            run(24, skew, |_, error_ms| assert!(error_ms <= 0, "seed {seed}"));
         }
     }
 }

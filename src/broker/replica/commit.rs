@@ -1,4 +1,5 @@
-//! Entries are committed: the partition follows, waiting requests are answered, and the log may settle them.
+//! Applies committed entries to a partition, completes the requests that waited for them, and lets
+//! the log settle them.
 
 use std::time::Duration;
 
@@ -19,31 +20,38 @@ use crate::api::Isolation;
 use crate::step::visits::ItemId;
 use crate::{Error, Result};
 
-/// So long a committed batch waits for a member that does not answer. Meanwhile it takes a place between two cores
-/// that others may need.
-pub(super) const SPREADING_MAX: Duration = Duration::from_secs(1);
-/// So long the files below a committed log start stay for other replicas. One that keeps up needs milliseconds.
-const START_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a committed batch waits for an unresponsive replica that `min.insync.replicas` needs.
+/// Meanwhile its request occupies a slot in the channel between two cores.
+pub(super) const SPREADING_MAX/*>MIN_ISR_WAIT_MAX*/: Duration = Duration::from_secs(1);
+/// How long the files below a committed log start are kept for other replicas. An in-sync replica
+/// needs only milliseconds.
+const START_WAIT_MAX/*>LOG_START_WAIT_MAX*/: Duration = Duration::from_secs(1);
 
-/// DeleteRecords requests that wait for one partition. They outlast their timeouts while it commits nothing.
-pub(super) const TRIMS_MAX: usize = 1024;
+/// The most DeleteRecords requests that may wait for one partition. They stay queued beyond their
+/// timeouts while the partition commits nothing.
+pub(super) const TRIMS_MAX/*>PENDING_TRIMS_MAX*/: usize = 1024;
 
 impl Replica {
-    pub(crate) fn committed(&mut self, entries: &[Entry], is_durable: bool, cx: &mut Cx<'_>) {
+    /// Applies committed entries, acknowledges their producers, and wakes waiting fetches. A
+    /// malformed entry fails the replica.
+    ///
+    /// `is_durable` is whether the local log has persisted the entries. If not, [`settle`] must
+    /// follow once it has.
+    pub(crate) fn committed/*>apply_committed*/(&mut self, entries: &[Entry], is_durable: bool, cx: &mut Cx<'_>) {
         let Some(last) = entries.last() else {
             return;
         };
-        let before = ends(self);
+        let (old_high_watermark, old_last_stable) = ends(self);
         let now = cx.outside.wall();
         let mut bytes = 0;
-        let mut has_role = false;
+        let mut has_role_entry = false;
         for entry in entries {
             bytes += entry.data.len() as u64;
-            has_role |= entry.kind == EntryKind::Control
+            has_role_entry |= entry.kind == EntryKind::Control
                 && ControlSections::parse(&entry.data)
                     .is_ok_and(|sections| sections.role.is_some());
-            if let Err(why) = commit(self, entry, now, cx) {
-                return self.fail(why, cx);
+            if let Err(reason) = commit(self, entry, now, cx) {
+                return self.fail(reason, cx);
             }
         }
         if is_durable {
@@ -51,28 +59,29 @@ impl Replica {
         }
         acknowledge(self, cx);
         uncommitted::committed(self, bytes, cx);
-        if has_role || self.partition.role().role == Role::Promoting {
+        if has_role_entry || self.partition.role().role == Role::Promoting {
             role::committed(self, cx);
         }
         tell_readers(self, Isolation::Uncommitted, bytes, cx);
-        let after = ends(self);
-        if before.1 != after.1 {
-            // Where a transaction ends, more becomes stable than what was committed now.
-            let simple = before.0 == before.1 && after.0 == after.1;
-            let stable = if simple { bytes } else { u64::MAX };
-            tell_readers(self, Isolation::Committed, stable, cx);
+        let (high_watermark, last_stable) = ends(self);
+        if old_last_stable != last_stable {
+            // The end of a transaction also makes earlier batches stable, and their size is unknown
+            // here.
+            let has_no_open_transaction = old_high_watermark == old_last_stable && high_watermark == last_stable;
+            let stable_bytes = if has_no_open_transaction { bytes } else { u64::MAX };
+            tell_readers(self, Isolation::Committed, stable_bytes, cx);
         }
     }
 
-    /// DeleteRecords: proposes the new log start; `trim` hears once it is committed. None is the high
-    /// watermark.
-    pub(crate) fn trim(&mut self, trim: ItemId, before: Option<Offset>, cx: &mut Cx<'_>) {
+    /// Handles DeleteRecords: proposes `before` as the log start offset, or the high watermark if
+    /// it is `None`. [`News::Trimmed`] reports the outcome once the entry is committed.
+    pub(crate) fn trim/*>delete_records*/(&mut self, item: ItemId, before: Option<Offset>, cx: &mut Cx<'_>) {
         match trim_target(self, before, cx) {
             Ok(start) if start > self.partition.visible_start() => {
                 if self.trims.len() >= TRIMS_MAX {
-                    return cx.tell(News::Trimmed(trim, Err(Error::NotEnoughReplicas)));
+                    return cx.tell(News::Trimmed(item, Err(Error::NotEnoughReplicas)));
                 }
-                self.trims.push(TrimWait { start, trim });
+                self.trims.push(TrimWait { start, trim: item });
                 if must_hide(self, start, cx) {
                     let sections = ControlSections {
                         hidden_below: Some(start),
@@ -83,59 +92,66 @@ impl Replica {
                     propose_start(self, start, cx);
                 }
             }
-            known => cx.tell(News::Trimmed(trim, known)),
+            outcome => cx.tell(News::Trimmed(item, outcome)),
         }
     }
 }
 
-/// What was committed before it was durable here is so now: the log may settle it.
-pub(crate) fn settle(replica: &Replica, upto: LogIndex, cx: &mut Cx<'_>) {
+/// Lets the log move the entries up to and including `through` into segments. Called when entries
+/// that a quorum committed first become durable locally.
+pub(crate) fn settle/*>allow_settling*/(replica: &Replica, through: LogIndex, cx: &mut Cx<'_>) {
     if replica.check_health().is_ok() {
-        cx.outside.commit(replica.log, upto);
+        cx.outside.commit(replica.log, through);
     }
 }
 
-/// Proposes the log start that there is: a replica that was rebuilt may know an earlier one.
-pub(crate) fn say_start(replica: &Replica, cx: &mut Cx<'_>) {
+/// Proposes the current log start offset again, because a rebuilt replica may have an earlier one.
+pub(crate) fn say_start/*>repropose_log_start*/(replica: &Replica, cx: &mut Cx<'_>) {
     if replica.takes_appends() {
         propose_start(replica, replica.partition.log_start(), cx);
     }
 }
 
-/// The leader has committed this log start, by an entry that this follower has no room to reach.
-pub(crate) fn follow_start(replica: &mut Replica, start: Offset, cx: &mut Cx<'_>) {
+/// Applies a log start offset that the leader has committed, on a follower whose disk is too full
+/// to receive that entry.
+pub(crate) fn follow_start/*>adopt_leader_log_start*/(replica: &mut Replica, start: Offset, cx: &mut Cx<'_>) {
     if replica.check_health().is_ok() {
         start_moved(replica, start.min(replica.partition.high_watermark()), cx);
     }
 }
 
-pub(super) fn tell_readers(replica: &Replica, isolation: Isolation, bytes: u64, cx: &mut Cx<'_>) {
+/// Notifies the waiting fetches of one isolation level that `bytes` more can be read.
+pub(super) fn tell_readers/*>wake_fetches*/(replica: &Replica, isolation: Isolation, bytes: u64, cx: &mut Cx<'_>) {
     if !replica.readers.is_empty() {
         cx.tell(News::Readable(isolation, bytes));
     }
 }
 
-/// The high watermark and the last stable offset.
-fn ends(replica: &Replica) -> (Offset, Offset) {
+/// Returns the high watermark and the last stable offset.
+fn ends/*>readable_ends*/(replica: &Replica) -> (Offset, Offset) {
     let partition = &replica.partition;
     (partition.high_watermark(), partition.last_stable())
 }
 
-fn commit(
+/// Applies one committed entry to the partition's state.
+///
+/// # Errors
+/// A description of the problem, if the entry is malformed or doesn't belong in a partition.
+fn commit/*>apply_entry*/(
     replica: &mut Replica,
     entry: &Entry,
     now: TimestampMs,
     cx: &mut Cx<'_>,
 ) -> std::result::Result<(), String> {
-    // A restart replays what is not settled yet: entries below the mark are known.
+    // A restart replays all unsettled entries, and some of them may be applied already.
     if entry.index <= replica.applied {
         return Ok(());
     }
     replica.applied = entry.index;
     match entry.kind {
         EntryKind::Batch => {
-            let header = BatchHeader::parse(&entry.data).map_err(|e| e.to_string())?;
-            let marker = EndMarker::parse(&header, &entry.data).map_err(|e| e.to_string())?;
+            let header = BatchHeader::parse(&entry.data).map_err(|error| error.to_string())?;
+            let marker = EndMarker::parse(&header, &entry.data).map_err(|error| error.to_string())?;
             if let Some(EndMarker { committed, .. }) = marker
                 && replica.coordinator.is_some()
             {
@@ -152,6 +168,7 @@ fn commit(
             if marker.is_none() && header.record_count > 0 {
                 replica.records_end = Some(entry.next_offset);
             }
+            // The restored producer state already includes the batches up to its checkpoint.
             if entry.index <= replica.checkpointed {
                 replica.partition.recommit(&header)
             } else {
@@ -159,11 +176,11 @@ fn commit(
             }
         }
         EntryKind::Opening => {
-            // The first of a leadership commits before the partition is ready; an older one is no
-            // barrier of this leadership.
-            let leading = replica.partition.leading();
-            let ours = leading == Some(LeaderEpoch::of(entry.term));
-            if ours && replica.partition.is_ready() {
+            // Only the later empty entries of the current term are barriers. The first one commits
+            // before the partition is ready.
+            let leader_epoch = replica.partition.leading();
+            let is_current_term = leader_epoch == Some(LeaderEpoch::of(entry.term));
+            if is_current_term && replica.partition.is_ready() {
                 settle_doubt(replica, cx);
             }
         }
@@ -176,13 +193,14 @@ fn commit(
                 .try_into()
                 .map_err(|_| format!("the log start at index {} is malformed", entry.index))?;
             if says_end_lost(entry) && entry.index > replica.checkpointed {
-                // Upkeep bounds the ids: the metadata here may not be complete yet.
+                // Maintenance limits this to the allocated producer ids later, because the local
+                // metadata may still be incomplete.
                 replica.partition.lose_end(entry.base_offset);
             }
-            let said = Offset(i64::from_le_bytes(bytes));
-            match compaction_bound(said) {
+            let offset = Offset(i64::from_le_bytes(bytes));
+            match compaction_bound(offset) {
                 Some(bound) => replica.upkeep.compaction_bound = bound,
-                None => start_moved(replica, said, cx),
+                None => start_moved(replica, offset, cx),
             }
         }
         EntryKind::Metadata => {
@@ -192,7 +210,9 @@ fn commit(
     Ok(())
 }
 
-fn commit_control(
+/// Applies a committed control entry, which may carry a mirror role, mirror facts, or the offset
+/// below which records are hidden.
+fn commit_control/*>apply_control_entry*/(
     replica: &mut Replica,
     entry: &Entry,
     cx: &mut Cx<'_>,
@@ -202,47 +222,47 @@ fn commit_control(
     if entry.index > replica.checkpointed {
         replica.partition.commit_control(&sections);
     }
-    if let Some(feed) = &mut replica.feed {
-        feed.note_commit(&sections);
+    if let Some(session) = &mut replica.feed {
+        session.note_commit(&sections);
     }
     answer_trims(replica, cx);
     Ok(())
 }
 
-/// Producers hear of what the high watermark has passed.
-fn acknowledge(replica: &mut Replica, cx: &mut Cx<'_>) {
+/// Acknowledges the proposed batches that the high watermark has passed.
+fn acknowledge/*>acknowledge_committed*/(replica: &mut Replica, cx: &mut Cx<'_>) {
     let high_watermark = replica.partition.high_watermark();
     let reached: Vec<_> = replica.batches.proposed.reached(high_watermark).collect();
-    for wait in reached {
-        answer(replica, wait, cx);
+    for ack in reached {
+        answer(replica, ack, cx);
     }
 }
 
-/// A batch is committed: a majority of the voters holds it, so two do if there are two. Its producer may
-/// have asked for more.
-pub(super) fn answer(replica: &mut Replica, wait: CommitWait, cx: &mut Cx<'_>) {
-    if !wait.in_sync || replica.assigned.settings.min_insync_replicas <= 2 {
-        return cx.appended(wait.appender, Ok(wait.produced));
+/// Acknowledges a committed batch, or queues it until `min.insync.replicas` replicas store it.
+pub(super) fn answer/*>acknowledge_batch*/(replica: &mut Replica, ack: CommitWait, cx: &mut Cx<'_>) {
+    // A commit needs a majority of the voters, which is at least two if there are two.
+    if !ack.in_sync || replica.assigned.settings.min_insync_replicas <= 2 {
+        return cx.appended(ack.appender, Ok(ack.produced));
     }
     let is_first = replica.batches.spreading.is_empty();
-    let spreading = (replica.applied, wait);
-    replica.batches.spreading.push_back(spreading);
+    let pending = (replica.applied, ack);
+    replica.batches.spreading.push_back(pending);
     if is_first {
         confirm(replica, cx);
     }
 }
 
-/// Answers producers whose batches are held by as many members as they asked for. If there are no
-/// longer so many that keep up, producers hear that instead.
-pub(crate) fn confirm(replica: &mut Replica, cx: &mut Cx<'_>) {
-    let least = replica.assigned.settings.min_insync_replicas as usize;
-    let held = cx.consensus.held_by(replica.assigned.group, least);
-    while let Some((_, wait)) = replica
+/// Acknowledges the committed batches that `min.insync.replicas` replicas now store. If too few
+/// replicas are in sync, the other batches fail with `NotEnoughReplicasAfterAppend`.
+pub(crate) fn confirm/*>acknowledge_replicated*/(replica: &mut Replica, cx: &mut Cx<'_>) {
+    let min_isr = replica.assigned.settings.min_insync_replicas as usize;
+    let replicated_index = cx.consensus.held_by(replica.assigned.group, min_isr);
+    while let Some((_, ack)) = replica
         .batches
         .spreading
-        .pop_front_if(|(at, _)| *at <= held)
+        .pop_front_if(|(index, _)| *index <= replicated_index)
     {
-        cx.appended(wait.appender, Ok(wait.produced));
+        cx.appended(ack.appender, Ok(ack.produced));
     }
     if replica.batches.spreading.is_empty() {
         return;
@@ -250,46 +270,48 @@ pub(crate) fn confirm(replica: &mut Replica, cx: &mut Cx<'_>) {
     if has_in_sync(replica, SPREADING_MAX, cx) {
         return cx.tell(News::Spreading);
     }
-    for (_, wait) in std::mem::take(&mut replica.batches.spreading) {
-        cx.refuse(wait.appender, Error::NotEnoughReplicasAfterAppend);
+    for (_, ack) in std::mem::take(&mut replica.batches.spreading) {
+        cx.refuse(ack.appender, Error::NotEnoughReplicasAfterAppend);
     }
 }
 
-/// The log start has moved by a committed entry: the log may delete whole segments below, and
-/// consensus forgets what the log no longer has.
-fn start_moved(replica: &mut Replica, start: Offset, cx: &mut Cx<'_>) {
+/// Applies a committed log start offset. The log may then delete whole segments below it, and
+/// consensus drops the entries that the log no longer has.
+fn start_moved/*>advance_log_start*/(replica: &mut Replica, start: Offset, cx: &mut Cx<'_>) {
     if replica.partition.trim(start) {
         shorten_log(replica, cx);
     }
     answer_trims(replica, cx);
 }
 
-/// Answers the DeleteRecords requests whose records clients can no longer read.
-fn answer_trims(replica: &mut Replica, cx: &mut Cx<'_>) {
+/// Completes the DeleteRecords requests whose records clients can no longer read.
+fn answer_trims/*>complete_trims*/(replica: &mut Replica, cx: &mut Cx<'_>) {
     let start = replica.partition.visible_start();
-    for wait in replica.trims.extract_if(.., |wait| wait.start <= start) {
-        cx.tell(News::Trimmed(wait.trim, Ok(start)));
+    for pending in replica.trims.extract_if(.., |pending| pending.start <= start) {
+        cx.tell(News::Trimmed(pending.trim, Ok(start)));
     }
 }
 
-/// Lets the log go below the log start, or has upkeep do it in a moment.
-pub(super) fn shorten_log(replica: &mut Replica, cx: &mut Cx<'_>) {
+/// Lets the log and consensus discard the entries below the log start offset. Entries that another
+/// replica still needs are left to a later round of maintenance.
+pub(super) fn shorten_log/*>truncate_log_prefix*/(replica: &mut Replica, cx: &mut Cx<'_>) {
     let group = replica.assigned.group;
-    let from = replica.partition.log_start();
-    let start_at = |upto| cx.outside.start_at(group, from, upto);
-    let Some(wished) = start_at(LogIndex(u64::MAX)) else {
+    let start_offset = replica.partition.log_start();
+    let start_at = |index_max| cx.outside.start_at(group, start_offset, index_max);
+    let Some(desired) = start_at(LogIndex(u64::MAX)) else {
         return;
     };
-    let starts = cx.starts(group, wished.index);
-    let waits = &mut replica.upkeep.start_waits;
-    if let Some(start) = start_at(waits.allow(starts, cx.outside.now(), START_WAIT_MAX)) {
-        replica.upkeep.start_held = start.index < wished.index;
+    let bounds = cx.starts(group, desired.index);
+    let delay = &mut replica.upkeep.start_waits;
+    if let Some(start) = start_at(delay.allow(bounds, cx.outside.now(), START_WAIT_MAX)) {
+        replica.upkeep.start_held = start.index < desired.index;
         cx.outside.set_start(group, start);
         cx.fx.inputs.push(In::Compact { group, start });
     }
 }
 
-/// The new start: above the present one if it has to move.
+/// Validates a DeleteRecords request, and returns the resulting log start offset. The result is
+/// never below the current start.
 fn trim_target(replica: &Replica, before: Option<Offset>, cx: &Cx<'_>) -> Result<Offset> {
     check_leads(replica, cx.node)?;
     if !replica.partition.is_ready() {
@@ -306,24 +328,27 @@ fn trim_target(replica: &Replica, before: Option<Offset>, cx: &Cx<'_>) -> Result
     Ok(target.max(start))
 }
 
-/// Records that the log's end was lost. A later leader would otherwise refuse producers that go on after the lost batches.
-pub(super) fn say_end_lost(replica: &Replica, cx: &mut Cx<'_>) {
+/// Proposes an entry which records that all replicas lost the log's tail. A later leader would
+/// otherwise refuse producers that continue after the lost batches.
+pub(super) fn say_end_lost/*>propose_tail_lost*/(replica: &Replica, cx: &mut Cx<'_>) {
     propose_start(replica, END_LOST, cx);
 }
 
-/// Proposes that the log starts at `start`, which is committed.
-pub(super) fn propose_start(replica: &Replica, start: Offset, cx: &mut Cx<'_>) {
-    let at = replica.partition.next_offset();
+/// Proposes a `LogStart` entry. A positive `start` is the new log start offset, and must be
+/// committed. Zero is [`END_LOST`], and a negative value is a [`compaction_bound`].
+pub(super) fn propose_start/*>propose_log_start*/(replica: &Replica, start: Offset, cx: &mut Cx<'_>) {
+    let offset = replica.partition.next_offset();
     let data = bytes::Bytes::copy_from_slice(&start.0.to_le_bytes());
-    cx.propose(replica.assigned.group, EntryKind::LogStart, at, data);
+    cx.propose(replica.assigned.group, EntryKind::LogStart, offset, data);
 }
 
+/// Proposes a control entry, which takes no offset.
 pub(super) fn propose_control(replica: &Replica, sections: &ControlSections, cx: &mut Cx<'_>) {
-    let at = replica.partition.next_offset();
+    let offset = replica.partition.next_offset();
     cx.propose(
         replica.assigned.group,
         EntryKind::Control,
-        at,
+        offset,
         sections.encode(),
     );
 }

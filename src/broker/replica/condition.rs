@@ -1,44 +1,56 @@
-//! What is wrong with a replica, if anything. This is the one owner of that state: health, figures and the guards of
-//! the log read it here.
+//! The condition of each replica: serving, recovering, corrupt, failed or being removed. This
+//! module alone owns that state. Health checks, metrics and the guards of the log read it here.
 
 use std::collections::BTreeMap;
 
 use corelog_base::GroupId;
 use corelog_consensus::StateLoss;
 
+/// The state of a local replica with regard to data loss, corruption, failure and removal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Condition {
-    /// It holds all that it has acknowledged. A group that is not on this core counts as this, too.
+pub(crate) enum Condition/*>ReplicaCondition*/ {
+    /// The replica has all entries that it has acknowledged. This is also the condition of a group
+    /// that is not on this core.
     Serving,
-    /// Its log works, and may lack what it has acknowledged, until a leader has sent that again.
+    /// The log works, but may lack acknowledged entries until a leader has sent them again.
     Recovering(StateLoss),
-    /// Its log is corrupt and takes nothing, not even a vote, until a leader's snapshot replaces it.
+    /// The log is corrupt and stores nothing, not even a vote, until a leader's snapshot replaces
+    /// it.
     Corrupt,
-    /// It is the only replica, and corrupt: it serves the sound records, without consensus.
+    /// The partition's only replica is corrupt. It serves the intact records, without consensus.
     ReadOnly,
-    /// Its log or its engine has failed, and takes nothing until a new log or the next start.
+    /// The log or the Raft engine has failed. The replica accepts nothing until it gets a new log
+    /// or the node restarts.
     Failed { was_recovering: bool },
-    /// It has left this node, and its files go. The partition's next replica here waits for that.
+    /// The replica has left this node, and its files are being removed. A new local replica of the
+    /// partition waits for that.
     Removing,
 }
 
-/// What happens to a replica.
+/// An event that may change a replica's [`Condition`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Event {
-    /// It starts with this log: at a start of the node, as a new replica, or from a snapshot.
+pub(crate) enum Event/*>ConditionEvent*/ {
+    /// The replica has started with the given loss: at node startup, as a new replica, or from a
+    /// snapshot.
     Started(StateLoss),
+    /// The partition's only replica has started with a corrupt log.
     StartedReadOnly,
-    /// Consensus has found that something is missing.
-    Lost(StateLoss),
-    /// It holds again all that it has acknowledged, or an operator has given that up.
+    /// Consensus has detected that the replica lost entries or votes.
+    Lost/*>LossDetected*/(StateLoss),
+    /// The replica again has all entries that it acknowledged, or an operator has accepted the
+    /// loss.
     Repaired,
+    /// The log or the Raft engine has failed.
     Failed,
+    /// The replica is no longer assigned to this node.
     Left,
+    /// The removal of the replica's files is complete.
     Removed,
 }
 
 impl Condition {
-    /// The legal transitions. Any other event is late, and changes nothing.
+    /// Returns the condition after `event`. An event without a legal transition is stale, and
+    /// changes nothing.
     #[must_use]
     fn after(self, event: Event) -> Self {
         match (self, event) {
@@ -47,9 +59,9 @@ impl Condition {
             (Self::Removing, _) => self,
             (_, Event::Started(StateLoss::Nothing)) => Self::Serving,
             (_, Event::Started(StateLoss::Everything)) => Self::Corrupt,
-            (_, Event::Started(forgot)) => Self::Recovering(forgot),
+            (_, Event::Started(loss)) => Self::Recovering(loss),
             (_, Event::StartedReadOnly) => Self::ReadOnly,
-            (Self::Serving | Self::Recovering(_), Event::Lost(forgot)) => Self::Recovering(forgot),
+            (Self::Serving | Self::Recovering(_), Event::Lost(loss)) => Self::Recovering(loss),
             (Self::Recovering(_), Event::Repaired) => Self::Serving,
             (Self::Serving | Self::Recovering(_) | Self::Corrupt, Event::Failed) => Self::Failed {
                 was_recovering: self.is_recovering(),
@@ -58,7 +70,8 @@ impl Condition {
         }
     }
 
-    /// It may lack what it has acknowledged, and only other replicas can give that back.
+    /// Returns whether the replica may lack acknowledged entries, which only other replicas can
+    /// restore.
     pub(crate) fn is_recovering(self) -> bool {
         match self {
             Self::Recovering(_) | Self::Corrupt => true,
@@ -67,10 +80,11 @@ impl Condition {
         }
     }
 
-    /// It has lost its votes too: it never campaigns, and its vote doesn't count.
+    /// Returns whether the replica may have lost its votes too. Such a replica never campaigns, and
+    /// its vote doesn't count.
     pub(crate) fn has_lost_state(self) -> bool {
         match self {
-            Self::Recovering(forgot) => forgot.is_state(),
+            Self::Recovering(loss) => loss.is_state(),
             _ => self == Self::Corrupt,
         }
     }
@@ -80,28 +94,30 @@ impl Condition {
     }
 }
 
-/// Of all groups of a core. Those that serve take no room.
+/// The conditions of all replicas on one core. Serving replicas have no entry.
 #[derive(Default)]
-pub(crate) struct Conditions(BTreeMap<GroupId, Condition>);
+pub(crate) struct Conditions/*>ReplicaConditions*/(BTreeMap<GroupId, Condition>);
 
 impl Conditions {
-    pub(crate) fn of(&self, group: GroupId) -> Condition {
+    /// Returns the condition of a group's local replica, or `Serving` if the group is unknown.
+    pub(crate) fn of/*>get*/(&self, group: GroupId) -> Condition {
         self.0.get(&group).copied().unwrap_or(Condition::Serving)
     }
 
-    pub(crate) fn note(&mut self, group: GroupId, event: Event) {
+    /// Updates the condition of a group's local replica for `event`.
+    pub(crate) fn note/*>apply*/(&mut self, group: GroupId, event: Event) {
         match self.of(group).after(event) {
             Condition::Serving => self.0.remove(&group),
             next => self.0.insert(group, next),
         };
     }
 
-    /// The groups that don't simply serve.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (GroupId, Condition)> {
+    /// Returns the groups in any condition other than `Serving`.
+    pub(crate) fn all/*>not_serving*/(&self) -> impl Iterator<Item = (GroupId, Condition)> {
         self.0.iter().map(|(group, condition)| (*group, *condition))
     }
 
-    /// The groups that may lack what they have acknowledged.
+    /// Returns the groups whose local replica may lack acknowledged entries.
     pub(crate) fn recovering(&self) -> impl Iterator<Item = GroupId> {
         let recovering = self
             .all()
@@ -122,8 +138,8 @@ mod tests {
             conditions.note(GroupId(7), *event);
         }
         assert_eq!(conditions.of(GroupId(7)), expected);
-        let kept = usize::from(expected != Condition::Serving);
-        assert_eq!(conditions.all().count(), kept);
+        let entry_count = usize::from(expected != Condition::Serving);
+        assert_eq!(conditions.all().count(), entry_count);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! What a step of one replica works with, and what it leaves.
+//! The context of a replica's step: the state that it may read, and the events and effects that it
+//! produces.
 
 use corelog_base::{
     EntryKind, GroupId, Key, LogIndex, LogStart, Monotonic, NodeId, Offset, TimestampMs,
@@ -14,105 +15,142 @@ use crate::step::effects::Effects;
 use crate::step::visits::ItemId;
 use crate::{Error, Result};
 
-/// The clocks of a core, and its log as replicas use it in a step. Nothing here waits.
-pub(crate) trait Outside {
+/// The clocks and the log of a core, as a replica uses them in a step. No method waits. Tests
+/// substitute a mock.
+///
+/// The log's methods are documented in full at [`corelog_log::Log`].
+pub(crate) trait Outside/*>ReplicaEnv*/ {
     fn now(&self) -> Monotonic;
-    /// The time to stamp with: the wall clock, unless that is behind the believed time.
+    /// Returns the time for new timestamps: the wall clock, unless it is behind the steady time.
     fn wall(&self) -> TimestampMs;
-    /// See [`corelog_log::Log::admit`], and so on.
+    /// Checks whether a group's log would accept an append of `bytes` now.
     fn admit(&self, log: Key, bytes: u64) -> std::result::Result<(), LogError>;
+    /// Returns the free part of the core's memory budget for entries that are not in segments yet.
     fn unsettled_bytes_free(&self) -> u64;
+    /// Returns the batches in `range` if they are in memory, or else a plan to read them from disk.
     fn read(&self, group: GroupId, range: ReadRange) -> std::result::Result<Read, LogError>;
+    /// Marks the entries up to and including `index` as committed, so that the log may settle them.
     fn commit(&self, log: Key, index: LogIndex);
-    fn start_at(&self, group: GroupId, offset: Offset, upto: LogIndex) -> Option<LogStart>;
+    /// Returns the log start that makes `offset` the first readable offset, with an index of at
+    /// most `index_max`. `None` if the offset is outside the log.
+    fn start_at(&self, group: GroupId, offset: Offset, index_max: LogIndex) -> Option<LogStart>;
+    /// Moves the log start. Segments below it are deleted once the new start is flushed.
     fn set_start(&self, group: GroupId, start: LogStart);
+    /// Returns the log start offset that would survive a crash.
     fn flushed_start(&self, group: GroupId) -> Offset;
-    fn retention(&self, group: GroupId, ages: &Ages) -> Option<LogStart>;
-    fn compact(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<LogStart>;
-    fn shorten_loan(&self, group: GroupId);
-    fn compacted_upto(&self, group: GroupId) -> Offset;
-    fn settled_upto(&self, group: GroupId) -> Offset;
+    /// Returns the log start that the retention settings call for, if it differs from the current
+    /// one.
+    fn retention/*>retention_start*/(&self, group: GroupId, ages: &Ages) -> Option<LogStart>;
+    /// Compacts the records below `end` in the background, if a pass is due. If this returns a log
+    /// start, the caller must set that start first and call again later.
+    fn compact(&self, group: GroupId, now: TimestampMs, end: Offset) -> Option<LogStart>;
+    /// Reports that no replica is being rebuilt from this log, so compaction need not wait for
+    /// further requests for its segments.
+    fn shorten_loan/*>shorten_segment_pin*/(&self, group: GroupId);
+    /// Returns the offset after the compacted segments.
+    fn compacted_upto/*>compacted_end*/(&self, group: GroupId) -> Offset;
+    /// Returns the offset below which all records are in segments.
+    fn settled_upto/*>settled_end*/(&self, group: GroupId) -> Offset;
+    /// Returns the size of the segments that end at or below `offset`.
     fn bytes_below(&self, group: GroupId, offset: Offset) -> u64;
     fn free_disk_percent(&self) -> u64;
-    fn is_short(&self) -> bool;
-    fn fill(&self) -> Fill;
+    /// Returns whether so little disk space is free that nothing should be kept long for other
+    /// replicas.
+    fn is_short/*>is_disk_space_low*/(&self) -> bool;
+    /// Returns how full the disk is.
+    fn fill/*>disk_fill*/(&self) -> Fill;
 }
 
-/// Batches from the one that holds `from`, up to `upto` (exclusive).
+/// The offsets and the size limit of one read from a partition's log.
 #[derive(Clone, Copy)]
 pub(crate) struct ReadRange {
+    /// The read begins with the batch that contains this offset.
     pub(crate) from: Offset,
-    pub(crate) upto: Offset,
+    /// The offset at which the read stops (exclusive).
+    pub(crate) upto/*>end*/: Offset,
     pub(crate) bytes_max: u32,
-    /// The first batch is given whatever its size.
-    pub(crate) first_whole: bool,
+    /// Whether the first batch is returned even if it exceeds `bytes_max`.
+    pub(crate) first_whole/*>min_one_batch*/: bool,
 }
 
-/// What others on this core must hear, in the order in which it happened.
+/// A notification from a replica to other parts of its core. The shard dispatches them in order
+/// after the step.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum News/*>ReplicaEvent*/ {
     /// The outcome of a batch, for its appender.
     Appended(Appender, Result<Produced>),
-    /// What became of a request to move the log start.
+    /// The outcome of a DeleteRecords request, with the new log start offset.
     Trimmed(ItemId, Result<Offset>),
-    /// The end of a transaction has committed, for the coordinator that lives here.
-    Marker(Marker),
-    /// The coordinator that lives here has lost the leadership, or an append.
-    Unhosted,
-    /// Readers of this kind can have so many bytes more.
+    /// A transaction marker has committed, which the partition's coordinator must apply.
+    Marker/*>MarkerCommitted*/(Marker),
+    /// The partition's coordinator must be unloaded, because it has lost the leadership or an
+    /// append.
+    Unhosted/*>CoordinatorDetached*/,
+    /// Fetches of this isolation level can read this many more bytes. `u64::MAX` wakes all of them.
     Readable(Isolation, u64),
-    /// Batches are committed here, and wait until more members hold them.
-    Spreading,
-    /// Batches wait here until the log has room.
-    Blocked,
-    /// This replica leads and knows what is committed: a coordinator may live here.
-    Opened,
-    /// Nobody has to wait any longer for this replica to come up.
+    /// Committed batches wait until `min.insync.replicas` replicas store them.
+    Spreading/*>AwaitingMinIsr*/,
+    /// Batches are held until the log accepts appends again.
+    Blocked/*>AwaitingLogCapacity*/,
+    /// The replica leads and has committed an entry of its term, so it may host a coordinator.
+    Opened/*>LeaderReady*/,
+    /// Nothing needs to wait for the replica's start any longer: it is a ready leader, follows a
+    /// leader, or has failed.
     Started,
 }
 
-pub(crate) struct Cx<'a> {
+/// The parts of a core that one step of a replica may read, and the buffers for the step's output.
+pub(crate) struct Cx/*>ReplicaContext*/<'a> {
+    /// The id of the local node.
     pub(crate) node: NodeId,
-    pub(crate) outside: &'a dyn Outside,
+    /// The core's clocks and log.
+    pub(crate) outside/*>env*/: &'a dyn Outside,
     pub(crate) image: &'a Image,
     pub(crate) consensus: &'a Consensus,
     pub(crate) counters: &'a mut Counters,
-    pub(crate) news: &'a mut Vec<News>,
-    pub(crate) fx: &'a mut Effects,
+    /// The notifications for other parts of this core, in order.
+    pub(crate) news/*>events*/: &'a mut Vec<News>,
+    /// The work that the core carries out after the step.
+    pub(crate) fx/*>effects*/: &'a mut Effects,
 }
 
 impl Cx<'_> {
-    pub(crate) fn tell(&mut self, news: News) {
-        self.news.push(news);
+    /// Queues an event, which the shard dispatches after this step.
+    pub(crate) fn tell/*>emit*/(&mut self, event: News) {
+        self.news.push(event);
     }
 
-    /// `wished` as far as consensus can do without what lies before it, and what other replicas need.
-    pub(crate) fn starts(&self, group: GroupId, wished: LogIndex) -> Starts {
+    /// Returns how far the log start could move: to `desired`, capped at what consensus can
+    /// discard, and how far without forcing a snapshot on another replica.
+    pub(crate) fn starts/*>log_start_bounds*/(&self, group: GroupId, desired: LogIndex) -> Starts {
         Starts {
-            wished: wished.min(self.consensus.removable(group)),
+            wished: desired.min(self.consensus.removable(group)),
             held: self.consensus.compactable(group),
         }
     }
 
-    pub(crate) fn appended(&mut self, appender: Appender, outcome: Result<Produced>) {
+    /// Reports the outcome of a batch to its appender.
+    pub(crate) fn appended/*>complete_append*/(&mut self, appender: Appender, outcome: Result<Produced>) {
         self.tell(News::Appended(appender, outcome));
     }
 
-    pub(crate) fn refuse(&mut self, appender: Appender, error: Error) {
+    /// Reports to an appender that its batch has failed.
+    pub(crate) fn refuse/*>fail_append*/(&mut self, appender: Appender, error: Error) {
         self.appended(appender, Err(error));
     }
 
+    /// Queues the proposal of an entry to the group's Raft log.
     pub(crate) fn propose(
         &mut self,
         group: GroupId,
         kind: EntryKind,
-        at: Offset,
+        base_offset: Offset,
         data: bytes::Bytes,
     ) {
         self.fx.inputs.push(In::Propose {
             group,
             kind,
-            base_offset: at,
+            base_offset,
             data,
         });
     }

@@ -1,17 +1,19 @@
 //! Retention and compaction of one replica, which need a permit.
 //!
-//! A node's metadata may be old: it has just started, or it is cut off. So deleting takes three steps:
+//! A node's metadata may be stale, because the node has just started or is partitioned from the
+//! controller. So a deletion takes three steps:
 //!
-//! 1. The replica notes what it would delete now: a [`Deletion`].
-//! 2. Its core catches up with the metadata by a quorum read, which gives a [`Permit`].
-//! 3. The replica decides again, by the settings that it has then and by the permit's time. It deletes no more than it
-//!    noted in step 1.
+//! 1. The replica plans what it would delete now: a [`Deletion`].
+//! 2. Its core catches up with the metadata by a quorum read, which yields a [`Permit`].
+//! 3. The replica decides again, by the current settings and the permit's time. It deletes no more
+//!    than it planned in step 1.
 //!
-//! A setting that was changed before step 1 is obeyed in step 3. A record that was committed after step 1 is neither
-//! deleted nor the reason why another one is.
+//! A setting that was changed before step 1 is obeyed in step 3. A record that was committed after
+//! step 1 is not deleted, and causes no other record to be deleted.
 //!
-//! The leader puts both bounds into the log. Retention is a new log start, which all replicas obey. Each replica
-//! compacts its own segments, so a follower needs a permit too, and stays below its leader's bound.
+//! The leader writes both bounds to the log. Retention is a new log start, which all replicas obey.
+//! Each replica compacts its own segments, so a follower needs a permit too, and stays below its
+//! leader's bound.
 
 use std::time::Duration;
 
@@ -28,33 +30,39 @@ use super::mirror_hold::{
 use super::replica::Replica;
 use super::write_times::Look;
 
-/// The node has all metadata that was committed when it asked for this.
+/// The permission to delete data. It proves that the node has applied all metadata that was
+/// committed when it requested the permit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Permit {
-    /// What the age of records, offsets, producers and transactional ids is judged by.
+pub(crate) struct Permit/*>DeletionPermit*/ {
+    /// The time against which the age of records, offsets, producers and transactional ids is
+    /// measured.
     pub(crate) time: TimestampMs,
 }
 
-/// What a replica would delete, by metadata that may be old and by its own clock.
+/// The most that a replica may delete once it has a permit. The plan rests on the local clock, and
+/// on metadata that may be stale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Deletion {
-    /// The start that retention asks for, and the ages that it went by.
+pub(crate) struct Deletion/*>DeletionPlan*/ {
+    /// The log start offset that retention calls for, and the ages from which it was computed.
     retention: Option<(Offset, Ages)>,
-    /// Records below were hidden by DeleteRecords, and the way back no longer needs them.
-    purge: Option<Offset>,
-    /// Records below may be compacted.
-    compaction: Option<Offset>,
+    /// The end of the records that DeleteRecords has hidden and that reverse mirroring no longer
+    /// needs.
+    purge/*>purge_end*/: Option<Offset>,
+    /// The offset below which records may be compacted.
+    compaction/*>compaction_end*/: Option<Offset>,
 }
 
-/// Step 3. The permit must have been asked for after the deletion was noted.
-pub(crate) fn delete(replica: &mut Replica, noted: Deletion, permit: Permit, cx: &mut Cx<'_>) {
+/// Applies retention and compaction by the current settings, but no further than `plan` (step 3).
+/// The permit must have been requested after the plan was made.
+pub(crate) fn delete/*>execute_deletion*/(replica: &mut Replica, plan: Deletion, permit: Permit, cx: &mut Cx<'_>) {
     if may_propose(replica) {
         let now = permit.time;
-        let retention = noted.retention.and_then(|(bound, ages)| {
+        let retention = plan.retention.and_then(|(bound, ages)| {
             let wanted = retention_start(replica, &Ages { now, ..ages }, cx)?;
             Some(limit_retention(replica, wanted, now, cx).min(bound))
         });
-        let purge = noted.purge.min(purge_start(replica, now, cx));
+        // `None` is the smallest value, so nothing is purged unless both decisions agree.
+        let purge = plan.purge.min(purge_start(replica, now, cx));
         if let Some(start) = retention.max(purge)
             && start > replica.partition.log_start()
         {
@@ -62,111 +70,123 @@ pub(crate) fn delete(replica: &mut Replica, noted: Deletion, permit: Permit, cx:
             propose_start(replica, start, cx);
         }
     }
-    if let Some(bound) = noted.compaction.filter(|_| may_compact(replica)) {
+    if let Some(bound) = plan.compaction.filter(|_| may_compact(replica)) {
         compact(replica, bound, permit, cx);
     }
 }
 
-/// Step 1. None if there is nothing to delete.
-pub(super) fn note(replica: &mut Replica, look: Look, cx: &mut Cx<'_>) -> Option<Deletion> {
+/// Returns what retention and compaction would delete now (step 1), or `None` if nothing is due. On
+/// a leader, this also updates the mirror hold.
+pub(super) fn note/*>plan_deletion*/(replica: &mut Replica, time: Look, cx: &mut Cx<'_>) -> Option<Deletion> {
     let mut retention = None;
     let mut purge = None;
     if replica.takes_appends() {
         let end = replica.partition.high_watermark();
-        let ages = replica.upkeep.written.look(end, look, cx.outside.wall());
+        let ages = replica.upkeep.written.look(end, time, cx.outside.wall());
         let wanted = retention_start(replica, &ages, cx);
-        review_hold(replica, wanted, look.wall, cx);
+        review_hold(replica, wanted, time.wall, cx);
         retention = wanted
-            .map(|wanted| (limit_retention(replica, wanted, look.wall, cx), ages))
+            .map(|wanted| (limit_retention(replica, wanted, time.wall, cx), ages))
             .filter(|(start, _)| *start > replica.partition.log_start());
-        purge = purge_start(replica, look.wall, cx);
+        purge = purge_start(replica, time.wall, cx);
     }
     let backoff = cx.image.broker_settings().compaction_backoff;
-    let is_due = may_compact(replica) && look.now.since(replica.upkeep.compaction_asked) >= backoff;
-    let compaction = is_due.then(|| replica.partition.last_stable());
-    (retention.is_some() || purge.is_some() || is_due).then_some(Deletion {
+    let is_compaction_due = may_compact(replica) && time.now.since(replica.upkeep.compaction_asked) >= backoff;
+    let compaction = is_compaction_due.then(|| replica.partition.last_stable());
+    (retention.is_some() || purge.is_some() || is_compaction_due).then_some(Deletion {
         retention,
         purge,
         compaction,
     })
 }
 
-/// An entry of the kind `LogStart` with a negative number is no start. It is the leader's bound of compaction, negated.
-pub(super) fn compaction_bound(said: Offset) -> Option<Offset> {
-    said.0.checked_neg().filter(|bound| *bound > 0).map(Offset)
+/// Returns the leader's compaction bound, if the value of a `LogStart` entry encodes one. A bound
+/// is stored negated, to distinguish it from a log start offset.
+pub(super) fn compaction_bound/*>decode_compaction_bound*/(value: Offset) -> Option<Offset> {
+    value.0.checked_neg().filter(|bound| *bound > 0).map(Offset)
 }
 
-/// A leader that is transferring its leadership waits until nothing is under way.
+/// Returns whether the replica is a ready leader outside a leader transfer. A transfer waits until
+/// no proposal is in flight.
 fn may_propose(replica: &Replica) -> bool {
     replica.takes_appends() && !replica.is_transferring
 }
 
+/// Returns whether the topic is compacted, and the replica is a ready leader or a healthy follower.
 fn may_compact(replica: &Replica) -> bool {
-    let follows = replica.partition.leading().is_none() && replica.check_health().is_ok();
-    replica.assigned.settings.cleanup.compact && (follows || replica.takes_appends())
+    let is_healthy_follower = replica.partition.leading().is_none() && replica.check_health().is_ok();
+    replica.assigned.settings.cleanup.compact && (is_healthy_follower || replica.takes_appends())
 }
 
-/// None if the log start stays.
+/// Returns the log start offset that retention calls for, or `None` if the start doesn't move.
 fn retention_start(replica: &Replica, ages: &Ages, cx: &Cx<'_>) -> Option<Offset> {
     let partition = &replica.partition;
     let start = cx.outside.retention(replica.assigned.group, ages)?.offset;
     (start > partition.log_start() && start <= partition.high_watermark()).then_some(start)
 }
 
-/// Asks the log to compact records below `noted`.
-fn compact(replica: &mut Replica, noted: Offset, permit: Permit, cx: &mut Cx<'_>) {
+/// Requests the compaction of the records below `planned_end`. If the pass needs it, this first
+/// moves the start of the Raft log.
+fn compact/*>request_compaction*/(replica: &mut Replica, planned_end: Offset, permit: Permit, cx: &mut Cx<'_>) {
     let group = replica.assigned.group;
-    // What was aborted there is gone.
-    let compacted = cx.outside.compacted_upto(group);
-    replica.partition.producers_mut().trim(compacted);
-    // The log may be another one by now.
-    let mut permitted = noted.min(replica.partition.last_stable());
-    // A follower stays below its leader's bound, which includes the hold.
+    // Compaction has removed the records of the aborted transactions below this offset.
+    let compacted_end = cx.outside.compacted_upto(group);
+    replica.partition.producers_mut().trim(compacted_end);
+    // The log may have been replaced since the plan was made.
+    let mut permitted = planned_end.min(replica.partition.last_stable());
+    // A follower stays below its leader's bound, which already respects the mirror hold.
     if replica.partition.leading().is_some() || replica.assigned.is_lone() {
         permitted = limit_to_way_back(replica, permitted, permit.time, cx);
     }
-    let upto = agree_on_bound(replica, permitted, cx);
+    let end = agree_on_bound(replica, permitted, cx);
     if !cx.consensus.rebuilds_follower(group) {
         cx.outside.shorten_loan(group);
     }
-    let start = cx.outside.compact(group, permit.time, upto);
-    let limit = start_limit(replica, cx);
-    let start = start.and_then(|start| replica.upkeep.compaction_waits.choose(start, limit));
+    let start = cx.outside.compact(group, permit.time, end);
+    let index_max = start_limit(replica, cx);
+    let start = start.and_then(|start| replica.upkeep.compaction_waits.choose(start, index_max));
     let Some(start) = start else {
         replica.upkeep.compaction_asked = cx.outside.now();
         return;
     };
-    // Asked again as soon as that is flushed.
+    // The backoff is not restarted, so the request is repeated and succeeds once the start is
+    // flushed.
     cx.outside.set_start(group, start);
     cx.fx.inputs.push(In::Compact { group, start });
 }
 
-/// Compacted entries can't be sent to a replica that catches up: it needs all segments instead. So compaction waits for
-/// other replicas as long as it waits for consumers, which is `delete.retention.ms`, unless room is short.
-fn start_limit(replica: &mut Replica, cx: &Cx<'_>) -> LogIndex {
+/// Returns the highest index to which compaction may move the start of the Raft log.
+///
+/// Compacted entries can't be sent to a lagging replica, which then needs all segments instead. So
+/// compaction waits for replicas as long as for consumers (`delete.retention.ms`), unless disk
+/// space is low.
+fn start_limit/*>compaction_start_limit*/(replica: &mut Replica, cx: &Cx<'_>) -> LogIndex {
     let wait_max = if cx.outside.is_short() {
         Duration::ZERO
     } else {
         replica.assigned.settings.compaction.delete_retention
     };
-    let all = cx.starts(replica.assigned.group, LogIndex(u64::MAX));
-    let waits = &mut replica.upkeep.compaction_waits;
-    waits.limit(all, cx.outside.now(), wait_max)
+    let bounds = cx.starts(replica.assigned.group, LogIndex(u64::MAX));
+    let delay = &mut replica.upkeep.compaction_waits;
+    delay.limit(bounds, cx.outside.now(), wait_max)
 }
 
-/// How far this replica compacts, if its own permit reaches up to `permitted`. A leader tells the others.
-fn agree_on_bound(replica: &Replica, permitted: Offset, cx: &mut Cx<'_>) -> Offset {
-    // Below this level, the leader may run a version that names no bound.
+/// Returns the offset below which this replica compacts, given that its own permit reaches
+/// `permitted`. A leader proposes its bound to the followers, and a follower stays below that
+/// bound.
+fn agree_on_bound/*>sync_compaction_bound*/(replica: &Replica, permitted: Offset, cx: &mut Cx<'_>) -> Offset {
+    // Below this feature level, the leader may run a version that writes no bound.
     if replica.assigned.is_lone() || cx.image.level() < LEVEL_OF_SAFETY_RULES {
         return permitted;
     }
-    let said = replica.upkeep.compaction_bound;
+    let committed_bound = replica.upkeep.compaction_bound;
     if replica.partition.leading().is_none() {
-        return permitted.min(said);
+        return permitted.min(committed_bound);
     }
-    // One entry per pass is enough. The followers' segments end elsewhere, so it names all that is permitted.
-    let compacted = cx.outside.compacted_upto(replica.assigned.group);
-    if compacted.min(permitted) > said && may_propose(replica) {
+    // One entry per pass is enough. The followers' segments end at other offsets, so the entry
+    // carries the whole permitted range.
+    let compacted_end = cx.outside.compacted_upto(replica.assigned.group);
+    if compacted_end.min(permitted) > committed_bound && may_propose(replica) {
         propose_start(replica, Offset(-permitted.0), cx);
     }
     permitted

@@ -1,4 +1,4 @@
-//! What a leader knows of the mirror process, in memory only, and whether it takes a part of MirrorAppend.
+//! A leader's in-memory state about the mirror process, and the admission of MirrorAppend requests.
 
 use bytes::Bytes;
 use corelog_base::{MirrorHold, MirrorReport, MirrorStanding, Monotonic, Role};
@@ -11,25 +11,30 @@ use super::role::target;
 use crate::api::{MirrorEnds, MirrorHolder, MirrorPart};
 use crate::{Error, MirrorRefusal, Result};
 
-/// Each with the time at which it came.
+/// A partition leader's in-memory state about the process that mirrors the partition.
 #[derive(Default)]
-pub(super) struct Feed {
+pub(super) struct Feed/*>MirrorSession*/ {
+    /// The mirror process that has claimed the partition, and the time of its last request.
     holder: Option<(MirrorHolder, Monotonic)>,
+    /// The last status report of the mirror process, and when it arrived.
     report: Option<(MirrorReport, Monotonic)>,
+    /// The opaque status details that the mirror process last sent, and when they arrived.
     detail: Option<(Bytes, Monotonic)>,
+    /// The mirror facts of the current role, which may be newer than those in the log.
     pub(super) facts: Option<FactsTracker>,
-    /// As of the last round of upkeep.
+    /// The records that are kept for the other cluster, as of the last round of maintenance.
     pub(super) hold: Option<MirrorHold>,
 }
 
 impl Feed {
-    /// A report is about one role.
-    pub(super) fn forget_report(&mut self) {
+    /// Discards the last report, which is valid for only one mirror role.
+    pub(super) fn forget_report/*>clear_report*/(&mut self) {
         self.report = None;
     }
 
-    /// Takes note of a committed control entry. A new role begins with the facts of its entry.
-    pub(super) fn note_commit(&mut self, sections: &ControlSections) {
+    /// Updates the session for a committed control entry. A new role starts from the facts in its
+    /// entry.
+    pub(super) fn note_commit/*>handle_control_commit*/(&mut self, sections: &ControlSections) {
         if sections.role.is_some() {
             self.facts = None;
             self.hold = None;
@@ -40,11 +45,15 @@ impl Feed {
         }
     }
 
+    /// Makes `holder` the only process that may mirror this partition, or renews its claim.
+    ///
+    /// # Errors
+    /// If another process holds the partition, is still connected, and has sent a request recently.
     fn claim(&mut self, holder: &MirrorHolder, now: Monotonic) -> Result<()> {
-        if let Some((other, heard)) = &self.holder
-            && other.id != holder.id
-            && other.connection.strong_count() > 0
-            && now.since(*heard) < MirrorReport::SILENCE_MAX
+        if let Some((current, last_contact)) = &self.holder
+            && current.id != holder.id
+            && current.connection.strong_count() > 0
+            && now.since(*last_contact) < MirrorReport::SILENCE_MAX
         {
             return Err(Error::Mirror(MirrorRefusal::Holder));
         }
@@ -54,7 +63,13 @@ impl Feed {
 }
 
 impl Replica {
-    /// Takes a part's report and detail. Unless it fails, the caller appends the batches in the same step.
+    /// Validates one partition of a MirrorAppend request, stores its report and details, and
+    /// returns the log's start and end. On success, the caller must append the batches in the same
+    /// step.
+    ///
+    /// # Errors
+    /// If this replica is not a ready and healthy leader, or if the role, source, holder or first
+    /// offset doesn't match.
     pub(crate) fn admit_mirrored(
         &mut self,
         holder: &MirrorHolder,
@@ -69,32 +84,34 @@ impl Replica {
             return Err(Error::NotLeader { leader, epoch });
         }
         let target = target(self, cx.image).ok_or(Error::Mirror(MirrorRefusal::Role))?;
-        let is_current = target.generation == part.generation;
-        let writes = !part.batches.is_empty() || part.log_start.is_some();
-        let state = self.partition.role();
-        let has_followed = state.generation == part.generation;
-        let is_mirror = (state.role, state.generation) == (Role::Mirror, part.generation);
-        if writes && !(is_current && is_mirror) {
+        let matches_metadata = target.generation == part.generation;
+        let is_write = !part.batches.is_empty() || part.log_start.is_some();
+        let role_state = self.partition.role();
+        let matches_log = role_state.generation == part.generation;
+        let is_mirror = (role_state.role, role_state.generation) == (Role::Mirror, part.generation);
+        if is_write && !(matches_metadata && is_mirror) {
             return Err(Error::Mirror(MirrorRefusal::Role));
         }
         if target.source != part.source {
             return Err(Error::Mirror(MirrorRefusal::Source));
         }
-        let feed = self.feed.get_or_insert_default();
+        let session = self.feed.get_or_insert_default();
         let now = cx.outside.now();
+        // The id 0 claims no partition.
         if holder.id != 0 {
-            feed.claim(holder, now)?;
+            session.claim(holder, now)?;
         }
         if let Some(detail) = part.detail.take() {
-            feed.detail = Some((detail, now));
+            session.detail = Some((detail, now));
         }
-        if holder.id != 0 && is_current && has_followed {
+        if holder.id != 0 && matches_metadata && matches_log {
             note_report(self, part.report.as_ref(), part.progress, cx);
         }
-        if let Some(report) = part.report.take().filter(|_| is_current) {
+        if let Some(report) = part.report.take().filter(|_| matches_metadata) {
             self.feed.get_or_insert_default().report = Some((report, now));
         }
-        // Each batch is checked too. But the later batches of a misplaced part must not fit by chance.
+        // Each batch is checked again when it is appended. But if the first one is at the wrong
+        // offset, a later one must not fit by chance.
         let end = self.batches.mirrored_end();
         let end = end.unwrap_or(self.partition.next_offset());
         match part.batches.first() {
@@ -108,29 +125,30 @@ impl Replica {
         }
     }
 
-    /// It is current only on a leader that knows what is committed.
-    pub(crate) fn mirror_standing(&self, outside: &dyn Outside) -> MirrorStanding {
-        let now = outside.now();
-        let wall = outside.wall();
-        let state = self.partition.role();
-        let feed = self.feed.as_deref();
-        let report = feed.and_then(|feed| feed.report.clone());
-        let detail = feed.and_then(|feed| feed.detail.clone());
+    /// Returns the partition's mirror role, offsets and last report. The result is current only on
+    /// a ready leader.
+    pub(crate) fn mirror_standing/*>mirror_status*/(&self, env: &dyn Outside) -> MirrorStanding {
+        let now = env.now();
+        let wall = env.wall();
+        let role_state = self.partition.role();
+        let session = self.feed.as_deref();
+        let report = session.and_then(|session| session.report.clone());
+        let detail = session.and_then(|session| session.detail.clone());
         MirrorStanding {
-            role: state.role,
-            generation: state.generation,
-            role_offset: state.offset,
-            promotion_offset: state.promotion_offset,
+            role: role_state.role,
+            generation: role_state.generation,
+            role_offset: role_state.offset,
+            promotion_offset: role_state.promotion_offset,
             log_start: self.partition.visible_start(),
             last_stable: self.partition.last_stable(),
             end: self.partition.high_watermark(),
-            report: report.map(|(report, at)| (report, now.since(at))),
-            detail: detail.map(|(detail, at)| (detail, now.since(at))),
+            report: report.map(|(report, received_at)| (report, now.since(received_at))),
+            detail: detail.map(|(detail, received_at)| (detail, now.since(received_at))),
             last_level: last_level(self, wall),
             promotion_age: latest_facts(self)
                 .promoted_at
                 .and_then(|time| checked_age(time, wall)),
-            hold: feed.and_then(|feed| feed.hold),
+            hold: session.and_then(|session| session.hold),
         }
     }
 }

@@ -1,8 +1,10 @@
-//! A leader turns the reports of the mirror process into facts, and stores them by control entries.
+//! A leader derives [`MirrorFacts`] from the reports of the mirror process, and stores them in
+//! control entries.
 //!
-//! Each entry wakes the replicas and stays in a segment's map. So the leader decides by the facts in
-//! its memory, and the stored ones may lag in the safe direction: a new leader keeps more records,
-//! and takes its log for older, until the next report.
+//! Each entry wakes the replicas and stays in a segment's map, so entries are rare. The leader
+//! decides by the facts in its memory. The stored facts may lag, but only in the safe direction:
+//! until the next report, a new leader keeps more records and assumes that its log caught up longer
+//! ago.
 
 use std::time::Duration;
 
@@ -18,32 +20,42 @@ use super::cx::Cx;
 use super::replica::Replica;
 use super::role::target;
 
-/// Offsets that have only risen are stored this often. An idle log stores its level no more often.
-pub(super) const STORE_EVERY: Duration = Duration::from_secs(600);
-/// The level is stored so many times within the source's `delete.retention.ms`.
-const LEVELS_PER_RETENTION: u32 = 8;
-const LEVEL_STEP_MIN: Duration = Duration::from_secs(5);
-/// For a source that doesn't compact. It may begin to.
-const LEVEL_STEP_DEFAULT: Duration = Duration::from_secs(6 * 3600);
-/// An entry that has not committed is proposed again after this.
-const COMMIT_WAIT: Duration = Duration::from_secs(10);
-/// The clocks of two leaders may differ by so much.
+/// The interval at which offsets that have only risen are stored. An idle log stores its caught-up
+/// time no more often.
+pub(super) const STORE_EVERY/*>FACTS_STORE_INTERVAL*/: Duration = Duration::from_secs(600);
+/// How many times the caught-up time is stored within the source's `delete.retention.ms`.
+const LEVELS_PER_RETENTION/*>CAUGHT_UP_STORES_PER_RETENTION*/: u32 = 8;
+/// The least that the caught-up time must advance before it is stored again.
+const LEVEL_STEP_MIN/*>CAUGHT_UP_STORE_INTERVAL_MIN*/: Duration = Duration::from_secs(5);
+/// The interval at which the caught-up time is stored if the source doesn't compact. The source may
+/// enable compaction later.
+const LEVEL_STEP_DEFAULT/*>CAUGHT_UP_STORE_INTERVAL_DEFAULT*/: Duration = Duration::from_secs(6 * 3600);
+/// The time after which facts whose entry has not committed are proposed again.
+const COMMIT_WAIT/*>FACTS_COMMIT_TIMEOUT*/: Duration = Duration::from_secs(10);
+/// The tolerated difference between the clocks of two leaders.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
 
-/// A partition's facts during one leadership and one role.
-pub(super) struct FactsTracker {
+/// Tracks a partition's mirror facts during one leader epoch and one mirror role, and decides when
+/// to store them in the log.
+pub(super) struct FactsTracker/*>MirrorFactsTracker*/ {
+    /// The current facts, which may be newer than those in the log.
     pub(super) latest: MirrorFacts,
-    /// When the other cluster last made progress, or when the tracking began.
+    /// The time at which the other cluster last made progress, or at which the tracking began.
     progress_at: Monotonic,
-    /// `latest.way_back_end` comes from a report, and not from the log.
-    is_way_back_reported: bool,
-    level_step: Duration,
+    /// Whether the end offset of reverse mirroring in `latest` comes from a report, and not from
+    /// the log.
+    is_way_back_reported/*>is_reverse_end_reported*/: bool,
+    /// How far the caught-up time must advance before it is stored again.
+    level_step/*>caught_up_store_interval*/: Duration,
+    /// The time at which facts were last proposed, or at which the tracking began.
     proposed_at: Monotonic,
+    /// Whether the last proposed facts are still uncommitted.
     awaits_commit: bool,
 }
 
 impl FactsTracker {
-    pub(super) fn note_progress(&mut self, now: Monotonic) {
+    /// Records that the other cluster has made progress, which ends a stall.
+    pub(super) fn note_progress/*>record_progress*/(&mut self, now: Monotonic) {
         self.progress_at = now;
         self.latest.stalled_since = None;
     }
@@ -52,29 +64,35 @@ impl FactsTracker {
         now.since(self.progress_at)
     }
 
-    pub(super) fn reported_way_back_end(&self) -> Option<Offset> {
+    /// Returns the first offset that reverse mirroring has not copied, if it was reported to this
+    /// leader.
+    pub(super) fn reported_way_back_end/*>reported_reverse_end*/(&self) -> Option<Offset> {
         self.latest
             .way_back_end
             .filter(|_| self.is_way_back_reported)
     }
 
-    pub(super) fn note_commit(&mut self) {
+    /// Records that the proposed facts have committed.
+    pub(super) fn note_commit/*>record_commit*/(&mut self) {
         self.awaits_commit = false;
     }
 
-    fn note_source(&mut self, progress: MirrorProgress, now: Monotonic) {
+    /// Records the source's log start offset, and derives from its `delete.retention.ms` how often
+    /// to store the caught-up time.
+    fn note_source/*>record_source_progress*/(&mut self, progress: MirrorProgress, now: Monotonic) {
         if progress.source_start.is_some() {
             self.note_progress(now);
         }
         // The first batches may arrive before the source's start is reported.
-        let known = progress.source_start.or(self.latest.source_start);
-        self.latest.source_start = Some(known.unwrap_or_default());
+        let source_start = progress.source_start.or(self.latest.source_start);
+        self.latest.source_start = Some(source_start.unwrap_or_default());
         self.level_step = progress
             .delete_retention
-            .map_or(LEVEL_STEP_DEFAULT, |kept| kept / LEVELS_PER_RETENTION);
+            .map_or(LEVEL_STEP_DEFAULT, |retention| retention / LEVELS_PER_RETENTION);
     }
 
-    fn note_way_back(&mut self, end: Offset, now: Monotonic) {
+    /// Records that reverse mirroring has copied all records below `end`.
+    fn note_way_back/*>record_reverse_end*/(&mut self, end: Offset, now: Monotonic) {
         if self.latest.way_back_end < Some(end) {
             self.note_progress(now);
         }
@@ -82,44 +100,46 @@ impl FactsTracker {
         self.is_way_back_reported = true;
     }
 
-    /// Whether the latest facts differ enough from the stored ones for an entry.
+    /// Returns whether the latest facts differ enough from `stored` to justify a control entry.
     fn is_store_due(&self, stored: &MirrorFacts, now: Monotonic) -> bool {
         let latest = &self.latest;
         let waited = now.since(self.proposed_at);
         if self.awaits_commit && waited < COMMIT_WAIT {
             return false;
         }
-        let step_min = if latest.end == stored.end {
+        let interval_min = if latest.end == stored.end {
             STORE_EVERY
         } else {
             LEVEL_STEP_MIN
         };
-        let is_level_due = match (stored.level, latest.level) {
+        let is_caught_up_time_due = match (stored.level, latest.level) {
             (LevelTime::At(old), LevelTime::At(new)) => {
-                age(old, new) >= self.level_step.max(step_min) || new < old
+                age(old, new) >= self.level_step.max(interval_min) || new < old
             }
             (old, new) => old != new,
         };
-        let is_due = |old: Option<Offset>, new: Option<Offset>| {
+        // Only an offset that has risen may lag in the log. Any other change is stored at once.
+        let is_offset_due = |old: Option<Offset>, new: Option<Offset>| {
             old != new && (old.is_none() || new < old || waited >= STORE_EVERY)
         };
-        is_level_due
+        is_caught_up_time_due
             || stored.promoted_at != latest.promoted_at
             || stored.stalled_since != latest.stalled_since
-            || is_due(stored.source_start, latest.source_start)
-            || is_due(stored.way_back_end, latest.way_back_end)
-            || is_due(stored.released_upto, latest.released_upto)
+            || is_offset_due(stored.source_start, latest.source_start)
+            || is_offset_due(stored.way_back_end, latest.way_back_end)
+            || is_offset_due(stored.released_upto, latest.released_upto)
     }
 }
 
-/// Whether all nodes can read facts. This node's metadata may be older than its log.
-pub(super) fn stores_facts(replica: &Replica, cx: &Cx<'_>) -> bool {
+/// Returns whether all nodes can decode mirror facts. Facts in the log prove that too, because the
+/// local metadata may be older than the log.
+pub(super) fn stores_facts/*>can_store_facts*/(replica: &Replica, cx: &Cx<'_>) -> bool {
     cx.image.level() >= LEVEL_OF_MIRROR_FACTS
         || *replica.partition.mirror_facts() != MirrorFacts::default()
 }
 
-/// The tracker of a ready leader, if it has begun one.
-pub(super) fn tracker(replica: &Replica) -> Option<&FactsTracker> {
+/// Returns the tracker of mirror facts, if the replica is a ready leader and has created one.
+pub(super) fn tracker/*>facts_tracker*/(replica: &Replica) -> Option<&FactsTracker> {
     replica
         .feed
         .as_ref()?
@@ -128,8 +148,9 @@ pub(super) fn tracker(replica: &Replica) -> Option<&FactsTracker> {
         .filter(|_| replica.partition.is_ready())
 }
 
-/// The tracker of a ready leader, which begins with the stored facts.
-pub(super) fn tracker_mut(replica: &mut Replica, now: Monotonic) -> &mut FactsTracker {
+/// Returns a ready leader's tracker of mirror facts, and creates it from the stored facts if
+/// needed.
+pub(super) fn tracker_mut/*>facts_tracker_mut*/(replica: &mut Replica, now: Monotonic) -> &mut FactsTracker {
     replica
         .feed
         .get_or_insert_default()
@@ -144,11 +165,13 @@ pub(super) fn tracker_mut(replica: &mut Replica, now: Monotonic) -> &mut FactsTr
         })
 }
 
+/// Returns the mirror facts in the leader's memory, or else those stored in the log.
 pub(super) fn latest_facts(replica: &Replica) -> &MirrorFacts {
     tracker(replica).map_or(replica.partition.mirror_facts(), |tracker| &tracker.latest)
 }
 
-pub(super) fn last_level(replica: &Replica, now: TimestampMs) -> LastLevel {
+/// Returns how long ago this mirror last had all records of its source.
+pub(super) fn last_level/*>last_caught_up*/(replica: &Replica, now: TimestampMs) -> LastLevel {
     match latest_facts(replica).level {
         LevelTime::Unknown => LastLevel::Unknown,
         LevelTime::Never => LastLevel::Never,
@@ -156,8 +179,9 @@ pub(super) fn last_level(replica: &Replica, now: TimestampMs) -> LastLevel {
     }
 }
 
-/// Takes the facts from the holder's report or append for the log's present role.
-pub(super) fn note_report(
+/// Updates the mirror facts from the holder's report or append, which must be for the log's current
+/// role. Stores the facts if that is due.
+pub(super) fn note_report/*>apply_mirror_report*/(
     replica: &mut Replica,
     report: Option<&MirrorReport>,
     progress: Option<MirrorProgress>,
@@ -168,22 +192,23 @@ pub(super) fn note_report(
     }
     let now = cx.outside.now();
     if replica.partition.role().role == Role::Mirror {
-        let level_age = level_age(&replica.partition, report, progress);
-        let is_void = last_level(replica, cx.outside.wall()) == LastLevel::Never;
+        let caught_up_ago = level_age(&replica.partition, report, progress);
+        let has_no_valid_time = last_level(replica, cx.outside.wall()) == LastLevel::Never;
         let tracker = tracker_mut(replica, now);
-        if is_void {
+        // Discard a time in the future, which would otherwise win against every correct one below.
+        if has_no_valid_time {
             tracker.latest.level = LevelTime::Never;
         }
-        if let Some(age) = level_age {
-            let level = LevelTime::At(time_before(cx.outside.wall(), age));
-            tracker.latest.level = tracker.latest.level.max(level);
+        if let Some(age) = caught_up_ago {
+            let caught_up_at = LevelTime::At(time_before(cx.outside.wall(), age));
+            tracker.latest.level = tracker.latest.level.max(caught_up_at);
         }
         if let Some(progress) = progress {
             tracker.note_source(progress, now);
         }
     } else if let Some(report) = report && let Some(end) = report.source_end
         && target(replica, cx.image).is_some_and(|target| target.reverse)
-        // Otherwise the other log may have other records below its end.
+        // If mirroring has stopped, the other log may have different records below its end.
         && report.state < CopyState::Stopped
         && end <= replica.partition.high_watermark()
     {
@@ -192,7 +217,9 @@ pub(super) fn note_report(
     store_if_due(replica, cx);
 }
 
-pub(super) fn store_if_due(replica: &mut Replica, cx: &mut Cx<'_>) {
+/// Proposes a control entry with the latest mirror facts, if they have changed enough. Does nothing
+/// during a role change or a leader transfer, or on a full disk.
+pub(super) fn store_if_due/*>store_facts_if_due*/(replica: &mut Replica, cx: &mut Cx<'_>) {
     // Facts of the old role must not follow the entry of a new one.
     if replica.partition.is_changing_role()
         || replica.is_transferring
@@ -216,24 +243,26 @@ pub(super) fn store_if_due(replica: &mut Replica, cx: &mut Cx<'_>) {
     }
 }
 
-/// The time from `then` to `now`, or zero if the clock has gone back.
+/// Returns the time from `then` to `now`, or zero if the clock has gone back.
 pub(super) fn age(then: TimestampMs, now: TimestampMs) -> Duration {
     Duration::from_millis(u64::try_from(now.0.saturating_sub(then.0)).unwrap_or(0))
 }
 
-/// The age of a stored time. None if a clock that was ahead has stamped it, so it proves nothing.
+/// Returns the age of a stored time. `None` if the time lies in the future, because then it came
+/// from a clock that was ahead.
 pub(super) fn checked_age(then: TimestampMs, now: TimestampMs) -> Option<Duration> {
     (age(now, then) <= CLOCK_SKEW_MAX).then(|| age(then, now))
 }
 
+/// Returns `now` minus `age`, but no time before the Unix epoch.
 pub(super) fn time_before(now: TimestampMs, age: Duration) -> TimestampMs {
     let millis = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     TimestampMs(now.0.saturating_sub(millis).max(0))
 }
 
-/// How long ago this log was level. None if the report doesn't show that: the process may describe
-/// the log that a backup has replaced.
-fn level_age(
+/// Returns how long ago this log had all records of its source, according to the mirror process.
+/// `None` if the report doesn't prove that: it may describe a log that a backup has since replaced.
+fn level_age/*>reported_caught_up_age*/(
     partition: &Partition,
     report: Option<&MirrorReport>,
     progress: Option<MirrorProgress>,

@@ -1,11 +1,11 @@
-//! Keeps a partition from deleting what the other cluster of a mirror needs.
+//! The mirror *hold*, which keeps a partition from deleting records that mirroring still needs.
 //!
 //! | partition | keeps the offsets from | against |
 //! |---|---|---|
 //! | a mirror | its source's log start | retention |
-//! | with a way back | the end of the way back | retention, compaction, DeleteRecords |
+//! | mirrored in reverse | the first one not yet copied | retention, compaction, DeleteRecords |
 //!
-//! Only the leader decides. Followers obey its log starts and its bounds of compaction.
+//! Only the leader decides. Followers obey its log starts and its compaction bounds.
 
 use std::time::Duration;
 
@@ -18,60 +18,67 @@ use super::mirror_facts::{
 use super::replica::Replica;
 use super::role::target;
 
-/// With less of the disk free, nothing is held.
-const FREE_PERCENT_MIN: u64 = 20;
-const FREE_PERCENT_WARNING: u64 = 25;
-/// A shorter stall is not stored, so a restart of the mirror process costs no entries.
-const STALL_MIN: Duration = Duration::from_secs(60);
-/// A late report may name an old end. The next one corrects that within this time.
-const REPORT_SETTLES: Duration = Duration::from_secs(5);
+/// The free disk space below which records are no longer kept for mirroring.
+const FREE_PERCENT_MIN/*>HOLD_FREE_DISK_PERCENT_MIN*/: u64 = 20;
+/// The free disk space below which a mirror hold is reported as ending soon.
+const FREE_PERCENT_WARNING/*>HOLD_FREE_DISK_PERCENT_WARNING*/: u64 = 25;
+/// The shortest stall of mirroring that is stored in the log. A restart of the mirror process is
+/// shorter, so it costs no entries.
+const STALL_MIN/*>STORED_STALL_MIN*/: Duration = Duration::from_secs(60);
+/// The time within which the next mirror report corrects the stale end offset of a delayed one.
+const REPORT_SETTLES/*>REPORT_CORRECTION_TIME*/: Duration = Duration::from_secs(5);
 
-/// Limits the log start that retention asks for.
+/// Lowers the log start offset that retention calls for, so that the records held for mirroring
+/// stay.
 pub(super) fn limit_retention(
     replica: &Replica,
     wanted: Offset,
     now: TimestampMs,
     cx: &Cx<'_>,
 ) -> Offset {
-    let held = held_from(replica, cx).filter(|_| !has_ended(replica, now, cx));
+    let held_start = held_from(replica, cx).filter(|_| !has_ended(replica, now, cx));
     let inherited = inherited_start(replica, wanted, now, cx);
-    held.into_iter().chain(inherited).fold(wanted, Offset::min)
+    held_start.into_iter().chain(inherited).fold(wanted, Offset::min)
 }
 
-/// Limits an offset below which records are to be removed to what has gone back. That includes all
-/// of compaction, because Kafka can't be given a gap.
-pub(super) fn limit_to_way_back(
+/// Caps `wanted`, the end of the records to remove, at what reverse mirroring has copied. This
+/// applies to all compaction too, because a gap in the offsets can't be written to Kafka.
+pub(super) fn limit_to_way_back/*>limit_to_reverse_end*/(
     replica: &Replica,
     wanted: Offset,
     now: TimestampMs,
     cx: &Cx<'_>,
 ) -> Offset {
-    let held = way_back_end(replica, cx).filter(|_| !has_ended(replica, now, cx));
-    held.map_or(wanted, |from| from.min(wanted))
+    let held_start = way_back_end(replica, cx).filter(|_| !has_ended(replica, now, cx));
+    held_start.map_or(wanted, |start| start.min(wanted))
 }
 
-/// Whether DeleteRecords may only hide the records below `start`.
-pub(super) fn must_hide(replica: &Replica, start: Offset, cx: &Cx<'_>) -> bool {
-    // DeleteRecords has no permit, so the metadata may not show the way back yet.
+/// Returns whether DeleteRecords must only hide the records below `start` from clients, because
+/// reverse mirroring still needs some.
+pub(super) fn must_hide/*>must_hide_records*/(replica: &Replica, start: Offset, cx: &Cx<'_>) -> bool {
+    // DeleteRecords has no permit, so the local metadata may not show the reverse mirroring yet.
     let end = way_back_end(replica, cx).or(latest_facts(replica).way_back_end);
     end.is_some_and(|end| end < start)
 }
 
-/// The log start that frees the hidden records which nobody needs. None if there are none.
+/// Returns the log start offset that frees the hidden records which reverse mirroring no longer
+/// needs. `None` if there are none.
 pub(super) fn purge_start(replica: &Replica, now: TimestampMs, cx: &Cx<'_>) -> Option<Offset> {
     let start = replica.partition.log_start();
     let hidden_below = replica.partition.visible_start();
     if hidden_below == start {
         return None;
     }
-    // A standby that ends below the log start, such as a new one, goes on at the clients' start.
+    // A standby that ends below the log start, such as a new one, resumes at the start that clients
+    // see.
     let is_overtaken = tracker(replica).is_some_and(|tracker| {
         tracker
             .reported_way_back_end()
             .is_some_and(|end| end < start)
             && tracker.time_without_progress(cx.outside.now()) >= REPORT_SETTLES
     });
-    // The way back cannot pass corrupt records, and a trim is the operator's way to give them up.
+    // Reverse mirroring can't pass corrupt records, and DeleteRecords is how an operator gives them
+    // up.
     let corrupt = replica.upkeep.corrupt_above(start);
     if is_overtaken || corrupt.is_some_and(|range| range.start < hidden_below) {
         return Some(hidden_below);
@@ -79,22 +86,25 @@ pub(super) fn purge_start(replica: &Replica, now: TimestampMs, cx: &Cx<'_>) -> O
     Some(limit_to_way_back(replica, hidden_below, now, cx)).filter(|limit| *limit > start)
 }
 
-/// Records for health that a ready leader removes the records below `upto`.
-pub(super) fn note_removal(replica: &mut Replica, upto: Offset, cx: &Cx<'_>) {
-    if held_from(replica, cx).is_some_and(|from| from < upto) && is_disk_short(cx) {
+/// Records for health reports if a ready leader removes held records below `end` because disk space
+/// is low.
+pub(super) fn note_removal/*>record_forced_release*/(replica: &mut Replica, end: Offset, cx: &Cx<'_>) {
+    if held_from(replica, cx).is_some_and(|start| start < end) && is_disk_short(cx) {
         let facts = &mut tracker_mut(replica, cx.outside.now()).latest;
-        facts.released_upto = facts.released_upto.max(Some(upto));
+        facts.released_upto = facts.released_upto.max(Some(end));
     }
 }
 
-/// Updates a ready leader's hold, once per round. `wanted` is the start that retention asks for.
-pub(super) fn review_hold(
+/// Updates a ready leader's mirror hold and facts, once per round of maintenance. `retention_start`
+/// is the log start offset that retention calls for.
+pub(super) fn review_hold/*>update_hold*/(
     replica: &mut Replica,
-    wanted: Option<Offset>,
+    retention_start: Option<Offset>,
     now: TimestampMs,
     cx: &mut Cx<'_>,
 ) {
     let generation = replica.partition.role().generation;
+    // Generation 0 means that the partition has never had a mirror role.
     if generation == 0 || !stores_facts(replica, cx) {
         return;
     }
@@ -111,18 +121,18 @@ pub(super) fn review_hold(
     update_facts(replica, cx);
     let hold = held_from(replica, cx).map(|from| MirrorHold {
         from,
-        state: hold_state(replica, from, wanted, now, cx),
+        state: hold_state(replica, from, retention_start, now, cx),
     });
     replica.feed.get_or_insert_default().hold = hold;
     store_if_due(replica, cx);
 }
 
-/// Notes a stall, and drops the facts that no longer apply.
+/// Records whether mirroring has stalled, and drops the facts that no longer apply.
 fn update_facts(replica: &mut Replica, cx: &Cx<'_>) {
-    let from = held_from(replica, cx);
-    let way_back_end = way_back_end(replica, cx);
-    let is_waiting = from.is_some() && way_back_end < Some(replica.partition.last_stable());
-    let has_way_back = target(replica, cx.image).is_some_and(|target| target.reverse);
+    let held_start = held_from(replica, cx);
+    let reverse_end = way_back_end(replica, cx);
+    let is_waiting = held_start.is_some() && reverse_end < Some(replica.partition.last_stable());
+    let is_reversed = target(replica, cx.image).is_some_and(|target| target.reverse);
     let now = cx.outside.now();
     let tracker = tracker_mut(replica, now);
     let stall = tracker.time_without_progress(now);
@@ -135,26 +145,29 @@ fn update_facts(replica: &mut Replica, cx: &Cx<'_>) {
             .get_or_insert(time_before(cx.outside.wall(), stall));
     }
     let facts = &mut tracker.latest;
+    // Drop times in the future, which came from a clock that was ahead.
     for time in [&mut facts.promoted_at, &mut facts.stalled_since] {
         time.take_if(|time| checked_age(*time, cx.outside.wall()).is_none());
     }
-    facts.way_back_end.take_if(|_| !has_way_back);
+    facts.way_back_end.take_if(|_| !is_reversed);
     facts
         .released_upto
-        .take_if(|upto| from.is_none_or(|from| from >= *upto));
+        .take_if(|released_end| held_start.is_none_or(|held_start| held_start >= *released_end));
 }
 
+/// Returns whether the hold from `held_start` is in force, ends soon or has ended, and for which
+/// reason.
 fn hold_state(
     replica: &Replica,
-    from: Offset,
-    wanted: Option<Offset>,
+    held_start: Offset,
+    retention_start: Option<Offset>,
     now: TimestampMs,
     cx: &Cx<'_>,
 ) -> HoldState {
     let facts = latest_facts(replica);
     let stall = stall_time(replica, now);
-    let is_needed = wanted.max(Some(replica.partition.visible_start()))
-        > Some(from.max(replica.partition.log_start()))
+    let is_needed = retention_start.max(Some(replica.partition.visible_start()))
+        > Some(held_start.max(replica.partition.log_start()))
         || facts.stalled_since.is_some();
     if facts.released_upto.is_some() {
         HoldState::EndedByDisk
@@ -169,8 +182,8 @@ fn hold_state(
     }
 }
 
-/// The first offset of the partition's hold, even if that has ended.
-fn held_from(replica: &Replica, cx: &Cx<'_>) -> Option<Offset> {
+/// Returns the first offset of the partition's mirror hold, even if the hold has ended.
+fn held_from/*>hold_start*/(replica: &Replica, cx: &Cx<'_>) -> Option<Offset> {
     if replica.partition.role().role != Role::Mirror {
         return way_back_end(replica, cx);
     }
@@ -179,8 +192,9 @@ fn held_from(replica: &Replica, cx: &Cx<'_>) -> Option<Offset> {
     latest_facts(replica).source_start.filter(|_| applies)
 }
 
-/// None unless records are held for a way back.
-fn way_back_end(replica: &Replica, cx: &Cx<'_>) -> Option<Offset> {
+/// Returns the first offset that reverse mirroring has not copied. `None` unless records are held
+/// for reverse mirroring.
+fn way_back_end/*>reverse_mirror_end*/(replica: &Replica, cx: &Cx<'_>) -> Option<Offset> {
     let role = replica.partition.role();
     let applies = target(replica, cx.image)?.reverse
         && role.role != Role::Mirror
@@ -190,11 +204,11 @@ fn way_back_end(replica: &Replica, cx: &Cx<'_>) -> Option<Offset> {
     applies.then(|| end.unwrap_or_default())
 }
 
-/// The source's log start, while it still limits retention after a promotion.
+/// Returns the source's log start offset, while it still limits retention after a promotion.
 ///
-/// Kafka deletes whole segments, and closes them later than corelog. A group that has just moved
-/// may still need that surplus. So the mirrored records count as one segment: they stay until
-/// retention asks for all of them, or for `segment.bytes`.
+/// Kafka deletes whole segments, and closes them later than corelog. A consumer group that has just
+/// moved may still need that surplus. So the mirrored records count as one segment: they stay until
+/// retention would delete all of them, or more than `segment.bytes`.
 fn inherited_start(
     replica: &Replica,
     wanted: Offset,
@@ -212,21 +226,25 @@ fn inherited_start(
     applies.then_some(start)
 }
 
-fn has_ended(replica: &Replica, now: TimestampMs, cx: &Cx<'_>) -> bool {
+/// Returns whether the mirror hold has ended, because mirroring has stalled for too long or disk
+/// space is low.
+fn has_ended/*>has_hold_ended*/(replica: &Replica, now: TimestampMs, cx: &Cx<'_>) -> bool {
     stall_time(replica, now) >= hold_time(cx) || is_disk_short(cx)
 }
 
+/// Returns how long mirroring has been stalled, or zero if no stall is recorded.
 fn stall_time(replica: &Replica, now: TimestampMs) -> Duration {
     latest_facts(replica)
         .stalled_since
         .map_or(Duration::ZERO, |since| age(since, now))
 }
 
+/// Returns `mirror.hold.ms`: how long records are kept while mirroring is stalled.
 fn hold_time(cx: &Cx<'_>) -> Duration {
     cx.image.broker_settings().mirror_hold
 }
 
-fn is_disk_short(cx: &Cx<'_>) -> bool {
+fn is_disk_short/*>is_disk_too_full_to_hold*/(cx: &Cx<'_>) -> bool {
     cx.outside.free_disk_percent() < FREE_PERCENT_MIN
 }
 

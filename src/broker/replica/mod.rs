@@ -1,8 +1,11 @@
-//! One partition's replica: what this core knows of it, and every decision about it.
+//! The local replica of one partition: its state, and every decision about it.
 //!
-//! A [`Replica`] changes by steps. A step takes an event and a [`Cx`], and never waits. What others
-//! on this core must hear is left as [`News`], and what must be done outside as effects. So its rules
-//! can be tested without a runtime.
+//! A [`Replica`] changes in steps. A step takes an input and a [`Cx`], and never waits. It notifies
+//! other parts of the core by [`News`], and requests outside work by effects. So its rules can be
+//! tested without a runtime.
+//!
+//! A leader is *ready* once the first entry of its term has committed. Only then are its high
+//! watermark and its producer state current.
 
 mod append;
 mod clock;
@@ -14,25 +17,25 @@ mod leadership;
 mod mirror;
 mod mirror_facts;
 mod mirror_hold;
-mod offsets;
-mod patience;
+mod offsets/*>transactional_offsets*/;
+mod patience/*>log_start_delay*/;
 mod read;
 mod transfer;
-// The replica itself: the others are what it does.
+// This module defines the type. The others implement its operations.
 #[allow(clippy::module_inception)]
 mod replica;
 mod restore;
 #[cfg(test)]
 mod restore_test;
-mod role;
-mod rounds;
+mod role/*>mirror_role*/;
+mod rounds/*>maintenance_schedule*/;
 #[cfg(test)]
 mod rules_test;
-pub(crate) mod site;
+pub(crate) mod site/*>core_env*/;
 #[cfg(test)]
 mod testing;
 mod uncommitted;
-mod upkeep;
+mod upkeep/*>maintenance*/;
 mod write_times;
 
 pub(crate) use append::{Append, Appender, end_waits, has_waits, heard_of_ids};

@@ -1,73 +1,79 @@
-//! How long the start of a log waits for other replicas.
+//! Delays the advance of a log's start while other replicas still need the entries below it.
 
 use std::time::Duration;
 
 use corelog_base::{LogIndex, LogStart, Monotonic};
 
-/// A replica that lacks the start of its leader's log is rebuilt from a snapshot. That costs more than catching up, so a
-/// start that is to move waits for the others. It never waits for long, because they may be away for good.
+/// Delays the advance of the log start for lagging replicas, for a limited time.
+///
+/// A replica that falls behind its leader's log start is rebuilt from a snapshot, which costs more
+/// than catching up. The delay is short, because the replica may never return.
 #[derive(Default)]
-pub(crate) struct Patience {
-    /// The start that waits, and since when.
-    waiting: Option<(LogIndex, Monotonic)>,
+pub(crate) struct Patience/*>LogStartDelay*/ {
+    /// The delayed log start, and when its delay began.
+    waiting/*>pending*/: Option<(LogIndex, Monotonic)>,
 }
 
-/// Two indexes at which a log could start.
+/// How far the start of a Raft log could advance, for the local replica and for all replicas.
 #[derive(Clone, Copy)]
-pub(crate) struct Starts {
-    /// Nothing before this is needed here.
-    pub(crate) wished: LogIndex,
-    /// No other replica needs anything before this.
-    pub(crate) held: LogIndex,
+pub(crate) struct Starts/*>LogStartBounds*/ {
+    /// The index below which the local replica needs no entries.
+    pub(crate) wished/*>desired*/: LogIndex,
+    /// The index below which no other replica needs entries.
+    pub(crate) held/*>replicated*/: LogIndex,
 }
 
 impl Patience {
-    /// Where the log may start now. A later wish waits its own time: a replica that keeps up holds it by then.
-    pub(crate) fn allow(&mut self, starts: Starts, now: Monotonic, wait_max: Duration) -> LogIndex {
-        let Starts { wished, held } = starts;
-        let waiting = self.waiting.take().filter(|(start, _)| *start > held);
-        let (start, since) = waiting.unwrap_or((wished, now));
-        if wished <= held {
-            return wished;
+    /// Returns the index at which the log may start now. A later desired start gets its own delay
+    /// of `wait_max`, in which an in-sync replica reaches it.
+    pub(crate) fn allow/*>allowed_start*/(&mut self, bounds: Starts, now: Monotonic, wait_max: Duration) -> LogIndex {
+        let Starts { wished: desired, held: replicated } = bounds;
+        let pending = self.waiting.take().filter(|(start, _)| *start > replicated);
+        let (start, since) = pending.unwrap_or((desired, now));
+        if desired <= replicated {
+            return desired;
         }
         if now.since(since) < wait_max {
             self.waiting = Some((start, since));
-            return held;
+            return replicated;
         }
-        self.waiting = (start < wished).then_some((wished, now));
-        start.min(wished)
+        self.waiting = (start < desired).then_some((desired, now));
+        start.min(desired)
     }
 }
 
-/// How long compaction waits for other replicas.
+/// Delays compaction for lagging replicas, for a limited time.
 ///
-/// The wait counts from when a replica falls behind, not from when a pass is due. So a follower waits at the same time
-/// as its leader, and a replica that stays away is waited for once and not before each pass.
+/// The delay counts from when a replica falls behind, not from when a pass is due. So a follower
+/// waits at the same time as its leader, and an absent replica delays only one pass.
 #[derive(Default)]
-pub(crate) struct CompactionWait {
-    /// A start that some replica has not reached, and since when.
-    lacked: Option<(LogIndex, Monotonic)>,
-    /// The start that a pass has asked for, and that waits for the others.
-    asked: Option<LogStart>,
+pub(crate) struct CompactionWait/*>CompactionDelay*/ {
+    /// An index that some replica has not reached, and when that was first observed.
+    lacked/*>unreplicated*/: Option<(LogIndex, Monotonic)>,
+    /// The log start that a compaction pass has requested, and that waits for other replicas.
+    asked/*>pending_start*/: Option<LogStart>,
 }
 
 impl CompactionWait {
-    /// Called at each round, also if no pass is due. `all.target` is the end of this replica's log. Gives the highest
-    /// index at which the log may start.
-    pub(crate) fn limit(&mut self, all: Starts, now: Monotonic, wait_max: Duration) -> LogIndex {
-        let Starts { wished, held } = all;
-        let lacked = self.lacked.filter(|(start, _)| *start > held);
-        self.lacked = lacked.or((wished > held).then_some((wished, now)));
+    /// Returns the highest index at which the log may start. The desired start in `bounds` is the
+    /// end of the local log. Must be called in each round, even if no pass is due.
+    pub(crate) fn limit/*>start_limit*/(&mut self, bounds: Starts, now: Monotonic, wait_max: Duration) -> LogIndex {
+        let Starts { wished: desired, held: replicated } = bounds;
+        let unreplicated = self.lacked.filter(|(start, _)| *start > replicated);
+        self.lacked = unreplicated.or((desired > replicated).then_some((desired, now)));
         match self.lacked {
-            Some((_, since)) if now.since(since) < wait_max => held,
-            _ => wished,
+            Some((_, since)) if now.since(since) < wait_max => replicated,
+            _ => desired,
         }
     }
 
-    /// The start to move to now, if a pass asks for `wanted`. Under a steady load the newest start may always lie above
-    /// the limit. So an earlier one is kept until the others have reached it.
-    pub(crate) fn choose(&mut self, wanted: LogStart, limit: LogIndex) -> Option<LogStart> {
-        let earlier = self.asked.take().filter(|asked| asked.index < wanted.index);
+    /// Returns the log start to move to now for a pass that requests `wanted`, or `None` if the
+    /// pass must wait.
+    ///
+    /// Under steady load, the newest request may always lie above `limit`. So an earlier request is
+    /// kept until the other replicas have reached it.
+    pub(crate) fn choose/*>choose_start*/(&mut self, wanted: LogStart, limit: LogIndex) -> Option<LogStart> {
+        let earlier = self.asked.take().filter(|pending| pending.index < wanted.index);
         let start = match earlier {
             Some(earlier) if wanted.index > limit => LogStart {
                 offset: wanted.offset,
@@ -84,15 +90,16 @@ impl CompactionWait {
 mod tests {
     use super::*;
 
-    /// Each step: the second, the wished and the held start, and the one that is allowed. The wait is 10 s.
+    /// Checks steps of (second, desired start, replicated start, allowed start), with a delay of 10
+    /// s.
     fn check(steps: &[(u64, u64, u64, u64)]) {
-        let mut patience = Patience::default();
-        for (second, wished, held, allowed) in steps.iter().copied() {
-            let wished = LogIndex(wished);
-            let held = LogIndex(held);
+        let mut delay = Patience::default();
+        for (second, desired, replicated, allowed) in steps.iter().copied() {
+            let desired = LogIndex(desired);
+            let replicated = LogIndex(replicated);
             let now = Monotonic::default() + Duration::from_secs(second);
-            let found = patience.allow(Starts { wished, held }, now, Duration::from_secs(10));
-            assert_eq!(found, LogIndex(allowed), "at {second} s");
+            let actual = delay.allow(Starts { wished: desired, held: replicated }, now, Duration::from_secs(10));
+            assert_eq!(actual, LogIndex(allowed), "at {second} s");
         }
     }
 
@@ -102,22 +109,22 @@ mod tests {
         check(&[(0, 5, 1, 1), (9, 5, 2, 2), (10, 5, 3, 5)]);
     }
 
-    /// Each step: the second, the start that a pass wants (0 for none), the end of the log, the held start, and the start
-    /// that is chosen (0 for none). The wait is 10 s.
+    /// Checks steps of (second, requested start, log end, replicated start, chosen start), with a
+    /// delay of 10 s. A start of 0 means none.
     fn check_compaction(steps: &[(u64, u64, u64, u64, u64)]) {
-        let mut wait = CompactionWait::default();
-        for (second, wanted, end, held, chosen) in steps.iter().copied() {
-            let wished = LogIndex(end);
-            let held = LogIndex(held);
+        let mut delay = CompactionWait::default();
+        for (second, wanted, end, replicated, chosen) in steps.iter().copied() {
+            let desired = LogIndex(end);
+            let replicated = LogIndex(replicated);
             let now = Monotonic::default() + Duration::from_secs(second);
-            let limit = wait.limit(Starts { wished, held }, now, Duration::from_secs(10));
+            let limit = delay.limit(Starts { wished: desired, held: replicated }, now, Duration::from_secs(10));
             let wanted = (wanted > 0).then(|| LogStart {
                 index: LogIndex(wanted),
                 ..LogStart::default()
             });
-            let found = wanted.and_then(|wanted| wait.choose(wanted, limit));
+            let actual = wanted.and_then(|wanted| delay.choose(wanted, limit));
             assert_eq!(
-                found.map_or(0, |start| start.index.0),
+                actual.map_or(0, |start| start.index.0),
                 chosen,
                 "at {second} s"
             );
@@ -132,7 +139,7 @@ mod tests {
             (10, 8, 9, 1, 8),
             (11, 12, 13, 1, 12),
         ]);
-        // It came back, and is waited for again.
+        // The replica caught up in between, so it gets a new delay.
         check_compaction(&[
             (0, 0, 5, 1, 0),
             (10, 4, 5, 1, 4),

@@ -1,4 +1,4 @@
-//! Reading: what a replica tells without a change of its state.
+//! The read-only requests of a replica: fetches, offset lookups, and queries of producer state.
 
 use corelog_base::{LeaderEpoch, MirrorStanding, NodeId, Offset, Role, TimestampMs};
 use corelog_log::{Checkpoint, Read, ReadPlan};
@@ -15,39 +15,51 @@ use crate::api::{
 use crate::step::job::{Part, Sought};
 use crate::{Error, Result};
 
-/// What was read of some files of aborted transactions, by their names.
-pub(crate) type ReadAside = std::collections::BTreeMap<Offset, Vec<Aborted>>;
+/// Aborted transactions that were read from spill files, keyed by the offset that names each file.
+pub(crate) type ReadAside/*>LoadedSpillFiles*/ = std::collections::BTreeMap<Offset, Vec<Aborted>>;
 
-/// A fetch whose aborted transactions were looked up.
-pub(crate) enum Named {
-    All(Fetched),
-    /// These files tell of more.
-    Missing(Fetched, Vec<Offset>),
+/// The result of looking up the aborted transactions that overlap fetched batches.
+pub(crate) enum Named/*>FetchWithAborted*/ {
+    /// The fetch result lists all aborted transactions that the consumer needs.
+    All/*>Complete*/(Fetched),
+    /// The spill files named by these offsets must be read first, because they list more aborted
+    /// transactions.
+    Missing/*>NeedsSpillFiles*/(Fetched, Vec<Offset>),
 }
 
-/// One replica, as a reader sees it.
-pub(crate) struct Reader<'a> {
+/// Read-only access to one replica, which serves fetches and other queries.
+pub(crate) struct Reader/*>ReplicaReader*/<'a> {
     pub(crate) replica: &'a Replica,
+    /// The id of the local node.
     pub(crate) node: NodeId,
-    pub(crate) outside: &'a dyn Outside,
+    /// The core's clocks and log.
+    pub(crate) outside/*>env*/: &'a dyn Outside,
 }
 
-/// How much a fetch takes of one partition.
+/// The options of a fetch request as they apply to one of its partitions.
 #[derive(Clone, Copy)]
-pub(crate) struct Share {
+pub(crate) struct Share/*>PartitionReadOptions*/ {
+    /// Whether a follower may serve the fetch, and whether it may read hidden records.
     pub(crate) source: Source,
     pub(crate) isolation: Isolation,
+    /// The part of the request's size limit that this partition may use.
     pub(crate) bytes_max: u64,
-    /// It gives a batch whatever its size.
-    pub(crate) is_first: bool,
+    /// Whether the first batch is returned even if it exceeds the size limit.
+    pub(crate) is_first/*>min_one_batch*/: bool,
 }
 
 impl Reader<'_> {
-    pub(crate) fn fetch(&self, item: &FetchItem, share: Share) -> Result<Part> {
-        let follows = share.source == Source::AnyCopy && follows(self.replica);
-        self.may_read(item.leader_epoch, follows)?;
+    /// Fetches batches from this partition. Returns them if they are in memory, or else a plan for
+    /// the disk.
+    ///
+    /// # Errors
+    /// If this replica may not serve the fetch, the leader epoch doesn't match, the offset is out
+    /// of range, or the log has failed.
+    pub(crate) fn fetch(&self, item: &FetchItem, options: Share) -> Result<Part> {
+        let is_follower_read = options.source == Source::AnyCopy && follows(self.replica);
+        self.may_read(item.leader_epoch, is_follower_read)?;
         let partition = &self.replica.partition;
-        let start = match share.source {
+        let start = match options.source {
             // A standby that follows deletions trims its log as soon as it has passed the records.
             Source::WayBack => item
                 .offset
@@ -61,48 +73,52 @@ impl Reader<'_> {
             log_start: start,
             ..Fetched::default()
         };
-        // A new leader doesn't know what is committed until an entry of its own term is. Neither does a replica that has
-        // just handed over. Both take milliseconds, and an error would make the client back off for longer.
-        if !partition.is_ready() && !follows {
+        // A new leader's high watermark is not current until an entry of its term commits. The same
+        // holds just after a leader transfer. Both take milliseconds, and an error would make the
+        // client back off for longer.
+        if !partition.is_ready() && !is_follower_read {
             let unready = Some(self.replica.leadership.epoch);
             return Ok(Part::Done(Ok(Fetched { unready, ..fetched })));
         }
-        if follows && item.offset > end {
-            // It may not have heard of that yet. The leader knows whether it is there.
+        if is_follower_read && item.offset > end {
+            // The follower may lag. Only the leader can decide that the offset is out of range.
             return Err(Error::OffsetNotAvailable);
         }
         // A consumer that comes from the source may be ahead of its mirror, and waits.
-        let is_beyond = item.offset > partition.next_offset() && !partition.role().is_foreign();
-        if item.offset < start || is_beyond {
+        let is_beyond_end = item.offset > partition.next_offset() && !partition.role().is_foreign();
+        if item.offset < start || is_beyond_end {
             return Err(Error::OffsetOutOfRange { start, end });
         }
-        let upto = match share.isolation {
+        let read_end = match options.isolation {
             Isolation::Uncommitted => end,
             Isolation::Committed => fetched.last_stable,
         };
-        if item.offset >= upto {
-            if upto < end {
-                // Where nothing is written any more, nobody ends the transaction that begins here.
+        if item.offset >= read_end {
+            if read_end < end {
+                // On a failed replica, the open transaction will never end. Report the failure
+                // instead of letting the consumer wait.
                 self.replica.check_health()?;
             }
             return Ok(Part::Done(Ok(fetched)));
         }
-        let bytes_max = item.bytes_max.min(share.bytes_max);
-        if bytes_max == 0 && !share.is_first {
-            let fetched = fetched.filled(Vec::new(), upto, false);
+        let bytes_max = item.bytes_max.min(options.bytes_max);
+        if bytes_max == 0 && !options.is_first {
+            let fetched = fetched.filled(Vec::new(), read_end, false);
             return Ok(Part::Done(Ok(fetched)));
         }
         let range = ReadRange {
             from: item.offset,
-            upto,
+            upto: read_end,
             // The log counts in 32 bits; more than that is left for the next fetch.
             bytes_max: u32::try_from(bytes_max).unwrap_or(u32::MAX),
-            first_whole: share.is_first,
+            first_whole: options.is_first,
         };
-        self.read(item, share.isolation, range, fetched)
+        self.read(item, options.isolation, range, fetched)
     }
 
-    fn read(
+    /// Reads `range` into `fetched`. Returns a plan instead if the batches or their aborted
+    /// transactions are on disk.
+    fn read/*>read_batches*/(
         &self,
         item: &FetchItem,
         isolation: Isolation,
@@ -110,14 +126,14 @@ impl Reader<'_> {
         fetched: Fetched,
     ) -> Result<Part> {
         let group = self.replica.assigned.group;
-        let upto = range.upto;
+        let read_end = range.upto;
         let read = self.outside.read(group, range);
         match read.map_err(|error| self.failed(Some(item.offset), &error))? {
             Read::Disk(plan) => Ok(Part::Disk { fetched, plan }),
             Read::Ready(batches) => {
-                let fetched = fetched.filled(batches, upto, range.first_whole);
-                let named = self.name_aborted(item, isolation, fetched, &ReadAside::new())?;
-                Ok(match named {
+                let fetched = fetched.filled(batches, read_end, range.first_whole);
+                let lookup = self.name_aborted(item, isolation, fetched, &ReadAside::new())?;
+                Ok(match lookup {
                     Named::All(fetched) => Part::Done(Ok(fetched)),
                     Named::Missing(fetched, _) => Part::Unnamed {
                         fetched,
@@ -125,7 +141,7 @@ impl Reader<'_> {
                         plan: ReadPlan {
                             group,
                             from: range.from,
-                            upto,
+                            upto: read_end,
                             bytes_max: range.bytes_max,
                             first_whole: range.first_whole,
                         },
@@ -135,34 +151,38 @@ impl Reader<'_> {
         }
     }
 
-    fn may_read(&self, epoch: Option<LeaderEpoch>, follows: bool) -> Result<()> {
-        if follows {
-            // It hears of nothing new any more.
+    /// Checks that this replica may serve a fetch with the client's leader epoch, as leader or as
+    /// follower.
+    fn may_read/*>check_readable*/(&self, epoch: Option<LeaderEpoch>, is_follower_read: bool) -> Result<()> {
+        if is_follower_read {
+            // A failed follower receives no new records.
             self.replica.check_health()?;
         }
+        // During a leader transfer, the fetch waits until it can be redirected to the new leader.
         if awaits_leader(self.replica) {
             return Ok(());
         }
-        if !follows {
+        if !is_follower_read {
             check_leads(self.replica, self.node)?;
         }
         self.check_epoch(epoch)
     }
 
-    /// A caller that knows an older leader is fenced; one that knows a newer waits.
-    fn check_epoch(&self, known: Option<LeaderEpoch>) -> Result<()> {
+    /// Compares the client's leader epoch with the current one. An older epoch fails with
+    /// `EpochFenced`, and a newer one with the retriable `EpochUnknown`.
+    fn check_epoch(&self, client_epoch: Option<LeaderEpoch>) -> Result<()> {
         let leading = self.replica.partition.leading();
         let current = leading.unwrap_or(self.replica.leadership.epoch);
-        match known {
-            Some(known) if known < current => Err(Error::EpochFenced),
-            Some(known) if known > current => Err(Error::EpochUnknown),
+        match client_epoch {
+            Some(client_epoch) if client_epoch < current => Err(Error::EpochFenced),
+            Some(client_epoch) if client_epoch > current => Err(Error::EpochUnknown),
             _ => Ok(()),
         }
     }
 
-    /// What a failed read is to its reader: meanwhile the log may have begun to start behind the
-    /// offset.
-    pub(crate) fn failed(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
+    /// Converts a log's read error into the client's error: `OffsetOutOfRange` if the log start has
+    /// passed `from` meanwhile, or else `Storage`.
+    pub(crate) fn failed/*>map_read_error*/(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
         let partition = &self.replica.partition;
         let start = partition.visible_start();
         let end = partition.high_watermark();
@@ -173,49 +193,56 @@ impl Reader<'_> {
         }
     }
 
-    /// Adds the aborted transactions that reach into what was read. If the log start has passed
-    /// the offset while the disk was read, those may be forgotten, so the read does not count. `aside`
-    /// has what was read of files for this part. Compaction must not have reached the batches since they were read.
-    pub(crate) fn name_aborted(
+    /// Adds to a `read_committed` fetch result the aborted transactions that overlap its batches.
+    ///
+    /// `loaded_files` has the spill files read so far. Compaction must not have reached the batches
+    /// since they were read.
+    ///
+    /// # Errors
+    /// If the log start passed the offset or the replica was rebuilt while the disk was read. The
+    /// list of aborted transactions may be incomplete then.
+    pub(crate) fn name_aborted/*>attach_aborted*/(
         &self,
         item: &FetchItem,
         isolation: Isolation,
         mut fetched: Fetched,
-        aside: &ReadAside,
+        loaded_files: &ReadAside,
     ) -> Result<Named> {
         let Some(end) = fetched.end().filter(|_| isolation == Isolation::Committed) else {
             return Ok(Named::All(fetched));
         };
         let partition = &self.replica.partition;
         let start = partition.log_start();
-        let high = partition.high_watermark();
+        let high_watermark = partition.high_watermark();
         if item.offset < start {
-            return Err(Error::OffsetOutOfRange { start, end: high });
+            return Err(Error::OffsetOutOfRange { start, end: high_watermark });
         }
         if end > partition.last_stable() {
-            // The replica was rebuilt while the disk was read, and doesn't know these transactions yet.
+            // The replica was rebuilt while the disk was read, and has not applied these
+            // transactions yet.
             return Err(Error::OffsetNotAvailable);
         }
-        let files = partition.producers().aborted();
-        let files: Vec<Offset> = files.aside_within(item.offset, end).collect();
-        if files.iter().any(|name| !aside.contains_key(name)) {
+        let aborted_index = partition.producers().aborted();
+        let files: Vec<Offset> = aborted_index.aside_within(item.offset, end).collect();
+        if files.iter().any(|name| !loaded_files.contains_key(name)) {
             return Ok(Named::Missing(fetched, files));
         }
         fetched.aborted = partition.aborted(item.offset, end);
-        let more = files.iter().filter_map(|name| aside.get(name)).flatten();
-        fetched.aborted.extend(more);
+        let spilled = files.iter().filter_map(|name| loaded_files.get(name)).flatten();
+        fetched.aborted.extend(spilled);
         fetched
             .aborted
             .sort_unstable_by_key(|aborted| aborted.first);
-        // Nothing is left of those, nor of their markers: a consumer that was told of them would take what
-        // their producers wrote later for aborted, too.
+        // Omit compacted transactions, whose records and markers are gone. Without the marker, a
+        // consumer would treat the producer's later records as aborted too.
         let compacted = self.outside.compacted_upto(self.replica.assigned.group);
         fetched.aborted.retain(|aborted| aborted.last >= compacted);
         Ok(Named::All(fetched))
     }
 
-    /// ListOffsets. What asks for a time is looked up on disk.
-    pub(crate) fn offset(&self, item: &OffsetItem) -> Result<Sought> {
+    /// Handles ListOffsets for this partition. A query by timestamp returns a search to run on
+    /// disk.
+    pub(crate) fn offset/*>list_offset*/(&self, item: &OffsetItem) -> Result<Sought> {
         self.check_knows(item.leader_epoch)?;
         let group = item.group;
         let partition = &self.replica.partition;
@@ -224,7 +251,7 @@ impl Reader<'_> {
             Isolation::Uncommitted => partition.high_watermark(),
             Isolation::Committed => partition.last_stable().max(start),
         };
-        let found = |offset: Offset, epoch: Option<LeaderEpoch>| {
+        let resolved = |offset: Offset, epoch: Option<LeaderEpoch>| {
             Sought::Known(Ok(OffsetFound {
                 offset,
                 timestamp: TimestampMs::NONE,
@@ -232,10 +259,10 @@ impl Reader<'_> {
             }))
         };
         Ok(match item.query {
-            OffsetQuery::Latest => found(end, partition.leading()),
+            OffsetQuery::Latest => resolved(end, partition.leading()),
             OffsetQuery::Earliest | OffsetQuery::EarliestLocal => {
                 let epoch = partition.epochs().at(start).or(partition.leading());
-                found(start, epoch)
+                resolved(start, epoch)
             }
             OffsetQuery::LatestTiered => Sought::Known(Ok(OffsetFound::NONE)),
             OffsetQuery::AtTime(time) => Sought::AtTime {
@@ -250,7 +277,9 @@ impl Reader<'_> {
         })
     }
 
-    fn check_knows(&self, leader_epoch: Option<LeaderEpoch>) -> Result<()> {
+    /// Checks that this replica leads in the client's leader epoch, and that its high watermark is
+    /// current.
+    fn check_knows/*>check_ready_leader*/(&self, leader_epoch: Option<LeaderEpoch>) -> Result<()> {
         check_leads(self.replica, self.node)?;
         self.check_epoch(leader_epoch)?;
         if self.replica.partition.is_ready() {
@@ -260,61 +289,68 @@ impl Reader<'_> {
         }
     }
 
+    /// Handles OffsetForLeaderEpoch: returns the end offset of the requested leader epoch.
     pub(crate) fn epoch_end(&self, item: &EpochItem) -> Result<EpochFound> {
         self.check_knows(item.current)?;
         let partition = &self.replica.partition;
         let current = partition.leading().unwrap_or(LeaderEpoch::UNKNOWN);
         let end = partition.high_watermark();
-        let found = partition.epochs().end_of(item.asked, current, end);
+        let epoch_end = partition.epochs().end_of(item.asked, current, end);
         // The epoch may be the source's. Its consumer must not conclude that mirrored records were truncated.
-        let least = match partition.role().role {
+        let end_min = match partition.role().role {
             Role::Mirror => Some(Offset(i64::MAX)),
             _ => partition.role().promotion_offset,
         };
-        let none = EpochFound {
-            epoch: least.map_or(LeaderEpoch::UNKNOWN, |_| item.asked.min(current)),
-            end: least.unwrap_or(Offset(-1)),
+        let fallback = EpochFound {
+            epoch: end_min.map_or(LeaderEpoch::UNKNOWN, |_| item.asked.min(current)),
+            end: end_min.unwrap_or(Offset(-1)),
         };
-        Ok(found.map_or(none, |found| EpochFound {
-            epoch: found.epoch,
-            end: found.end.max(none.end),
+        Ok(epoch_end.map_or(fallback, |epoch_end| EpochFound {
+            epoch: epoch_end.epoch,
+            end: epoch_end.end.max(fallback.end),
         }))
     }
 
-    pub(crate) fn mirror_standing(&self) -> Result<MirrorStanding> {
+    /// Returns the partition's mirror status. Fails unless the replica is a ready leader.
+    pub(crate) fn mirror_standing/*>mirror_status*/(&self) -> Result<MirrorStanding> {
         self.check_knows(None)?;
         Ok(self.replica.mirror_standing(self.outside))
     }
 
-    /// The idempotent producers that the partition remembers. As in Kafka, a follower tells what it has applied.
+    /// Returns the partition's idempotent producers. As in Kafka, a follower reports the state that
+    /// it has applied.
     pub(crate) fn producers(&self) -> Result<Vec<ProducerInfo>> {
         Ok(self.replica.partition.producers().list().collect())
     }
 
-    /// The committed producer state, for the log to keep beside the segments.
+    /// Returns a checkpoint of the committed producer state, which the log stores beside the
+    /// segments.
     pub(crate) fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
-            // Right after a restart the state is ahead of what has been applied again.
+            // Right after a restart, the restored state is ahead of the entries that were applied
+            // again.
             index: self.replica.applied.max(self.replica.checkpointed),
             data: self.replica.partition.producers().checkpoint(),
         }
     }
 
-    /// Where a producer's transaction stands.
-    pub(crate) fn standing(&self, item: &StandingItem) -> Result<Standing> {
+    /// Returns whether a producer has an open transaction in this partition, or is fenced.
+    pub(crate) fn standing/*>transaction_status*/(&self, item: &StandingItem) -> Result<Standing> {
         check_leads(self.replica, self.node)?;
         if !self.replica.partition.is_ready() {
-            // What earlier leaders have committed is not known yet. Retriable: it will be soon.
+            // The entries of earlier leaders may not be applied yet. They soon will be, so the
+            // error is retriable.
             return Err(Error::NotLeader {
                 leader: None,
                 epoch: self.replica.leadership.epoch,
             });
         }
         let partition = &self.replica.partition;
-        let standing = partition.standing(item.producer, item.epoch);
-        match (partition.role().role, standing) {
-            (Role::Writable, _) | (Role::Fenced, Standing::Open | Standing::Fenced) => Ok(standing),
-            // No transaction starts behind a fence. In a mirror, a producer of the source may have the same id.
+        let status = partition.standing(item.producer, item.epoch);
+        match (partition.role().role, status) {
+            (Role::Writable, _) | (Role::Fenced, Standing::Open | Standing::Fenced) => Ok(status),
+            // No transaction may start in a fenced partition. In a mirror, a producer of the source
+            // may have the same id.
             _ => Err(read_only(self.replica)),
         }
     }

@@ -1,5 +1,5 @@
-//! What a partition knows after a start: its offsets and epochs, and its producers as the checkpoint
-//! and the journal tell of them.
+//! Restores a partition at startup: its offsets and leader epochs, and its producer state from the
+//! checkpoint and the journal.
 
 use corelog_base::{
     Entry, EntryKind, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term,
@@ -12,21 +12,23 @@ use corelog_record::{BatchHeader, EndMarker};
 use super::replica::Replica;
 use crate::api::Leadership;
 
-/// A lone replica that is corrupt leads without consensus and serves what is sound; appends are refused
-/// by its health. What was flushed counts as committed, because nobody else could have taken another
-/// decision.
+/// Makes a partition's only replica, which is corrupt, a read-only leader without consensus. It
+/// serves the intact records, and its failed health refuses appends.
+///
+/// All flushed entries count as committed, because no other replica could have decided otherwise.
 pub(crate) fn lead_read_only(
     replica: &mut Replica,
-    found: Option<&RestoredGroup>,
-    node: NodeId,
+    log: Option<&RestoredGroup>,
+    local_node: NodeId,
     term: Term,
     now: TimestampMs,
 ) -> Leadership {
     let epoch = LeaderEpoch::of(term);
-    let known = std::mem::take(&mut replica.partition);
-    let mut partition = match found {
-        Some(found) => read_only(found, known, replica.checkpointed, now),
-        // Nothing is known of it: a read from its begin must meet the refusal.
+    let restored = std::mem::take(&mut replica.partition);
+    let mut partition = match log {
+        Some(log) => read_only(log, restored, replica.checkpointed, now),
+        // No log was recovered. Claim one record, so that a read from offset 0 fails instead of
+        // finding an empty partition.
         None => Partition::restore(
             Offset(0),
             Offset(1),
@@ -38,66 +40,68 @@ pub(crate) fn lead_read_only(
     partition.opened();
     replica.partition = partition;
     replica.leadership = Leadership {
-        leader: Some(node),
+        leader: Some(local_node),
         epoch,
     };
     replica.leadership
 }
 
-/// Ids from `next` on were never given out: a producer that has one starts afresh. To be said once all
-/// metadata is known, and before producers get new ids.
-pub(crate) fn bound_producers(replica: &mut Replica, next: ProducerId) {
-    replica.partition.producers_mut().bound_forgotten(next);
+/// Records that the producer ids from `next_id` on were never allocated, so such a producer must
+/// start a new sequence. Must be called once the metadata is complete, and before new ids are
+/// allocated.
+pub(crate) fn bound_producers/*>limit_forgotten_producers*/(replica: &mut Replica, next_id: ProducerId) {
+    replica.partition.producers_mut().bound_forgotten(next_id);
 }
 
-/// All replicas have lost the end of the log: producers may have written more than anybody knows, and go on
-/// behind it. The other replicas hear of that once this one leads.
-pub(crate) fn lose_end(replica: &mut Replica, next: ProducerId) {
+/// Records that all replicas have lost the log's tail, so producers with ids below `next_id` may
+/// continue after a sequence gap. The other replicas learn of the loss once this one leads.
+pub(crate) fn lose_end/*>mark_tail_lost*/(replica: &mut Replica, next_id: ProducerId) {
     replica.partition.producers_mut().assume_torn();
     replica.upkeep.end_lost = true;
-    bound_producers(replica, next);
+    bound_producers(replica, next_id);
 }
 
-/// No log start that anybody asks for: earlier versions do nothing about it.
-pub(super) const END_LOST: Offset = Offset(0);
+/// The value of a `LogStart` entry which records that all replicas lost the log's tail. No deletion
+/// moves the start to 0, and older versions ignore it.
+pub(super) const END_LOST/*>TAIL_LOST_SENTINEL*/: Offset = Offset(0);
 
-/// Whether producers may have written more before this entry than any replica has.
-pub(super) fn says_end_lost(entry: &Entry) -> bool {
+/// Returns whether `entry` records that all replicas may have lost batches just before it.
+pub(super) fn says_end_lost/*>is_tail_lost_entry*/(entry: &Entry) -> bool {
     entry.kind == EntryKind::LogStart && entry.data[..] == END_LOST.0.to_le_bytes()
 }
 
-/// Where everything is that was acknowledged, after a crash.
+/// The guarantee about where a partition's acknowledged records are after a crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kept {
-    /// In this log, because it was flushed first.
-    Here,
-    /// What this log lacks is in those of other replicas, and their leader sends it again.
-    ByOthers,
-    /// The last of it may be gone.
-    Unsure,
+pub(crate) enum Kept/*>AckedDurability*/ {
+    /// The local log has all of them, because it flushed before it acknowledged.
+    Here/*>Local*/,
+    /// Other replicas have any records that the local log lacks, and the leader sends them again.
+    ByOthers/*>OnOtherReplicas*/,
+    /// The last acknowledged records may be lost.
+    Unsure/*>MaybeLost*/,
 }
 
-/// A partition as its files have it.
+/// The state of a partition as recovered from disk, from which its [`Replica`] is created.
 #[derive(Default)]
-pub(crate) struct Restored {
+pub(crate) struct Restored/*>RestoredPartition*/ {
     pub(super) partition: Partition,
-    /// The last entry that it holds.
-    pub(super) applied: LogIndex,
-    /// The last entry that its producers' state holds.
-    pub(super) checkpointed: LogIndex,
-    /// Transactions that were aborted, and whose markers are lost.
-    pub(super) unended: Vec<Aborted>,
-    /// Its log does not know yet where it starts.
-    pub(super) start_held: bool,
-    /// A leader has permitted to compact records below.
+    /// The index of the last entry that was applied to `partition`.
+    pub(super) applied/*>applied_index*/: LogIndex,
+    /// The index of the last entry that the producer state includes.
+    pub(super) checkpointed/*>checkpoint_index*/: LogIndex,
+    /// The aborted transactions whose markers a crash has lost.
+    pub(super) unended/*>lost_aborts*/: Vec<Aborted>,
+    /// Whether the committed log start offset has yet to be applied to the log's files.
+    pub(super) start_held/*>is_log_start_pending*/: bool,
+    /// The offset below which a leader has permitted compaction.
     pub(super) compaction_bound: Offset,
-    /// Why it cannot go on.
+    /// The reason why the replica can't accept appends, if any.
     pub(super) failure: Option<String>,
 }
 
 impl Restored {
-    /// A partition that has no files yet.
-    pub(crate) fn begun(partition: Partition, failure: Option<String>) -> Self {
+    /// Creates the state of a partition that has no files yet.
+    pub(crate) fn begun/*>without_files*/(partition: Partition, failure: Option<String>) -> Self {
         Self {
             partition,
             failure,
@@ -105,68 +109,72 @@ impl Restored {
         }
     }
 
-    pub(crate) fn of(found: &RestoredGroup, kept: Kept, now: TimestampMs) -> Self {
+    /// Rebuilds a partition's state from the checkpoint and the journal entries of its recovered
+    /// log.
+    pub(crate) fn of/*>from_log*/(log: &RestoredGroup, durability: Kept, now: TimestampMs) -> Self {
         let mut restored = Self {
-            applied: found.settled.index,
-            compaction_bound: found.bound_said,
+            applied: log.settled.index,
+            compaction_bound: log.bound_said,
             ..Self::default()
         };
         let mut producers = Producers::default();
-        let mut is_whole = found.settled.index == LogIndex(0);
-        if let Some(checkpoint) = &found.checkpoint {
+        let mut is_complete = log.settled.index == LogIndex(0);
+        if let Some(checkpoint) = &log.checkpoint {
             match Producers::restore(&checkpoint.data, now) {
-                Ok(known) => {
-                    producers = known;
+                Ok(decoded) => {
+                    producers = decoded;
                     restored.checkpointed = checkpoint.index;
-                    is_whole = checkpoint.index >= found.settled.index;
+                    is_complete = checkpoint.index >= log.settled.index;
                 }
                 Err(_) => restored.failure = Some("the producers' checkpoint is malformed".into()),
             }
         }
-        // A crash takes what is not flushed. The state may have been written ahead of it. Where
-        // flushed entries are corrupt, what it says of those before them still holds.
-        let known = last_known(found);
-        let is_lost = match kept {
-            Kept::Here => restored.checkpointed > found.last().index,
+        // A crash loses unflushed entries, and the checkpoint may have been written ahead of them.
+        // If flushed entries are corrupt instead, the checkpoint remains valid for the entries
+        // before them.
+        let consistent = last_known(log);
+        let is_tail_lost = match durability {
+            Kept::Here => restored.checkpointed > log.last().index,
             Kept::ByOthers => false,
             Kept::Unsure => true,
         };
-        if restored.checkpointed > known.index && found.corruption.is_empty() {
-            restored.unended = producers.cut(known.next_offset);
+        if restored.checkpointed > consistent.index && log.corruption.is_empty() {
+            restored.unended = producers.cut(consistent.next_offset);
             // The journal's entries may open such a transaction again, without its marker.
-            let end = end_of_settled_term(found);
+            let end = end_of_settled_term(log);
             restored.unended.retain(|lost| lost.first < end);
-            restored.checkpointed = known.index;
+            restored.checkpointed = consistent.index;
         }
-        // Otherwise the entries behind the cut are all there or come again, and tell of their producers.
-        if !is_whole || is_lost {
+        // Allow sequence gaps only if batches may be missing for good. Otherwise the entries after
+        // the cut are in the journal or will be sent again, and they complete the producer state.
+        if !is_complete || is_tail_lost {
             producers.assume_torn();
         }
-        let start = start(found);
-        restored.start_held = start > found.start.offset;
-        let end = found.settled.next_offset.max(start);
-        restored.partition = Partition::restore(start, end, epochs(found), producers);
-        // The log settles what is known to be committed, maybe before the replica is given it again: its
-        // next checkpoint must tell of that. What lies before the log's start is not given again, but a
-        // producer may repeat it.
-        let committed = found.hard_state.commit.min(found.last().index);
-        let known = restored.checkpointed;
-        let is_new = |index| index > known && (index <= committed || index < found.start.index);
-        let mut news = found.entries.iter().rev().filter(|e| is_new(e.index));
-        if let Some(entry) = news.find(|entry| says_end_lost(entry)) {
+        let start = start(log);
+        restored.start_held = start > log.start.offset;
+        let end = log.settled.next_offset.max(start);
+        restored.partition = Partition::restore(start, end, epochs(log), producers);
+        // Add committed entries to the producer state now. The log may settle them before consensus
+        // delivers them again, and the next checkpoint must include them. Entries before the log
+        // start are never delivered again, but a producer may retry their batches.
+        let committed = log.hard_state.commit.min(log.last().index);
+        let checkpoint_index = restored.checkpointed;
+        let is_new = |index| index > checkpoint_index && (index <= committed || index < log.start.index);
+        let mut new_entries = log.entries.iter().rev().filter(|entry| is_new(entry.index));
+        if let Some(entry) = new_entries.find(|entry| says_end_lost(entry)) {
             restored.partition.lose_end(entry.base_offset);
         }
-        remember(&mut restored.partition, found, is_new, now);
-        restored.checkpointed = known.max(committed);
-        if let Some(corruption) = found.corruption.first() {
-            let from = corruption.base_offset;
-            let upto = corruption.next_offset;
-            restored.failure = Some(format!("corrupt from offset {from} to {upto}"));
+        remember(&mut restored.partition, log, is_new, now);
+        restored.checkpointed = checkpoint_index.max(committed);
+        if let Some(corruption) = log.corruption.first() {
+            let base_offset = corruption.base_offset;
+            let end_offset = corruption.next_offset;
+            restored.failure = Some(format!("corrupt from offset {base_offset} to {end_offset}"));
         }
         restored
     }
 
-    /// What it knows of producers, for the log to keep beside the segments.
+    /// Returns a checkpoint of the producer state, which the log stores beside the segments.
     pub(crate) fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             index: self.checkpointed,
@@ -175,13 +183,15 @@ impl Restored {
     }
 }
 
-/// The producers' state behind the last of some batches that are given up, each with its end and its bytes. Nobody knows
-/// who wrote them, so each producer that has written nothing since may go on with a later sequence.
+/// Returns a checkpoint of the producer state after the last of the `lost` batches, each given by
+/// its end and its size in bytes. Their producers are unknown, so each producer that has not
+/// written since may continue with a later sequence.
 ///
-/// None if one of them may be the marker of an open transaction. The producer's next marker would end that transaction
-/// too, and might commit what was aborted.
-pub(crate) fn checkpoint_without(
-    found: &RestoredGroup,
+/// Returns `None` if the stored checkpoint is malformed, or if a lost batch may be the marker of an
+/// open transaction. The producer's next marker would end that transaction too, and might commit
+/// aborted records.
+pub(crate) fn checkpoint_without/*>checkpoint_after_lost_batches*/(
+    log: &RestoredGroup,
     lost: &[(Position, u64)],
     now: TimestampMs,
 ) -> Option<Checkpoint> {
@@ -189,58 +199,60 @@ pub(crate) fn checkpoint_without(
         committed: false,
         coordinator_epoch: 0,
     };
+    // All markers have the same size, which is the only way to recognize a lost one.
     let marker_bytes = marker.batch(ProducerId(0), ProducerEpoch(0), now).len() as u64;
-    if let Some(checkpoint) = &found.checkpoint {
+    if let Some(checkpoint) = &log.checkpoint {
         Producers::restore(&checkpoint.data, now).ok()?;
     }
     let settled = RestoredGroup {
         entries: Vec::new(),
-        ..found.clone()
+        ..log.clone()
     };
-    let mut known = Restored::of(&settled, Kept::ByOthers, now);
+    let mut restored = Restored::of(&settled, Kept::ByOthers, now);
     for (end, bytes) in lost {
-        let after = known.checkpointed;
-        if end.index <= after {
+        let checkpoint_index = restored.checkpointed;
+        if end.index <= checkpoint_index {
             continue;
         }
-        let is_before = |index| after < index && index < end.index;
-        remember(&mut known.partition, found, is_before, now);
-        if *bytes == marker_bytes && known.partition.producers().first_unstable().is_some() {
+        let is_before = |index| checkpoint_index < index && index < end.index;
+        remember(&mut restored.partition, log, is_before, now);
+        if *bytes == marker_bytes && restored.partition.producers().first_unstable().is_some() {
             return None;
         }
-        known.partition.lose_end(end.next_offset);
-        known.checkpointed = end.index;
+        restored.partition.lose_end(end.next_offset);
+        restored.checkpointed = end.index;
     }
-    Some(known.checkpoint())
+    Some(restored.checkpoint())
 }
 
-/// A partition that is only read: whatever was flushed counts as committed. `known` is what
-/// [`Restored::of`] gave, and `checkpointed` with it.
-pub(super) fn read_only(
-    found: &RestoredGroup,
-    mut known: Partition,
-    checkpointed: LogIndex,
+/// Builds the state of a read-only partition, in which all flushed entries count as committed.
+/// `restored` and `checkpoint_index` come from [`Restored::of`].
+pub(super) fn read_only/*>read_only_partition*/(
+    log: &RestoredGroup,
+    mut restored: Partition,
+    checkpoint_index: LogIndex,
     now: TimestampMs,
 ) -> Partition {
     let mut epochs = Epochs::default();
-    for start in &found.terms {
+    for start in &log.terms {
         epochs.note(LeaderEpoch::of(start.term), start.offset);
     }
-    let start = start(found);
-    let end = readable_end(found).max(start);
-    let producers = std::mem::take(known.producers_mut());
+    let start = start(log);
+    let end = readable_end(log).max(start);
+    let producers = std::mem::take(restored.producers_mut());
     let mut partition = Partition::restore(start, end, epochs, producers);
-    let is_new = |index| index >= found.start.index && index > checkpointed;
-    remember(&mut partition, found, is_new, now);
+    let is_new = |index| index >= log.start.index && index > checkpoint_index;
+    remember(&mut partition, log, is_new, now);
     partition
 }
 
-/// Records below were deleted. The process may have ended before the log was told.
-fn start(found: &RestoredGroup) -> Offset {
-    found.start.offset.max(found.start_said)
+/// Returns the log start offset, including a committed one that was not yet applied to the files
+/// when the process ended.
+fn start/*>committed_log_start*/(log: &RestoredGroup) -> Offset {
+    log.start.offset.max(log.start_said)
 }
 
-/// The last entry up to which the checkpoint surely tells of the same entries as the log has.
+/// Returns the last entry up to which the checkpoint and the log certainly have the same history.
 ///
 /// A checkpoint may be ahead of the journal. While the replica's term is that of the last settled
 /// entry, both have the entries of one leader. After an election they may differ:
@@ -253,31 +265,32 @@ fn start(found: &RestoredGroup) -> Offset {
 ///
 /// The checkpoint names no terms, so then only the settled entries are certain. The order of writes
 /// doesn't matter here, with one exception: a replica flushes a term before it applies its entries.
-fn last_known(found: &RestoredGroup) -> Position {
-    let last = found.last();
-    if found.hard_state.term.max(last.term) > found.settled.term {
-        found.settled
+fn last_known/*>last_consistent_position*/(log: &RestoredGroup) -> Position {
+    let last = log.last();
+    if log.hard_state.term.max(last.term) > log.settled.term {
+        log.settled
     } else {
         last
     }
 }
 
-/// The offset behind the entries of the last settled term. Later terms may have given the offsets of
-/// lost entries to other transactions.
-fn end_of_settled_term(found: &RestoredGroup) -> Offset {
-    let mut entries = found.entries.iter();
-    let last = entries.rfind(|entry| entry.term <= found.settled.term);
-    last.map_or(found.settled.next_offset, |entry| entry.next_offset)
+/// Returns the offset after the entries of the last settled term. Later terms may have assigned the
+/// offsets of lost entries to other transactions.
+fn end_of_settled_term(log: &RestoredGroup) -> Offset {
+    let mut entries = log.entries.iter();
+    let last = entries.rfind(|entry| entry.term <= log.settled.term);
+    last.map_or(log.settled.next_offset, |entry| entry.next_offset)
 }
 
-/// Tells the partition of batches and roles that the journal still has, in their order.
-fn remember(
+/// Applies the selected batches and control entries of the journal to the producer state, in log
+/// order.
+fn remember/*>replay_producer_state*/(
     partition: &mut Partition,
-    found: &RestoredGroup,
-    which: impl Fn(LogIndex) -> bool,
+    log: &RestoredGroup,
+    is_selected: impl Fn(LogIndex) -> bool,
     now: TimestampMs,
 ) {
-    for entry in found.entries.iter().filter(|entry| which(entry.index)) {
+    for entry in log.entries.iter().filter(|entry| is_selected(entry.index)) {
         if entry.kind == EntryKind::Batch
             && let Ok(header) = BatchHeader::parse(&entry.data)
             && let Ok(marker) = EndMarker::parse(&header, &entry.data)
@@ -291,24 +304,27 @@ fn remember(
     }
 }
 
-/// Where a corrupt log ends for readers. Where nobody knows how much is lost, the first offset of
-/// that is below the end, so that a consumer that reads on to it is refused instead of being told of an end.
-fn readable_end(found: &RestoredGroup) -> Offset {
-    let lost = found
+/// Returns the end offset that a corrupt log shows to consumers.
+///
+/// If the extent of a loss is unknown, its first offset lies below the end. So a consumer that
+/// reaches the loss gets an error, and doesn't mistake it for the log's end.
+fn readable_end(log: &RestoredGroup) -> Offset {
+    let corrupt_ends = log
         .corruption
         .iter()
         .map(|corruption| match corruption.next_offset {
             Offset(i64::MAX) => corruption.base_offset.plus(1),
-            known => known,
+            end => end,
         });
-    lost.fold(found.last().next_offset, Offset::max)
+    corrupt_ends.fold(log.last().next_offset, Offset::max)
 }
 
-/// The epochs of what is settled; later ones are noted as their entries commit.
-fn epochs(found: &RestoredGroup) -> Epochs {
+/// Returns the leader epochs of the settled entries. Later epochs are added as their entries
+/// commit.
+fn epochs/*>settled_epochs*/(log: &RestoredGroup) -> Epochs {
     let mut epochs = Epochs::default();
-    let terms = found.terms.iter();
-    for start in terms.filter(|t| t.index <= found.settled.index) {
+    let terms = log.terms.iter();
+    for start in terms.filter(|start| start.index <= log.settled.index) {
         epochs.note(LeaderEpoch::of(start.term), start.offset);
     }
     epochs

@@ -1,7 +1,8 @@
-//! A leader takes its partition to the role that the metadata names, by entries in the partition's own log.
+//! Moves a partition to the mirror role that the metadata names, by entries in the partition's own
+//! log.
 //!
-//! Batches wait while such an entry is uncommitted, and are judged by the log alone. So a leader with old metadata can't
-//! splice two histories.
+//! Batches wait while a role entry is uncommitted, and only the role in the log decides whether
+//! they are accepted. So a leader with stale metadata can't splice two histories.
 
 use corelog_base::{MirrorTarget, Role};
 use corelog_cluster::Image;
@@ -15,52 +16,58 @@ use super::replica::Replica;
 use super::upkeep::abort;
 use crate::Error;
 
-/// Takes the next step, if one is due. It must run before a new leader, or one whose transfer has failed, takes a batch.
-pub(crate) fn follow_target(replica: &mut Replica, cx: &mut Cx<'_>) {
+/// Proposes the next step towards the topic's target mirror role, if one is due: a role entry, or
+/// the abort markers of a promotion.
+///
+/// Must run before a new leader, or one whose transfer has failed, accepts a batch.
+pub(crate) fn follow_target/*>advance_mirror_role*/(replica: &mut Replica, cx: &mut Cx<'_>) {
     if !replica.takes_appends() || replica.is_transferring {
         return;
     }
     let Some(target) = target(replica, cx.image) else {
         return;
     };
-    if let Some(next) = replica.partition.propose_role(target) {
-        let facts = latest_facts(replica).for_role(&next, cx.outside.wall());
+    if let Some(next_role) = replica.partition.propose_role(target) {
+        let facts = latest_facts(replica).for_role(&next_role, cx.outside.wall());
         let sections = ControlSections {
-            role: Some(next),
+            role: Some(next_role),
             facts: stores_facts(replica, cx).then_some(facts),
             hidden_below: None,
         };
         propose_control(replica, &sections, cx);
     } else if replica.partition.role().role == Role::Promoting {
-        let open = replica.partition.producers().in_transaction().collect();
-        abort(replica, open, cx);
+        let open_transactions = replica.partition.producers().in_transaction().collect();
+        abort(replica, open_transactions, cx);
     }
 }
 
-/// A role entry has committed, or a marker of a promotion.
-pub(super) fn committed(replica: &mut Replica, cx: &mut Cx<'_>) {
-    if let Some(feed) = &mut replica.feed {
-        feed.forget_report();
+/// Continues a change of mirror role after a role entry or a promotion's abort marker has
+/// committed, and resumes the waiting requests.
+pub(super) fn committed/*>handle_role_commit*/(replica: &mut Replica, cx: &mut Cx<'_>) {
+    if let Some(session) = &mut replica.feed {
+        session.forget_report();
     }
-    // First, so that held batches don't meet a role that is outdated already. Again, because aborts wait for them.
+    // Advance before the held batches are retried, so that they don't meet an outdated role.
+    // Advance again afterwards, because no abort marker is written while batches are held.
     follow_target(replica, cx);
     replica.release(cx);
     follow_target(replica, cx);
     tell_all_readers(replica, cx);
 }
 
-pub(super) fn target<'a>(replica: &Replica, image: &'a Image) -> Option<&'a MirrorTarget> {
+/// Returns the mirror target of the replica's topic, if the metadata has one.
+pub(super) fn target/*>mirror_target*/<'a>(replica: &Replica, image: &'a Image) -> Option<&'a MirrorTarget> {
     image.topic(replica.assigned.key.topic)?.mirror()
 }
 
-/// The answer to a local write that the role forbids.
-pub(super) fn read_only(replica: &Replica) -> Error {
-    let why = match replica.partition.role().role {
+/// Returns the error for a local write that the partition's mirror role forbids.
+pub(super) fn read_only/*>read_only_error*/(replica: &Replica) -> Error {
+    let reason = match replica.partition.role().role {
         Role::Mirror => "it mirrors another cluster until `corelog mirror promote` or `failover`",
         Role::Fenced => "it is fenced, because its topic moves to another cluster",
         Role::Promoting | Role::Writable => "its promotion is under way",
     };
-    Error::ReadOnly(why.to_owned())
+    Error::ReadOnly(reason.to_owned())
 }
 
 #[cfg(test)]

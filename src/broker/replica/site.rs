@@ -1,4 +1,5 @@
-//! Where a shard lives: the clocks and the log of its core, and which node that is.
+//! The environment of a shard: the runtime, clocks and log of its core, and the identity of its
+//! node.
 
 use std::path::PathBuf;
 
@@ -10,16 +11,18 @@ use corelog_rt::Runtime;
 
 use crate::replica::{Outside, ReadRange, SteadyClock};
 
-pub(crate) struct Site {
+/// The runtime, clocks and log of one core, with the fixed properties of its node.
+pub(crate) struct Site/*>CoreEnv*/ {
     pub(crate) rt: Runtime,
     pub(crate) clock: SteadyClock,
     pub(crate) log: Log,
+    /// The id of the local node.
     pub(crate) node: NodeId,
-    /// How many cores this node has.
+    /// The number of cores of this node.
     pub(crate) cores: u16,
-    /// Where this node's data are.
+    /// The node's data directory.
     pub(crate) dir: PathBuf,
-    /// The free space of the data directory's disk that records must leave.
+    /// The disk space that new records must leave free in the data directory's file system.
     pub(crate) disk_reserve_bytes: u64,
 }
 
@@ -28,18 +31,19 @@ impl Site {
         self.rt.core()
     }
 
-    /// The wall clock without its jumps ahead.
-    pub(crate) fn steady(&self) -> TimestampMs {
+    /// Returns the wall-clock time without recent forward jumps, against which ages are measured.
+    pub(crate) fn steady/*>steady_time*/(&self) -> TimestampMs {
         self.clock.read(self.rt.now(), self.rt.wall())
     }
 
-    /// To be called once a second, and when the clock has heard of others.
-    pub(crate) fn look_at_clock(&mut self) {
+    /// Samples the wall clock, and passes the time for new timestamps to the log. Must be called
+    /// once per second, and after other nodes have reported their clocks.
+    pub(crate) fn look_at_clock/*>update_clock*/(&mut self) {
         self.clock.look(self.rt.now(), self.rt.wall());
         self.log.stamp_from(self.wall());
     }
 
-    /// Whether this core owns a group of its node.
+    /// Returns whether the node's replica of `group` belongs to this core.
     pub(crate) fn owns(&self, group: GroupId) -> bool {
         corelog_cluster::core_of(group, self.cores) == self.core()
     }
@@ -65,19 +69,19 @@ impl Outside for Site {
     fn read(&self, group: GroupId, range: ReadRange) -> Result<Read, Error> {
         let ReadRange {
             from,
-            upto,
+            upto: end,
             bytes_max,
-            first_whole,
+            first_whole: min_one_batch,
         } = range;
-        self.log.read(group, from, upto, bytes_max, first_whole)
+        self.log.read(group, from, end, bytes_max, min_one_batch)
     }
 
     fn commit(&self, log: Key, index: LogIndex) {
         self.log.commit(log, index);
     }
 
-    fn start_at(&self, group: GroupId, offset: Offset, upto: LogIndex) -> Option<LogStart> {
-        self.log.start_at(group, offset, upto)
+    fn start_at(&self, group: GroupId, offset: Offset, index_max: LogIndex) -> Option<LogStart> {
+        self.log.start_at(group, offset, index_max)
     }
 
     fn set_start(&self, group: GroupId, start: LogStart) {
@@ -92,8 +96,8 @@ impl Outside for Site {
         self.log.retention(group, ages)
     }
 
-    fn compact(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<LogStart> {
-        self.log.compact(group, now, upto)
+    fn compact(&self, group: GroupId, now: TimestampMs, end: Offset) -> Option<LogStart> {
+        self.log.compact(group, now, end)
     }
 
     fn shorten_loan(&self, group: GroupId) {

@@ -1,4 +1,4 @@
-//! One replica without a runtime: a core that does what the test says, and what the replica leaves.
+//! A harness that runs one replica without a runtime, on a mock of its core.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -22,20 +22,23 @@ use crate::step::visits::ItemId;
 pub(super) const NODE: NodeId = NodeId(1);
 pub(super) const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
-/// A log that takes everything, until a test says what it refuses.
+/// A mock of a core's clocks and log. The log accepts every append until a test sets an error.
 #[derive(Default)]
-pub(super) struct Core {
-    pub(super) refuses: Cell<Option<Kind>>,
-    /// Of the budget for unsettled entries; None for more than any test takes.
+pub(super) struct Core/*>MockEnv*/ {
+    /// The error with which the log refuses appends.
+    pub(super) refuses/*>append_error*/: Cell<Option<Kind>>,
+    /// The free part of the budget for unsettled entries. `None` is unlimited.
     pub(super) free_bytes: Cell<Option<u64>>,
     pub(super) used_disk_percent: Cell<u64>,
+    /// The time by which both clocks have advanced.
     pub(super) elapsed: Cell<Duration>,
     pub(super) committed: Cell<LogIndex>,
     pub(super) flushed_start: Cell<Offset>,
+    /// The first offset of each read so far.
     pub(super) reads: RefCell<Vec<Offset>>,
-    /// Where retention wants the log to start.
+    /// The log start offset that retention calls for.
     pub(super) retention: Cell<Option<Offset>>,
-    /// The bound with which it was last asked to compact. It does that at once.
+    /// The end offset of the last requested compaction, which completes at once.
     pub(super) compacted: Cell<Option<Offset>>,
 }
 
@@ -66,7 +69,7 @@ impl Outside for Core {
         self.committed.set(index);
     }
 
-    fn start_at(&self, _group: GroupId, offset: Offset, _upto: LogIndex) -> Option<LogStart> {
+    fn start_at(&self, _group: GroupId, offset: Offset, _index_max: LogIndex) -> Option<LogStart> {
         Some(LogStart {
             offset,
             ..LogStart::default()
@@ -86,8 +89,8 @@ impl Outside for Core {
         })
     }
 
-    fn compact(&self, _group: GroupId, _now: TimestampMs, upto: Offset) -> Option<LogStart> {
-        self.compacted.set(Some(upto));
+    fn compact(&self, _group: GroupId, _now: TimestampMs, end: Offset) -> Option<LogStart> {
+        self.compacted.set(Some(end));
         None
     }
 
@@ -122,34 +125,36 @@ impl Outside for Core {
     }
 }
 
-pub(super) struct Bench {
-    pub(super) core: Core,
+/// A replica under test, with everything that its steps read and write.
+pub(super) struct Bench/*>ReplicaHarness*/ {
+    pub(super) core/*>env*/: Core,
     pub(super) replica: Replica,
     pub(super) image: Image,
-    pub(super) fx: Effects,
+    pub(super) fx/*>effects*/: Effects,
     consensus: Consensus,
     counters: Counters,
-    news: Vec<News>,
-    /// Of the present leader, and the last entry.
+    news/*>events*/: Vec<News>,
+    /// The term of the current leader.
     term: Term,
-    last: LogIndex,
+    /// The index of the last committed entry.
+    last/*>last_index*/: LogIndex,
 }
 
 impl Bench {
-    /// A new partition with so many replicas.
+    /// Creates one replica of a new partition that has `replica_count` replicas.
     pub(super) fn new(replica_count: u32) -> Self {
         Self::restored(replica_count, Restored::default())
     }
 
-    /// A partition that a start has found.
-    pub(super) fn restored(replica_count: u32, known: Restored) -> Self {
+    /// Creates a replica from restored state, as at startup.
+    pub(super) fn restored(replica_count: u32, restored: Restored) -> Self {
         let mut image = Image::default();
         let _ = image.apply(&Record::ProducerIds { next: 1000 });
         let key = PartitionKey {
             topic: TopicId([1; 16]),
             partition: PartitionIndex(0),
         };
-        let assigned = Assignment {
+        let assignment = Assignment {
             me: 1,
             group: GroupId(7),
             key,
@@ -158,7 +163,7 @@ impl Bench {
         };
         Self {
             core: Core::default(),
-            replica: Replica::new(assigned, known, Key::Id(GroupId(7))),
+            replica: Replica::new(assignment, restored, Key::Id(GroupId(7))),
             image,
             fx: Effects::default(),
             consensus: Consensus::new(1, NODE),
@@ -169,7 +174,7 @@ impl Bench {
         }
     }
 
-    /// One step; gives what others on the core hear.
+    /// Runs one step, and returns the events that it emitted.
     pub(super) fn step(&mut self, step: impl FnOnce(&mut Replica, &mut Cx<'_>)) -> Vec<News> {
         let mut cx = Cx {
             node: NODE,
@@ -184,7 +189,7 @@ impl Bench {
         std::mem::take(&mut self.news)
     }
 
-    /// A node is elected in the next term.
+    /// Elects `node` as the leader of the next term.
     pub(super) fn elect(&mut self, node: NodeId) -> Vec<News> {
         self.term = Term(self.term.0 + 1);
         let role = if node == NODE {
@@ -200,18 +205,18 @@ impl Bench {
         self.step(|replica, cx| replica.take_role(leadership, role, end, cx))
     }
 
-    /// It leads, and knows what is committed.
+    /// Makes the replica a ready leader.
     pub(super) fn lead(&mut self) -> Vec<News> {
-        let mut news = self.elect(NODE);
-        news.extend(self.step(|replica, cx| replica.opened(cx)));
-        news
+        let mut events = self.elect(NODE);
+        events.extend(self.step(|replica, cx| replica.opened(cx)));
+        events
     }
 
     pub(super) fn append(&mut self, append: Append) -> Vec<News> {
         self.step(|replica, cx| replica.append(append, cx))
     }
 
-    /// What the replica has proposed since the last call: the kinds of these entries.
+    /// Returns the kinds of the entries that the replica has proposed since the last commit.
     pub(super) fn proposed(&self) -> Vec<EntryKind> {
         let kinds = self.fx.inputs.iter().map(|input| match input {
             In::Propose { kind, .. } => *kind,
@@ -220,7 +225,7 @@ impl Bench {
         kinds.collect()
     }
 
-    /// All that is proposed commits, in the present term.
+    /// Commits all proposed entries in the current term.
     pub(super) fn commit(&mut self) -> Vec<News> {
         let mut entries = Vec::new();
         for input in std::mem::take(&mut self.fx.inputs) {
@@ -250,17 +255,17 @@ impl Bench {
     }
 }
 
-/// The `item`th batch of a request: one record of a producer.
+/// Builds a batch with one record of `producer`, as item number `item` of a produce request.
 pub(super) fn batch(item: u32, producer: i64, sequence: i32) -> Append {
     build(item, producer, sequence, Verified::No)
 }
 
-/// The same in a transaction of which the coordinator knows.
+/// Builds a [`batch`] in a transaction that the coordinator has verified.
 pub(super) fn transactional(item: u32, producer: i64, sequence: i32) -> Append {
     build(item, producer, sequence, Verified::ByEpoch)
 }
 
-fn build(item: u32, producer: i64, sequence: i32, verified: Verified) -> Append {
+fn build/*>build_batch*/(item: u32, producer: i64, sequence: i32, verified: Verified) -> Append {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.producer(ProducerState {
         id: ProducerId(producer),

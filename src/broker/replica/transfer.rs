@@ -1,22 +1,24 @@
-//! Leader transfer: another replica is about to lead, and requests that come meanwhile wait until it does. So producers and
-//! consumers are told at once where to go, and nothing that was appended here is in doubt.
+//! A replica's part in a leader transfer. Requests that arrive during the transfer wait until the
+//! new leader is known. So clients are redirected at once, and no batch has an unknown outcome.
 
 use super::cx::{Cx, News};
 use super::leadership::tell_all_readers;
 use super::replica::Replica;
 use super::role::follow_target;
 
-/// New batches wait from now on, until [`end_transfer`].
+/// Starts a leader transfer: new batches are held until [`end_transfer`].
 pub(crate) fn begin_transfer(replica: &mut Replica) {
     replica.is_transferring = true;
 }
 
-/// Nobody waits for a commit here: the leadership can go without a doubt about anything.
-pub(crate) fn is_quiet(replica: &Replica) -> bool {
+/// Returns whether no request waits for a commit, so that a leader transfer leaves no outcome
+/// unknown.
+pub(crate) fn is_quiet/*>is_drained*/(replica: &Replica) -> bool {
     replica.batches.are_settled() && replica.trims.is_empty()
 }
 
-/// Another replica leads, or none has taken over: those who wait are told, or go on here.
+/// Ends a leader transfer. Waiting requests are redirected if another replica leads, and otherwise
+/// continue here.
 pub(crate) fn end_transfer(replica: &mut Replica, cx: &mut Cx<'_>) {
     if std::mem::take(&mut replica.is_transferring) {
         follow_target(replica, cx);
@@ -25,15 +27,16 @@ pub(crate) fn end_transfer(replica: &mut Replica, cx: &mut Cx<'_>) {
     }
 }
 
-/// It has handed over, and doesn't know to whom yet.
-pub(super) fn awaits_leader(replica: &Replica) -> bool {
-    let is_led_here = replica.partition.leading().is_some();
-    replica.is_transferring && !is_led_here && replica.leadership.leader.is_none()
+/// Returns whether the replica has stepped down in a leader transfer, and the new leader is still
+/// unknown.
+pub(super) fn awaits_leader/*>awaits_new_leader*/(replica: &Replica) -> bool {
+    let is_leader = replica.partition.leading().is_some();
+    replica.is_transferring && !is_leader && replica.leadership.leader.is_none()
 }
 
-/// The leadership has gone to a replica that is not known yet. The coordinator ends all the same: it couldn't know what
-/// the next one does.
-pub(super) fn let_go(replica: &mut Replica, cx: &mut Cx<'_>) {
+/// Unloads the partition's coordinator when a leader transfer has no known successor yet. The
+/// coordinator can't wait as requests do, because it would miss the successor's writes.
+pub(super) fn let_go/*>detach_coordinator*/(replica: &mut Replica, cx: &mut Cx<'_>) {
     if replica.coordinator.is_some() {
         replica.host(None);
         cx.tell(News::Unhosted);

@@ -1,8 +1,9 @@
-//! Bounds on the batches that a leader has proposed and that are not committed yet.
+//! Limits the batches that a leader has proposed and that are not committed yet.
 //!
-//! They take the core's budget for unsettled entries, and only a quorum can free it. Without these bounds, one partition
-//! whose followers take nothing would stop all others on its core. A partition with one replica has no bounds of its
-//! own: it waits only for the disk that all others need too.
+//! These batches use the core's budget for unsettled entries, and only a quorum can free it.
+//! Without a limit, one partition whose followers store nothing would block all others on its core.
+//! A partition with one replica has no such limit: it waits only for the disk, which all others
+//! need too.
 
 use std::time::Duration;
 
@@ -13,52 +14,59 @@ use super::cx::Cx;
 use super::replica::Replica;
 use crate::{Error, Result};
 
-/// A partition refuses batches once nothing has committed for so long. That is several election timeouts: a leader
-/// whose followers are gone has stepped down by then, so this is for followers that answer and store nothing.
+/// The time without a commit after which a partition refuses new batches.
+///
+/// This is several election timeouts, so a leader whose followers are gone has stepped down by
+/// then. The limit is for followers that respond but store nothing.
 pub(crate) const COMMIT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// A partition's uncommitted bytes may be one of so many parts of what is free of the budget. So one partition takes a
-/// third of the budget at most, and `n` of them leave `2 / (n + 2)` of it, less one batch each.
-const FREE_PARTS: u64 = 2;
+/// Limits a partition's uncommitted bytes to the log's free memory budget divided by this number.
+/// So one partition uses at most a third of the budget, and `n` partitions leave `2 / (n + 2)` of
+/// it, less one batch each.
+const FREE_PARTS/*>FREE_BUDGET_DIVISOR*/: u64 = 2;
 
+/// The size and age of the batches that a leader has proposed and not yet committed.
 #[derive(Default)]
-pub(super) struct Uncommitted {
+pub(super) struct Uncommitted/*>UncommittedBacklog*/ {
     bytes: u64,
-    /// The last commit, or the first proposal after it if nothing was left then. None while all is committed.
-    since: Option<Monotonic>,
-    /// Batches are held until the next commit.
-    is_awaited: bool,
-    /// The log says that batches are refused.
-    is_told: bool,
+    /// The time of the last commit, or of the next proposal if that commit left no backlog. `None`
+    /// while everything is committed.
+    since/*>waiting_since*/: Option<Monotonic>,
+    /// Whether batches are held until the next commit.
+    is_awaited/*>has_held_batches*/: bool,
+    /// Whether the warning about an overdue commit has been logged.
+    is_told/*>has_warned*/: bool,
 }
 
-/// Whether this leader refuses batches, because those before them don't commit.
+/// Returns whether this leader's proposals have waited [`COMMIT_WAIT_MAX`] without any commit.
 fn is_commit_overdue(replica: &Replica, now: Monotonic) -> bool {
     let since = replica.batches.uncommitted.since;
     let is_overdue = since.is_some_and(|since| now.since(since) >= COMMIT_WAIT_MAX);
     is_overdue && replica.partition.is_ready()
 }
 
-/// Whether a batch of so many bytes may follow those that are not committed. One batch always may.
+/// Checks whether a batch of `bytes` fits into the partition's limit on uncommitted bytes. A single
+/// batch always fits.
 ///
 /// # Errors
-/// `NotEnoughReplicas` if they have waited for [`COMMIT_WAIT_MAX`].
-pub(super) fn room(replica: &Replica, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
-    let taken = replica.batches.uncommitted.bytes;
-    if taken == 0 {
+/// `NotEnoughReplicas` if nothing has committed for [`COMMIT_WAIT_MAX`].
+pub(super) fn room/*>check_backlog*/(replica: &Replica, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
+    let backlog_bytes = replica.batches.uncommitted.bytes;
+    if backlog_bytes == 0 {
         return Ok(Room::Some);
     }
     if is_commit_overdue(replica, cx.outside.now()) {
         return Err(Error::NotEnoughReplicas);
     }
-    if FREE_PARTS * taken + bytes <= cx.outside.unsettled_bytes_free() {
+    if FREE_PARTS * backlog_bytes + bytes <= cx.outside.unsettled_bytes_free() {
         Ok(Room::Some)
     } else {
         Ok(Room::AfterCommit)
     }
 }
 
-pub(super) fn proposed(replica: &mut Replica, bytes: u64, cx: &Cx<'_>) {
+/// Adds `bytes` to the uncommitted backlog, unless the partition has only one replica.
+pub(super) fn proposed/*>record_proposal*/(replica: &mut Replica, bytes: u64, cx: &Cx<'_>) {
     if !replica.assigned.is_lone() {
         let uncommitted = &mut replica.batches.uncommitted;
         uncommitted.bytes += bytes;
@@ -66,38 +74,39 @@ pub(super) fn proposed(replica: &mut Replica, bytes: u64, cx: &Cx<'_>) {
     }
 }
 
-/// A batch is held for [`Room::AfterCommit`].
+/// Records that a batch is held for [`Room::AfterCommit`], so that the next commit retries it.
 pub(super) fn await_commit(replica: &mut Replica) {
     replica.batches.uncommitted.is_awaited = true;
 }
 
-/// Entries of so many bytes have committed. Batches that waited for a commit go on.
-pub(super) fn committed(replica: &mut Replica, bytes: u64, cx: &mut Cx<'_>) {
+/// Subtracts `bytes` from the uncommitted backlog, and retries the batches that waited for a
+/// commit.
+pub(super) fn committed/*>record_commit*/(replica: &mut Replica, bytes: u64, cx: &mut Cx<'_>) {
     if replica.batches.uncommitted.since.is_none() {
         return;
     }
-    let before = std::mem::take(&mut replica.batches.uncommitted);
-    let left = before.bytes.saturating_sub(bytes);
-    if left > 0 && replica.partition.high_watermark() < replica.partition.next_offset() {
-        proposed(replica, left, cx);
+    let backlog = std::mem::take(&mut replica.batches.uncommitted);
+    let remaining_bytes = backlog.bytes.saturating_sub(bytes);
+    if remaining_bytes > 0 && replica.partition.high_watermark() < replica.partition.next_offset() {
+        proposed(replica, remaining_bytes, cx);
     }
-    if before.is_told {
+    if backlog.is_told {
         let partition = label(replica, cx);
-        tracing::info!(partition, "records commit again, and new ones are taken");
+        tracing::info!(partition, "records commit again, and new ones are accepted");
     }
-    if before.is_awaited {
+    if backlog.is_awaited {
         replica.release(cx);
     }
 }
 
-/// If the next commit is overdue: logs that once, and refuses the batches that wait for it.
+/// Refuses the batches that are held for an overdue commit, and logs a warning once.
 pub(super) fn refuse_if_overdue(replica: &mut Replica, cx: &mut Cx<'_>) {
     if !is_commit_overdue(replica, cx.outside.now()) {
         return;
     }
     let uncommitted = &mut replica.batches.uncommitted;
     let bytes = uncommitted.bytes;
-    let is_awaited = std::mem::take(&mut uncommitted.is_awaited);
+    let has_held_batches = std::mem::take(&mut uncommitted.is_awaited);
     if !std::mem::replace(&mut uncommitted.is_told, true) {
         tracing::warn!(
             partition = label(replica, cx),
@@ -105,12 +114,14 @@ pub(super) fn refuse_if_overdue(replica: &mut Replica, cx: &mut Cx<'_>) {
              refused until they commit. A replica's disk may be full; `corelog cluster health` names it"
         );
     }
-    if is_awaited {
+    if has_held_batches {
+        // The retry refuses each batch, because the commit is overdue.
         replica.release(cx);
     }
 }
 
-pub(super) fn label(replica: &Replica, cx: &Cx<'_>) -> String {
+/// Returns `topic-partition` for log lines, with the topic's id if its name is unknown.
+pub(super) fn label/*>partition_label*/(replica: &Replica, cx: &Cx<'_>) -> String {
     let key = replica.assigned.key;
     match cx.image.topic(key.topic) {
         Some(topic) => format!("{}-{}", topic.name, key.partition),

@@ -1,5 +1,5 @@
-//! What a replica does by the clock: expiry, the ends of transactions that a crash took, and the first step
-//! of retention and compaction.
+//! The periodic maintenance of a replica: it expires producers, rewrites abort markers that a crash
+//! lost, spills aborted transactions to files, and plans retention and compaction.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,56 +19,62 @@ use super::write_times::{Look, Written};
 use crate::Error;
 use crate::step::job::{AsideJob, Job};
 
-/// Corrupt places of one partition that are logged.
+/// The most corrupt offset ranges that are recorded and logged per partition.
 const CORRUPT_RANGES_MAX: usize = 64;
 
+/// The state that a replica keeps between rounds of periodic maintenance, such as retention and
+/// compaction.
 #[derive(Default)]
-pub(crate) struct Upkeep {
-    /// Transactions that were aborted before a crash, which took their markers: they get new ones.
-    unended: Vec<Aborted>,
-    /// Aborted transactions are on their way into a file, or files are being removed.
-    puts_aside: bool,
-    /// Where corruption begins and ends that was found by reads and logged; at most [`CORRUPT_RANGES_MAX`].
+pub(crate) struct Upkeep/*>MaintenanceState*/ {
+    /// The aborted transactions whose markers a crash has lost. They get new markers.
+    unended/*>lost_aborts*/: Vec<Aborted>,
+    /// Whether a job is writing or removing spill files of aborted transactions.
+    puts_aside/*>is_spilling*/: bool,
+    /// The start and end offsets of the corruption that reads have found; at most
+    /// [`CORRUPT_RANGES_MAX`] ranges.
     corrupt_ranges: BTreeMap<Offset, Offset>,
-    /// When the log was asked last whether to compact it.
-    pub(super) compaction_asked: Monotonic,
-    /// A leader has permitted to compact records below. A start finds it in the journal or the newest segment.
+    /// The time of the last compaction request to the log, from which the backoff counts.
+    pub(super) compaction_asked/*>compaction_requested_at*/: Monotonic,
+    /// The offset below which a leader has permitted compaction. Startup recovers it from the
+    /// journal or the newest segment.
     pub(super) compaction_bound: Offset,
-    /// For retention by age.
-    pub(super) written: Written,
-    /// The log may hold more than it has to, because another member needed it.
-    pub(super) start_held: bool,
-    /// Of a committed log start, and of compaction.
-    pub(super) start_waits: Patience,
-    pub(super) compaction_waits: CompactionWait,
-    /// All replicas have lost the end of the log, and the log doesn't say so yet.
-    pub(super) end_lost: bool,
+    /// The times at which records were written, for time-based retention.
+    pub(super) written/*>write_times*/: Written,
+    /// Whether the log may still have entries below the log start offset, such as those that
+    /// another replica needed.
+    pub(super) start_held/*>is_log_start_pending*/: bool,
+    /// Delays the deletion below a committed log start for lagging replicas.
+    pub(super) start_waits/*>log_start_delay*/: Patience,
+    /// Delays compaction for lagging replicas.
+    pub(super) compaction_waits/*>compaction_delay*/: CompactionWait,
+    /// Whether all replicas have lost the log's tail, and no entry records that yet.
+    pub(super) end_lost/*>has_unrecorded_tail_loss*/: bool,
 }
 
 impl Upkeep {
-    pub(super) fn new(unended: Vec<Aborted>) -> Self {
+    pub(super) fn new(lost_aborts: Vec<Aborted>) -> Self {
         Self {
-            unended,
+            unended: lost_aborts,
             ..Self::default()
         }
     }
 
-    /// From the first to the last corrupt offset that was found and that readers can still ask for.
+    /// Returns the range that spans all known corrupt offsets at or above `log_start`.
     pub(crate) fn corrupt_above(&self, log_start: Offset) -> Option<Range<Offset>> {
-        let left = self
+        let ranges = self
             .corrupt_ranges
             .iter()
             .filter(|(_, end)| **end > log_start);
-        let left = left.map(|(start, end)| log_start.max(*start)..*end);
-        left.reduce(|all, next| all.start..all.end.max(next.end))
+        let ranges = ranges.map(|(start, end)| log_start.max(*start)..*end);
+        ranges.reduce(|span, next| span.start..span.end.max(next.end))
     }
 
-    /// A read has found corruption in a segment. Reads of these offsets are refused; everything
-    /// else goes on, as it does after a start, which does not read its segments.
+    /// Records and logs corruption that a read has found in a segment. Only reads of these offsets
+    /// are refused. The same holds after a restart, which doesn't read the segments.
     pub(crate) fn report_corruption(&mut self, partition: &str, range: &Range<Offset>) {
-        // If it was trimmed already, the log start can pass it now.
+        // If the range is already below the log start offset, the log can now discard it.
         self.start_held = true;
-        // Each try of a client finds it again.
+        // Each retry of a client finds the range again, so log it only once.
         if self.corrupt_ranges.len() < CORRUPT_RANGES_MAX
             && self.corrupt_ranges.insert(range.start, range.end).is_none()
         {
@@ -81,28 +87,29 @@ impl Upkeep {
     }
 }
 
-/// What one round of upkeep tells every replica.
+/// The parameters that one round of maintenance passes to every replica.
 #[derive(Clone, Copy)]
-pub(crate) struct Round {
-    pub(crate) look: Look,
-    /// Producers that were silent since then are forgotten.
-    pub(crate) expiry: TimestampMs,
-    /// The next producer id that will be given out; None until the metadata is complete, because ids
-    /// may have been given out of which it does not tell.
+pub(crate) struct Round/*>MaintenanceRound*/ {
+    pub(crate) look/*>time*/: Look,
+    /// The cutoff for idle producers: those that have not written since are removed.
+    pub(crate) expiry/*>producer_expiry*/: TimestampMs,
+    /// The next producer id to be allocated. `None` until the local metadata is complete, because
+    /// it may lack allocations until then.
     pub(crate) next_producer: Option<ProducerId>,
 }
 
 impl Replica {
-    /// Gives what it would delete if it had a permit.
-    pub(crate) fn look_after(&mut self, round: &Round, cx: &mut Cx<'_>) -> Option<Deletion> {
+    /// Runs one round of periodic maintenance. Returns what retention and compaction would delete,
+    /// given a permit.
+    pub(crate) fn look_after/*>run_maintenance*/(&mut self, round: &Round, cx: &mut Cx<'_>) -> Option<Deletion> {
         if self.upkeep.start_held {
             shorten_log(self, cx);
         }
         put_aside(self, cx);
         let producers = self.partition.producers_mut();
         producers.expire(round.expiry);
-        if let Some(next) = round.next_producer {
-            producers.bound_forgotten(next);
+        if let Some(next_id) = round.next_producer {
+            producers.bound_forgotten(next_id);
         }
         if self.takes_appends() {
             end_again(self, cx);
@@ -111,21 +118,22 @@ impl Replica {
         deletion::note(self, round.look, cx)
     }
 
-    /// Batches were taken, and then the disk had no room for them. Nobody knows when it will:
-    /// clients hear that now, not when their time is over. The batches stay where they are and may
-    /// commit once there is room; a producer that sends one again is refused until then, and is
-    /// told its offset afterwards.
-    pub(crate) fn answer_stalled(&mut self, cx: &mut Cx<'_>) {
+    /// Fails with `Stalled` the client requests whose proposed batches wait for disk space, so that
+    /// clients need not wait for their timeouts.
+    ///
+    /// The batches stay proposed, and may commit once there is space. A producer's retry is refused
+    /// until then, and afterwards gets the batch's offset.
+    pub(crate) fn answer_stalled/*>fail_stalled_appends*/(&mut self, cx: &mut Cx<'_>) {
         let is_client = |appender| matches!(appender, Appender::Item(_) | Appender::Flushed(_));
         let proposed = &mut self.batches.proposed;
-        for wait in proposed.take_if(|wait| is_client(wait.appender)) {
-            cx.refuse(wait.appender, Error::Stalled);
+        for ack in proposed.take_if(|ack| is_client(ack.appender)) {
+            cx.refuse(ack.appender, Error::Stalled);
         }
     }
 
-    /// The work on its files is done; a file that was written tells of transactions that need no
-    /// memory any more.
-    pub(crate) fn put_aside(&mut self, written: Option<Aside>) {
+    /// Completes the job that spills aborted transactions. The transactions in the `written` file
+    /// are dropped from memory.
+    pub(crate) fn put_aside/*>finish_spill*/(&mut self, written: Option<Aside>) {
         self.upkeep.puts_aside = false;
         if let Some(file) = written {
             let aborted = self.partition.producers_mut().aborted_mut();
@@ -134,55 +142,58 @@ impl Replica {
     }
 }
 
-/// Keeps the list of aborted transactions in memory short.
-fn put_aside(replica: &mut Replica, cx: &mut Cx<'_>) {
+/// Starts a job, if one is needed, that spills aborted transactions to a file and removes obsolete
+/// files. This keeps the list in memory short.
+fn put_aside/*>spill_aborted*/(replica: &mut Replica, cx: &mut Cx<'_>) {
     if replica.upkeep.puts_aside {
         return;
     }
     let group = replica.assigned.group;
     let producers = replica.partition.producers_mut();
+    // Use the flushed start: a crash may undo a later one, and make aborted records readable again.
     producers.trim(cx.outside.flushed_start(group));
     let aborted = producers.aborted_mut();
     let dropped = aborted.take_dropped();
-    let put = aborted.surplus(cx.outside.settled_upto(group));
-    if put.is_some() || dropped.is_some() {
+    let new_file = aborted.surplus(cx.outside.settled_upto(group));
+    if new_file.is_some() || dropped.is_some() {
         replica.upkeep.puts_aside = true;
         cx.fx.jobs.push(Job::Aside(AsideJob {
             group,
-            put,
+            put: new_file,
             dropped,
         }));
     }
 }
 
-/// Writes the markers again that a crash took, until they are there.
-pub(super) fn end_again(replica: &mut Replica, cx: &mut Cx<'_>) {
+/// Appends the abort markers that a crash has lost, for the transactions that are still open.
+pub(super) fn end_again/*>rewrite_lost_aborts*/(replica: &mut Replica, cx: &mut Cx<'_>) {
     let partition = &replica.partition;
-    let info = |lost: &Aborted| partition.producers().get(lost.producer);
-    let is_open = |lost: &Aborted| info(lost).is_some_and(|p| p.transaction == Some(lost.first));
-    let unended = &mut replica.upkeep.unended;
-    unended.retain(is_open);
-    let open = unended.iter().filter_map(info).collect();
+    let producer_of = |lost: &Aborted| partition.producers().get(lost.producer);
+    let is_open = |lost: &Aborted| producer_of(lost).is_some_and(|producer| producer.transaction == Some(lost.first));
+    let lost_aborts = &mut replica.upkeep.unended;
+    lost_aborts.retain(is_open);
+    let open = lost_aborts.iter().filter_map(producer_of).collect();
     abort(replica, open, cx);
 }
 
-/// Aborts the transactions of these producers. The caller repeats that until they have ended.
-pub(super) fn abort(replica: &mut Replica, mut open: Vec<ProducerInfo>, cx: &mut Cx<'_>) {
+/// Appends abort markers for the open transactions of `producers`. Does nothing while batches are
+/// held, so the caller must repeat this until the transactions have ended.
+pub(super) fn abort/*>abort_transactions*/(replica: &mut Replica, mut producers: Vec<ProducerInfo>, cx: &mut Cx<'_>) {
     if replica.batches.are_held() {
         return;
     }
-    // Not those whose marker is on its way.
-    open.retain(|p| replica.partition.standing(p.producer, p.epoch) == Standing::Open);
-    for known in open {
+    // Skip the transactions whose marker is already proposed.
+    producers.retain(|info| replica.partition.standing(info.producer, info.epoch) == Standing::Open);
+    for producer in producers {
         let marker = EndMarker {
             committed: false,
-            coordinator_epoch: known.coordinator_epoch,
+            coordinator_epoch: producer.coordinator_epoch,
         };
-        let batch = marker.batch(known.producer, known.epoch, cx.outside.wall());
+        let batch = marker.batch(producer.producer, producer.epoch, cx.outside.wall());
         let append = Append {
             appender: Appender::Nobody,
             origin: Origin::Abort(marker),
-            header: BatchHeader::parse(&batch).expect("it was just built"),
+            header: BatchHeader::parse(&batch).expect("a newly built marker has a valid header"),
             batch,
             in_sync: false,
         };

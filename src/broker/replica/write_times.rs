@@ -1,4 +1,4 @@
-//! Which records of a partition were written a moment ago, whatever time they name.
+//! Tracks which records of a partition were written recently, regardless of their timestamps.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,56 +6,60 @@ use std::time::Duration;
 use corelog_base::{Monotonic, Offset, TimestampMs};
 use corelog_log::Ages;
 
-/// So many marks are kept within the time that counts: a record is found old at most a quarter late.
-const MARKS: u32 = 4;
+/// How often the log's end is sampled per retention check interval. A record counts as recent for
+/// at most a quarter interval too long.
+const MARKS/*>SAMPLES_PER_INTERVAL*/: u32 = 4;
 
-/// What upkeep has seen of a partition's end. After a start everything counts as just written.
+/// Samples of a partition's end offset over time, which protect recently written records from
+/// time-based retention. After a restart, all records count as recent.
 #[derive(Default)]
-pub(crate) struct Written {
-    /// The end at some moments, the oldest first; `MARKS` and one at most.
-    marks: VecDeque<(Offset, Monotonic)>,
-    /// Everything below was there long enough.
-    old: Offset,
-    /// The end at the last look, and when that was seen first.
-    last: Option<(Offset, TimestampMs)>,
+pub(crate) struct Written/*>WriteTimes*/ {
+    /// The end offset at recent times, oldest first; at most [`MARKS`] plus one.
+    marks/*>samples*/: VecDeque<(Offset, Monotonic)>,
+    /// The first offset that may have been written within the last interval.
+    old/*>recent_from*/: Offset,
+    /// The latest end offset, and when it was first observed.
+    last/*>last_end*/: Option<(Offset, TimestampMs)>,
 }
 
-/// The time of one round of retention.
+/// The clock readings and the interval of one retention check.
 #[derive(Clone, Copy)]
-pub(crate) struct Look {
+pub(crate) struct Look/*>RetentionCheckTime*/ {
     pub(crate) now: Monotonic,
+    /// The time against which the age of records is measured.
     pub(crate) wall: TimestampMs,
-    /// For how long records are new.
+    /// How long written records count as recent, so that retention by age skips them.
     pub(crate) interval: Duration,
 }
 
 impl Written {
-    /// `end`: behind the last committed record. `stamp`: the time of records that name none.
-    pub(crate) fn look(&mut self, end: Offset, at: Look, stamp: TimestampMs) -> Ages {
+    /// Samples the high watermark `end`, and returns the ages for a retention check. `timestamp` is
+    /// the current time, which stands in for records without a timestamp.
+    pub(crate) fn look/*>observe*/(&mut self, end: Offset, time: Look, timestamp: TimestampMs) -> Ages {
         let Look {
             now,
             wall,
             interval,
-        } = at;
-        let last = self.marks.back().map(|(_, since)| *since);
-        if last.is_none_or(|last| now.since(last) >= interval / MARKS) {
+        } = time;
+        let last_sampled_at = self.marks.back().map(|(_, since)| *since);
+        if last_sampled_at.is_none_or(|last_sampled_at| now.since(last_sampled_at) >= interval / MARKS) {
             self.marks.push_back((end, now));
         }
-        while let Some((mark, since)) = self.marks.front()
+        while let Some((sampled_end, since)) = self.marks.front()
             && now.since(*since) >= interval
         {
-            self.old = *mark;
+            self.old = *sampled_end;
             self.marks.pop_front();
         }
-        let quiet = match self.last {
-            Some((seen, since)) if seen == end => since,
-            _ => stamp,
+        let last_write_time = match self.last {
+            Some((last_end, since)) if last_end == end => since,
+            _ => timestamp,
         };
-        self.last = Some((end, quiet));
+        self.last = Some((end, last_write_time));
         Ages {
             now: wall,
             fresh: self.old,
-            quiet,
+            quiet: last_write_time,
         }
     }
 }
@@ -70,25 +74,25 @@ mod tests {
         for seed in 0..100 {
             let mut random = Random::new(seed);
             let interval = Duration::from_millis(1000 + random.below(300_000));
-            let mut written = Written::default();
+            let mut write_times = Written::default();
             let mut times: Vec<Monotonic> = Vec::new();
             let mut now = Monotonic::default();
             for _ in 0..2000 {
                 let step = Duration::from_millis(1000 + random.below(200));
                 now = now + step;
                 times.extend((0..random.below(3)).map(|_| now));
-                let look = Look {
+                let check_time = Look {
                     now,
                     wall: TimestampMs(0),
                     interval,
                 };
-                let ages = written.look(Offset(times.len() as i64), look, look.wall);
-                assert!(written.marks.len() <= MARKS as usize + 1);
-                let old = usize::try_from(ages.fresh.0).unwrap();
+                let ages = write_times.look(Offset(times.len() as i64), check_time, check_time.wall);
+                assert!(write_times.marks.len() <= MARKS as usize + 1);
+                let old_count = usize::try_from(ages.fresh.0).unwrap();
                 let age = |time: &Monotonic| now.since(*time);
-                assert!(times[..old].iter().all(|time| age(time) >= interval));
-                let late = interval + interval / MARKS + 3 * Duration::from_millis(1200);
-                assert!(times[old..].iter().all(|time| age(time) <= late));
+                assert!(times[..old_count].iter().all(|time| age(time) >= interval));
+                let age_max = interval + interval / MARKS + 3 * Duration::from_millis(1200);
+                assert!(times[old_count..].iter().all(|time| age(time) <= age_max));
             }
         }
     }

@@ -5,59 +5,68 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, Monotonic, NodeId};
 
-/// Of a second's bytes, so much may be sent ahead.
-const AHEAD: u64 = 10;
+/// The rate divided by this number is the allowed burst: a tenth of a second's bytes may be sent
+/// early.
+const AHEAD/*>BURST_DIVISOR*/: u64 = 10;
 
-/// Senders are served in their order. Each takes as many bytes as it may send, and waits until the time that has passed
-/// has paid for all that was taken before.
+const NANOS_PER_SECOND: u128 = 1_000_000_000;
+
+/// A rate limiter that serves senders in order. Each sender reserves the most bytes that it may
+/// send, and waits until the elapsed time has paid for all earlier reservations.
 #[derive(Default)]
-pub(super) struct Bucket {
-    /// Both only grow.
-    taken_bytes: u64,
+pub(super) struct Bucket/*>TokenBucket*/ {
+    /// The total of all reservations so far.
+    taken_bytes/*>reserved_bytes*/: u64,
+    /// The total of reserved bytes that elapsed time or refunds have covered.
     paid_bytes: u64,
-    /// Bytes that were sent beyond what was taken. They are paid first, so senders that wait already wait for them too.
+    /// The bytes that were sent beyond their reservations. They are paid first, so they also delay
+    /// senders that already wait.
     debt_bytes: u64,
-    /// Until when that was worked out.
-    paid: Monotonic,
+    /// The time up to which tokens have been credited.
+    paid/*>refilled_at*/: Monotonic,
 }
 
-/// What one turn has taken of each of its buckets, and what it has sent.
+/// The bytes that one sender has reserved in each of its token buckets, and the bytes that it has
+/// sent.
 #[derive(Clone, Copy)]
-pub(super) struct Usage {
-    pub(super) taken_bytes: u64,
+pub(super) struct Usage/*>ThrottleUsage*/ {
+    pub(super) taken_bytes/*>reserved_bytes*/: u64,
     pub(super) sent_bytes: u64,
 }
 
 impl Usage {
-    pub(super) fn of(taken_bytes: u64) -> Self {
+    pub(super) fn of/*>new*/(reserved_bytes: u64) -> Self {
         Self {
-            taken_bytes,
+            taken_bytes: reserved_bytes,
             sent_bytes: 0,
         }
     }
 }
 
 impl Bucket {
-    /// Gives the place in the queue.
-    pub(super) fn take(&mut self, now: Monotonic, bytes: u64) -> u64 {
+    /// Reserves `bytes`, and returns the sender's position in the queue: the total of all earlier
+    /// reservations.
+    pub(super) fn take/*>reserve*/(&mut self, now: Monotonic, bytes: u64) -> u64 {
         if self.paid_bytes == self.taken_bytes && self.debt_bytes == 0 {
-            // Time in which nobody wanted to send gives nothing for later.
+            // An idle bucket accumulates no tokens.
             self.paid = now;
         }
-        let place = self.taken_bytes;
-        self.taken_bytes = place.saturating_add(bytes);
-        place
+        let position = self.taken_bytes;
+        self.taken_bytes = position.saturating_add(bytes);
+        position
     }
 
-    /// Settles a turn. Later senders need not wait for bytes that were taken and not sent. A batch is never split, so a
-    /// turn may also send more than it has taken: that excess is owed.
-    pub(super) fn settle(&mut self, usage: Usage) {
+    /// Corrects a reservation by the bytes that were sent. Unused bytes are refunded to later
+    /// senders. A batch is never split, so a sender may also exceed its reservation, and the excess
+    /// becomes debt.
+    pub(super) fn settle/*>reconcile*/(&mut self, usage: Usage) {
         match usage.sent_bytes.checked_sub(usage.taken_bytes) {
             Some(excess) => self.debt_bytes = self.debt_bytes.saturating_add(excess),
             None => self.pay(usage.taken_bytes - usage.sent_bytes),
         }
     }
 
+    /// Credits `bytes`, first to the debt and then to the reservations. Any surplus is discarded.
     fn pay(&mut self, bytes: u64) {
         let repaid = bytes.min(self.debt_bytes);
         self.debt_bytes -= repaid;
@@ -66,16 +75,17 @@ impl Bucket {
             .min(self.paid_bytes.saturating_add(bytes - repaid));
     }
 
-    /// How long this place has to wait at so many bytes per second.
-    pub(super) fn wait(&mut self, now: Monotonic, rate: u64, place: u64) -> Duration {
+    /// Credits the elapsed time at `rate` bytes per second, and returns how long the sender at
+    /// `position` must still wait.
+    pub(super) fn wait/*>wait_time*/(&mut self, now: Monotonic, rate: u64, position: u64) -> Duration {
         let nanos = now.since(self.paid).as_nanos();
-        let earned = u64::try_from(u128::from(rate) * nanos / 1_000_000_000).unwrap_or(u64::MAX);
-        // Less than a byte is not lost.
+        let earned = u64::try_from(u128::from(rate) * nanos / NANOS_PER_SECOND).unwrap_or(u64::MAX);
+        // Keep the old time until a whole byte is earned, so that frequent calls lose no credit.
         if earned > 0 {
             self.paid = now;
             self.pay(earned);
         }
-        let owed = place
+        let owed = position
             .saturating_add(self.debt_bytes)
             .saturating_sub(self.paid_bytes);
         let owed = owed.saturating_sub(rate / AHEAD);
@@ -83,24 +93,25 @@ impl Bucket {
     }
 }
 
-/// What this core has sent lately, and how many other cores send.
+/// The token buckets that throttle one core's catch-up traffic, and the number of cores that share
+/// each follower's rate.
 #[derive(Default)]
-pub(super) struct Throttles {
-    pub(super) all: BTreeMap<Limited, Bucket>,
-    /// The places of senders that will ask again. Each partition has one at most.
-    pub(super) kept: BTreeMap<GroupId, Places>,
-    /// How many cores send to each node whose replicas catch up, and when that was counted.
-    pub(super) senders: (Option<Monotonic>, BTreeMap<NodeId, u64>),
+pub(super) struct Throttles/*>ReplicationThrottles*/ {
+    pub(super) all/*>buckets*/: BTreeMap<Limited, Bucket>,
+    /// The queue positions of senders that will retry; at most one sender per partition.
+    pub(super) kept/*>saved_positions*/: BTreeMap<GroupId, Places>,
+    /// A cache of how many cores send catch-up traffic to each node, with the time of the count.
+    pub(super) senders/*>sender_counts*/: (Option<Monotonic>, BTreeMap<NodeId, u64>),
 }
 
-/// What has a rate.
+/// The traffic to which a replication rate limit applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Limited {
-    /// What this core sends.
+pub(super) enum Limited/*>ThrottleScope*/ {
+    /// All catch-up traffic that this core sends (`leader.replication.throttled.rate`).
     Leader,
-    /// What this core sends to replicas on a node.
+    /// The catch-up traffic from this core to one node (`follower.replication.throttled.rate`).
     Follower(NodeId),
 }
 
-/// A sender's place in each bucket's queue.
-pub(super) type Places = BTreeMap<Limited, u64>;
+/// A sender's position in the queue of each token bucket.
+pub(super) type Places/*>QueuePositions*/ = BTreeMap<Limited, u64>;

@@ -1,4 +1,4 @@
-//! The controller moves away from a cut link.
+//! Moves the controller to another voter when a partial network partition cuts it off from a node.
 //!
 //! A node that can't reach the controller gets no metadata and no permit to delete. So retention and compaction stop on
 //! that node, and on all replicas of the partitions that it leads. If another voter reaches that node, the controller
@@ -11,37 +11,44 @@ use corelog_base::{CollectTree, Member, Monotonic, NodeId};
 
 use crate::status::witness::Testimony;
 
-/// A node that has just started may reach one node a moment before another. That is no cut link.
-const CUT_FOR: Duration = Duration::from_secs(2);
-/// Between two tries of one node. With several cut links no voter may reach all nodes, and they take turns.
-const PAUSE: Duration = Duration::from_secs(10);
+/// How long a link must be down before the controller moves. A node that has just started may reach
+/// one peer a moment before another.
+const CUT_FOR/*>LINK_DOWN_TIME_MIN*/: Duration = Duration::from_secs(2);
+/// The time between two attempts of one node to move the controller. If several links are down,
+/// possibly no voter reaches all nodes, and the voters take turns.
+const PAUSE/*>MOVE_RETRY_INTERVAL*/: Duration = Duration::from_secs(10);
 
+/// Decides when the controller hands over to a voter that reaches nodes which the controller can't.
 #[derive(Default)]
 pub(crate) struct ControllerMove {
-    /// When the controller is to move, if a better one is still there by then.
-    due: Option<Monotonic>,
+    /// The time at which the controller moves, if a better-connected voter still exists then.
+    due/*>due_at*/: Option<Monotonic>,
 }
 
 impl ControllerMove {
-    /// Called after each round of witnesses, with no `voters` unless this node is the controller. Gives the voter that is
-    /// to take over now: one that reaches all nodes that are up and that this node can't reach.
-    pub(crate) fn look(
+    /// Returns the voter that should become the controller now: one that reaches all live nodes
+    /// that this node can't reach.
+    ///
+    /// Called after each round of witness reports. `voters` is empty unless this node is the
+    /// controller.
+    pub(crate) fn look/*>choose_successor*/(
         &mut self,
         now: Monotonic,
         voters: &[Member],
-        answers: &[(NodeId, Testimony)],
+        reports: &[(NodeId, Testimony)],
     ) -> Option<Member> {
-        let up: BTreeSet<&NodeId> = answers
+        let live_nodes: BTreeSet<&NodeId> = reports
             .iter()
-            .flat_map(|(_, told)| &told.reached)
+            .flat_map(|(_, report)| &report.reached)
             .collect_tree();
-        let reaches_all = |told: &Testimony| up.iter().all(|node| told.reached.contains(node));
-        let mut able = answers
+        let reaches_all = |report: &Testimony| live_nodes.iter().all(|node| report.reached.contains(node));
+        let mut candidates = reports
             .iter()
-            .filter(|(_, told)| !up.is_empty() && reaches_all(told));
-        let Some(better) =
-            able.find_map(|(node, _)| voters.iter().find(|voter| voter.node == *node))
+            .filter(|(_, report)| !live_nodes.is_empty() && reaches_all(report));
+        let Some(successor) =
+            candidates.find_map(|(node, _)| voters.iter().find(|voter| voter.node == *node))
         else {
+            // Cancel a pending move, but keep the longer pause that follows an attempt.
             self.due.take_if(|due| *due <= now + CUT_FOR);
             return None;
         };
@@ -49,6 +56,6 @@ impl ControllerMove {
         if is_due {
             self.due = Some(now + PAUSE);
         }
-        is_due.then_some(*better)
+        is_due.then_some(*successor)
     }
 }

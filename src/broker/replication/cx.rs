@@ -1,4 +1,5 @@
-//! What a step of replication works with, and what its tasks need of their core.
+//! The context of a replication step, and the interface through which replication tasks use their
+//! core.
 
 use corelog_base::{GroupId, NodeId};
 use corelog_log::Log;
@@ -10,26 +11,30 @@ use crate::step::effects::Effects;
 use crate::util::turns::Turns;
 use crate::view::View;
 
-pub(crate) struct Cx<'a> {
+/// The context of one replication step: a read-only view of the shard, the replication state, and
+/// the step's effects.
+pub(crate) struct Cx/*>ReplicationContext*/<'a> {
     pub(crate) view: View<'a>,
     pub(crate) state: &'a mut Replication,
-    pub(crate) fx: &'a mut Effects,
+    pub(crate) fx/*>effects*/: &'a mut Effects,
 }
 
-/// The core that runs a task. None of these calls may be made inside a step.
-pub(crate) trait Driver {
+/// The interface through which an asynchronous replication task uses its core. No method may be
+/// called inside a step.
+pub(crate) trait Driver/*>ReplicationDriver*/ {
     fn rt(&self) -> &Runtime;
 
     fn log(&self) -> &Log;
 
     fn is_stopping(&self) -> bool;
 
-    /// Turns for disk reads on behalf of other replicas, by their nodes. Clients have their own.
+    /// Returns the limiter of concurrent disk reads for other replicas, keyed by their nodes.
+    /// Client reads have a separate one.
     fn replication_turns(&self) -> &Turns<NodeId>;
 
-    /// Runs one step, and then carries out its effects.
-    fn replicate<O>(&self, step: impl FnOnce(&mut Cx<'_>) -> O) -> O;
+    /// Runs `step` on the core's replication state, and then carries out its effects.
+    fn replicate/*>step_replication*/<O>(&self, step: impl FnOnce(&mut Cx<'_>) -> O) -> O;
 
-    /// Runs one step of each of these replicas that is still on the core.
+    /// Runs `step` on the replica of each of `groups` that is still on the core.
     fn step_replicas(&self, groups: &[GroupId], step: impl Fn(&mut Replica, &mut replica::Cx<'_>));
 }

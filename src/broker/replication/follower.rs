@@ -1,7 +1,7 @@
-//! A follower admits its leader's append.
+//! Admission control for the appends that a follower receives from its leader.
 //!
-//! The append then takes the same way as a leader's own: consensus checks it, `shard/outputs.rs` hands its entries to
-//! the log, and consensus acknowledges them once the log reports them as persisted.
+//! An admitted append takes the same path as a leader's own: consensus checks it, the shard passes
+//! its entries to the log, and consensus acknowledges them once the log reports them as persisted.
 
 use corelog_base::GroupId;
 use corelog_consensus::{In, PeerMessage};
@@ -9,31 +9,36 @@ use corelog_log::Log;
 
 use super::cx::Cx;
 
-/// The input for consensus that a peer's message makes, if any.
+/// Converts a peer's Raft message into an input for consensus. Returns `None` for an append to a
+/// failed log.
 ///
-/// Entries that find no memory are dropped, and the leader sends them again. The rest of their message is still
-/// answered. Only from that answer does the leader learn where this log ends and say what is committed, and only
-/// committed entries leave the memory.
+/// Entries that exceed the memory budget are dropped, and the leader sends them again. The rest of
+/// the message still gets a response. The leader needs that response to find the end of this log
+/// and to send the commit index, and only committed entries free their memory.
 pub(crate) fn admit(mut message: PeerMessage, cx: &mut Cx<'_>, log: &Log) -> Option<In> {
     let group = message.group();
     let yielding = &mut cx.state.yielding;
-    if let Some((node, strain)) = message.strain() {
-        yielding.hear(node, strain);
+    if let Some((node, load)) = message.strain() {
+        yielding.hear(node, load);
     }
-    if let Some(after) = message.appends_after() {
-        // A failed log takes nothing, so entries would pile up in consensus.
+    if let Some(previous_index) = message.appends_after() {
+        // A failed log accepts nothing, so entries would pile up in consensus.
         if cx.view.conditions.of(group).has_failed() {
             return None;
         }
-        match message.is_committed() {
-            _ if group == GroupId::METADATA => {}
-            true => yielding.note_repair_in(),
-            false => yielding.note_followed(),
+        if group != GroupId::METADATA {
+            // No producer waits for entries that were committed before they were sent.
+            if message.is_committed() {
+                yielding.note_repair_in();
+            } else {
+                yielding.note_followed();
+            }
         }
-        if group != GroupId::METADATA && !log.may_follow(group, after) {
+        if group != GroupId::METADATA && !log.may_follow(group, previous_index) {
             message.drop_entries();
         }
-        // A leader sends a full follower only what a quorum needs. A long catch-up must still leave room for settling.
+        // A follower with a full disk is sent only what a quorum needs. A long catch-up must still
+        // leave disk space for settling.
         if message.is_committed() {
             message.limit_batches(log.bytes_until_low());
         }

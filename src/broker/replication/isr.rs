@@ -13,32 +13,32 @@ use crate::replica::condition::Condition;
 use crate::status::cluster::{Behind, IsrNews};
 use crate::view::View;
 
-/// A replica may take over as leader if it has held everything within this time.
-pub(super) const LAG_MAX: Duration = Duration::from_millis(500);
+/// The longest that a replica may lag and still be chosen as the next leader.
+pub(super) const LAG_MAX/*>SUCCESSOR_LAG_MAX*/: Duration = Duration::from_millis(500);
 
-/// The replicas that are out of sync, for each group that this core leads. Called once per second.
+/// Returns the out-of-sync replicas of each group that this core leads. Called once per second.
 pub(crate) fn out_of_sync(view: &View<'_>) -> IsrNews {
     let now = view.outside.wall();
-    let mut found = out_of_use(view, now);
+    let mut lagging = out_of_use(view, now);
     if !view.other_nodes().is_empty() {
-        found.extend(behind_here(view, now));
-        found.extend(metadata_behind(view, now));
+        lagging.extend(behind_here(view, now));
+        lagging.extend(metadata_behind(view, now));
     }
-    found
+    lagging
 }
 
-/// Partitions with one replica that takes nothing, because it is corrupt or its disk has failed; and those that were so
-/// until now.
-fn out_of_use(view: &View<'_>, now: TimestampMs) -> IsrNews {
-    let is_lone = |group| {
+/// Returns the ISR updates for partitions whose only replica accepts no writes, because it is
+/// corrupt or its disk has failed. A partition that has just recovered gets an empty list.
+fn out_of_use/*>unusable_sole_replicas*/(view: &View<'_>, now: TimestampMs) -> IsrNews {
+    let is_sole_replica = |group| {
         let replica = view.replicas.get(&group);
         replica.is_some_and(|replica| replica.assigned.is_lone())
     };
-    let before = view
+    let cleared = view
         .status
         .all_behind()
         .map(|(group, _)| (group, Vec::new()));
-    let mut told: BTreeMap<GroupId, Vec<Behind>> = before.collect_tree();
+    let mut updates: BTreeMap<GroupId, Vec<Behind>> = cleared.collect_tree();
     for (group, condition) in view.conditions.all() {
         if condition == Condition::ReadOnly || condition.has_failed() {
             let behind = Behind {
@@ -46,26 +46,27 @@ fn out_of_use(view: &View<'_>, now: TimestampMs) -> IsrNews {
                 since: now,
                 has_forgotten: condition == Condition::ReadOnly,
             };
-            told.insert(group, vec![behind]);
+            updates.insert(group, vec![behind]);
         }
     }
-    let is_told = |(group, behind): &(GroupId, Vec<Behind>)| {
-        // Of a partition that is getting replicas, `behind_here` tells.
-        let is_own = |known: &Behind| known.node == view.node;
-        is_lone(*group) && (!behind.is_empty() || view.status.behind(*group).iter().any(is_own))
+    let should_report = |(group, behind): &(GroupId, Vec<Behind>)| {
+        // Replicas that are being added on other nodes are reported with the replicated partitions.
+        let is_local = |lagging: &Behind| lagging.node == view.node;
+        is_sole_replica(*group) && (!behind.is_empty() || view.status.behind(*group).iter().any(is_local))
     };
-    told.into_iter().filter(is_told).collect()
+    updates.into_iter().filter(should_report).collect()
 }
 
-/// The metadata's replicas that are out of sync, if this core leads its group.
-fn metadata_behind(view: &View<'_>, now: TimestampMs) -> Option<(GroupId, Vec<Behind>)> {
+/// Returns the out-of-sync replicas of the metadata, if this core leads its group.
+fn metadata_behind/*>lagging_metadata_replicas*/(view: &View<'_>, now: TimestampMs) -> Option<(GroupId, Vec<Behind>)> {
     let group = GroupId::METADATA;
     let leads = view.leads_metadata();
     leads.then(|| (group, behind(view, group, now).collect()))
 }
 
-/// The replicas that are out of sync, for every partition with several that this core leads, or had when some were.
-fn behind_here(view: &View<'_>, now: TimestampMs) -> IsrNews {
+/// Returns the out-of-sync replicas of each partition that this core leads. Skips a partition with
+/// one replica, unless it is gaining replicas or had lagging ones.
+fn behind_here/*>lagging_partition_replicas*/(view: &View<'_>, now: TimestampMs) -> IsrNews {
     let was_behind = |group| !view.status.behind(group).is_empty();
     let partitions = view.image.topics().flat_map(|topic| topic.partitions());
     let led = partitions.filter(|partition| {
@@ -81,50 +82,53 @@ fn behind_here(view: &View<'_>, now: TimestampMs) -> IsrNews {
     .collect()
 }
 
-/// The followers of a group led here that lag, are corrupt or stuck, or have lost their state.
-fn behind(view: &View<'_>, group: GroupId, now: TimestampMs) -> impl Iterator<Item = Behind> {
+/// Returns the followers of a locally led group that lag, are corrupt or stuck, or have lost their
+/// state.
+fn behind/*>lagging_followers*/(view: &View<'_>, group: GroupId, now: TimestampMs) -> impl Iterator<Item = Behind> {
     let lag_max = view.image.broker_settings().replica_lag_time_max;
-    let clock = view.now();
-    let standings = |lag_max| view.consensus.standings(group, clock, lag_max);
-    let mut all = standings(lag_max);
-    if all.iter().any(|standing| standing.is_corrupt) {
-        // The corrupt replica goes by this list to choose the next leader, and to know whether it may be rebuilt.
-        all = standings(lag_max.min(LAG_MAX));
+    let monotonic_now = view.now();
+    let statuses_within = |lag_max| view.consensus.standings(group, monotonic_now, lag_max);
+    let mut statuses = statuses_within(lag_max);
+    if statuses.iter().any(|status| status.is_corrupt) {
+        // Use the stricter limit: the corrupt replica chooses the next leader from this list, and
+        // decides by it whether it may be rebuilt.
+        statuses = statuses_within(lag_max.min(LAG_MAX));
     }
-    all.into_iter().filter_map(move |standing| {
-        let has_forgotten = standing.has_forgotten;
-        let lacks = (has_forgotten || standing.is_corrupt || standing.is_stuck).then_some(clock);
-        let since = standing.behind_since.or(lacks);
-        let ago = clock.since(since.or(standing.back_since)?);
-        let ago = i64::try_from(ago.as_millis()).unwrap_or(0);
+    statuses.into_iter().filter_map(move |status| {
+        let has_lost_records = status.has_forgotten;
+        let impaired_since = (has_lost_records || status.is_corrupt || status.is_stuck).then_some(monotonic_now);
+        let since = status.behind_since.or(impaired_since);
+        let ago = monotonic_now.since(since.or(status.back_since)?);
+        let ago_ms = i64::try_from(ago.as_millis()).unwrap_or(0);
         Some(Behind {
-            node: standing.member.node,
-            since: TimestampMs(now.0 - ago),
-            has_forgotten,
+            node: status.member.node,
+            since: TimestampMs(now.0 - ago_ms),
+            has_forgotten: has_lost_records,
         })
     })
 }
 
-fn is_growing(partition: &Partition) -> bool {
+/// Returns whether a reassignment is raising the partition's number of replicas.
+fn is_growing/*>is_gaining_replicas*/(partition: &Partition) -> bool {
     let moving = partition.moving.as_ref();
     // A partition may start without replicas that an operator has assigned to it.
-    let is_more = |moving: &Moving| moving.target.len() > partition.replicas.len();
-    moving.is_some_and(|moving| moving.reason == MoveReason::Replicas || is_more(moving))
+    let has_larger_target = |moving: &Moving| moving.target.len() > partition.replicas.len();
+    moving.is_some_and(|moving| moving.reason == MoveReason::Replicas || has_larger_target(moving))
 }
 
-/// The replicas that a partition should have, and that don't acknowledge anything yet.
-fn without_vote(
+/// Returns the replicas that a growing partition should have, and that are not voters yet.
+fn without_vote/*>pending_voters*/(
     view: &View<'_>,
     partition: &Partition,
     now: TimestampMs,
 ) -> impl Iterator<Item = Behind> {
     let configuration = view.consensus.configuration(partition.group);
     let configuration = configuration.filter(|_| is_growing(partition));
-    let new = configuration.into_iter().flat_map(|configuration| {
-        let wished = partition.target().iter();
-        wished.filter(|member| !configuration.voters.contains(member))
+    let pending = configuration.into_iter().flat_map(|configuration| {
+        let target = partition.target().iter();
+        target.filter(|member| !configuration.voters.contains(member))
     });
-    new.map(move |member| Behind {
+    pending.map(move |member| Behind {
         node: member.node,
         since: now,
         has_forgotten: false,

@@ -1,18 +1,20 @@
-//! Keeps the replicas of a core's partitions in step with their leaders, beyond what Raft does by itself.
+//! Keeps the replicas of a core's partitions in sync with their leaders, beyond what Raft does.
 //!
 //! | file | job |
 //! |---|---|
 //! | `follower` | admits a leader's append on a follower |
 //! | `catch_up` | reads entries from the log for a follower that lags |
-//! | `throttle`, `window`, `room` | bound the rate of those reads, and the bytes in flight per node |
-//! | `strain`, `yielding` | find that producers feel a repair, and make its window smaller |
+//! | `throttle`, `bucket` | limit the rate of those reads |
+//! | `window`, `window_reservation` | limit the bytes in flight per node |
+//! | `load_gauge`, `yielding` | detect that a repair slows producers down, and shrink its window |
 //! | `isr` | finds the replicas that are out of sync |
-//! | `controller_move` | moves the controller away from a cut link |
-//! | `transfer`, `preferred` | move leadership: before a planned stop, and back to the preferred leader |
+//! | `controller_move` | moves the controller away from a broken link |
+//! | `transfer`, `preferred` | move leadership before a stop, and back to the preferred leader |
 //! | `reassign` | finds the reassignments that are complete |
 //!
-//! A step reads the shard through a `View`, changes only [`Replication`], and leaves effects. A task that waits reaches
-//! its core through a [`Driver`]. Nothing here knows the shard or the core, or sends a frame.
+//! A step reads the shard through a [`View`](crate::view::View), changes only [`Replication`], and
+//! produces effects. An asynchronous task reaches its core through a [`Driver`]. Nothing here
+//! depends on the types of the shard or the core, or sends a frame.
 
 mod bucket;
 pub(crate) mod catch_up;
@@ -22,9 +24,9 @@ pub(crate) mod follower;
 pub(crate) mod isr;
 mod preferred;
 mod reassign;
-pub(crate) mod room;
+pub(crate) mod room/*>window_reservation*/;
 mod state;
-mod strain;
+mod strain/*>load_gauge*/;
 pub(crate) mod throttle;
 pub(crate) mod transfer;
 mod window;

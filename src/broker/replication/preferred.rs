@@ -1,8 +1,8 @@
-//! Preferred leader election: leadership goes back to the first replica of each partition.
+//! Preferred leader election: returns the leadership of each partition to its first replica.
 //!
-//! While a partition changes its leader, it takes no records for a moment. So a node gets one partition
-//! first, and more at a time once that has worked. A node that doesn't take what it is given, or that soon
-//! loses it again, is left alone for a while.
+//! A partition accepts no records for a moment while its leader changes. So a node gets one
+//! partition first, and more at a time once that has worked. If a node fails to take over, or soon
+//! loses the leadership again, transfers to it back off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,65 +14,75 @@ use super::isr::LAG_MAX;
 use crate::replica::Replica;
 use crate::view::View;
 
-/// So long a node must have had its replicas in sync. One that hands over because it stops has ended by then.
-const SETTLED: Duration = Duration::from_secs(3);
-/// How many partitions a node gets from this core at a time.
-const COUNT_MAX: usize = 64;
-/// How much more it gets each time, up to that.
-const GROWTH: usize = 8;
-/// How long a node is left alone: twice as long each time.
-const PAUSE_MIN: Duration = Duration::from_secs(10);
-const PAUSE_MAX: Duration = Duration::from_secs(600);
-/// A node is forgotten so long after it last got something, or after its pause has ended if that is later.
-const MEMORY: Duration = Duration::from_secs(600);
+/// How long a node's replicas must be in sync before it gets leaderships back. A node that handed
+/// over in order to stop has exited by then.
+const SETTLED/*>IN_SYNC_TIME_MIN*/: Duration = Duration::from_secs(3);
+/// The most leaderships that this core transfers to one node at a time.
+const COUNT_MAX/*>TRANSFERS_PER_ROUND_MAX*/: usize = 64;
+/// The factor by which the number of leader transfers to a node grows in each round.
+const GROWTH/*>TRANSFERS_GROWTH_FACTOR*/: usize = 8;
+/// The pause after the first failed leader transfer to a node. It doubles with each failure.
+const PAUSE_MIN/*>BACKOFF_MIN*/: Duration = Duration::from_secs(10);
+/// The longest pause after failed leader transfers to a node.
+const PAUSE_MAX/*>BACKOFF_MAX*/: Duration = Duration::from_secs(600);
+/// How long a node's transfer history is kept after its last transfer, or after the end of its
+/// backoff if that is later.
+const MEMORY/*>HISTORY_RETENTION*/: Duration = Duration::from_secs(600);
 
+/// Paces the transfers of leadership from this core back to the preferred leaders, per node.
 #[derive(Default)]
-pub(super) struct PreferredLeaders(BTreeMap<NodeId, Taker>);
+pub(super) struct PreferredLeaders/*>PreferredLeaderBalancer*/(BTreeMap<NodeId, Taker>);
 
-/// What is known of a node that gets leaderships back.
+/// The recent leader transfers to one preferred node, with their ramp-up and backoff.
 #[derive(Default)]
-struct Taker {
-    /// Since when it could lead something that is led here.
-    able_since: Option<Monotonic>,
-    /// What it got, and when it last got something.
-    given: BTreeSet<GroupId>,
-    given_at: Monotonic,
-    /// How much that was.
-    count: usize,
-    pause: Duration,
-    paused_until: Monotonic,
+struct Taker/*>TransferHistory*/ {
+    /// The time since which the node could take over some partition that this core leads.
+    able_since/*>eligible_since*/: Option<Monotonic>,
+    /// The partitions that were transferred to the node since its last failure.
+    given/*>transferred*/: BTreeSet<GroupId>,
+    /// The time of the last round of transfers.
+    given_at/*>transferred_at*/: Monotonic,
+    /// The most transfers that the last round allowed.
+    count/*>round_size*/: usize,
+    /// The length of the last pause after a failed transfer.
+    pause/*>backoff*/: Duration,
+    paused_until/*>backoff_until*/: Monotonic,
 }
 
 impl PreferredLeaders {
-    /// To be called once a second. `in_sync` are the preferred replicas of the partitions that this core leads
-    /// in their place, as far as they lack nothing. Gives those that are to take over now.
-    pub(super) fn look(
+    /// Returns those `candidates` that should take over now. A candidate is the in-sync preferred
+    /// replica of a partition that this core leads. Must be called once per second.
+    pub(super) fn look/*>due_transfers*/(
         &mut self,
         now: Monotonic,
-        in_sync: Vec<(GroupId, Member)>,
+        candidates: Vec<(GroupId, Member)>,
     ) -> Vec<(GroupId, Member)> {
         let mut by_node: BTreeMap<NodeId, Vec<(GroupId, Member)>> = BTreeMap::new();
-        for (group, member) in in_sync {
-            let in_sync = by_node.entry(member.node).or_default();
-            in_sync.push((group, member));
+        for (group, member) in candidates {
+            by_node.entry(member.node).or_default().push((group, member));
         }
-        self.0.retain(|node, taker| {
-            let is_able = by_node.contains_key(node);
-            taker.able_since.take_if(|_| !is_able);
-            // The replicas on a full disk lag now and then. That must not end a pause, nor make the next one short.
-            is_able || now < taker.given_at.max(taker.paused_until) + MEMORY
+        self.0.retain(|node, history| {
+            let is_eligible = by_node.contains_key(node);
+            history.able_since.take_if(|_| !is_eligible);
+            // Replicas on a full disk lag now and then. That must neither end a backoff nor shorten
+            // the next one.
+            is_eligible || now < history.given_at.max(history.paused_until) + MEMORY
         });
-        let given = by_node.into_iter().flat_map(|(node, in_sync)| {
-            let taker = self.0.entry(node).or_default();
-            taker.give(now, in_sync)
+        let transfers = by_node.into_iter().flat_map(|(node, candidates)| {
+            let history = self.0.entry(node).or_default();
+            history.give(now, candidates)
         });
-        given.collect()
+        transfers.collect()
     }
 }
 
 impl Taker {
-    fn give(&mut self, now: Monotonic, in_sync: Vec<(GroupId, Member)>) -> Vec<(GroupId, Member)> {
-        if in_sync.iter().any(|(group, _)| self.given.contains(group)) {
+    /// Selects the partitions to transfer to this node now, and records them. Returns none during a
+    /// backoff, or if the node has only just caught up.
+    fn give/*>next_transfers*/(&mut self, now: Monotonic, candidates: Vec<(GroupId, Member)>) -> Vec<(GroupId, Member)> {
+        // A transferred partition is led by this core again, so the node failed to take or to keep
+        // it.
+        if candidates.iter().any(|(group, _)| self.given.contains(group)) {
             self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
             self.paused_until = now + self.pause;
             self.count = 0;
@@ -84,21 +94,22 @@ impl Taker {
         }
         self.count = (self.count * GROWTH).clamp(1, COUNT_MAX);
         self.given_at = now;
-        let given: Vec<_> = in_sync.into_iter().take(self.count).collect();
-        self.given.extend(given.iter().map(|(group, _)| group));
-        given
+        let transfers: Vec<_> = candidates.into_iter().take(self.count).collect();
+        self.given.extend(transfers.iter().map(|(group, _)| group));
+        transfers
     }
 }
 
-/// The preferred leaders that could take over a partition from this core now.
-pub(super) fn in_sync(view: &View<'_>) -> Vec<(GroupId, Member)> {
-    let replicated = view.replicas.values().filter(|r| !r.assigned.is_lone());
-    let able = replicated.filter_map(|replica| able_to_lead(view, replica));
-    able.collect()
+/// Returns the preferred leaders that could take over a partition from this core now.
+pub(super) fn in_sync/*>transfer_candidates*/(view: &View<'_>) -> Vec<(GroupId, Member)> {
+    let replicated = view.replicas.values().filter(|replica| !replica.assigned.is_lone());
+    let candidates = replicated.filter_map(|replica| able_to_lead(view, replica));
+    candidates.collect()
 }
 
-/// The preferred replica of a partition that is led here in its place, if it could take over now.
-fn able_to_lead(view: &View<'_>, replica: &Replica) -> Option<(GroupId, Member)> {
+/// Returns the preferred replica of a partition that `replica` leads in its stead, if it is in sync
+/// and its node is active.
+fn able_to_lead/*>eligible_preferred_leader*/(view: &View<'_>, replica: &Replica) -> Option<(GroupId, Member)> {
     replica.partition().leading()?;
     let group = replica.assigned.group;
     let key = replica.assigned.key;
@@ -108,12 +119,12 @@ fn able_to_lead(view: &View<'_>, replica: &Replica) -> Option<(GroupId, Member)>
     if preferred.node == view.node || node.state != NodeState::Active {
         return None;
     }
-    let all = view.consensus.standings(group, view.now(), LAG_MAX);
-    let standing = all.iter().find(|standing| standing.member == preferred)?;
-    let is_in_sync = standing.behind_since.is_none()
-        && !standing.has_forgotten
-        && !standing.is_corrupt
-        && !standing.is_stuck;
+    let statuses = view.consensus.standings(group, view.now(), LAG_MAX);
+    let status = statuses.iter().find(|status| status.member == preferred)?;
+    let is_in_sync = status.behind_since.is_none()
+        && !status.has_forgotten
+        && !status.is_corrupt
+        && !status.is_stuck;
     is_in_sync.then_some((group, preferred))
 }
 
@@ -121,8 +132,8 @@ fn able_to_lead(view: &View<'_>, replica: &Replica) -> Option<(GroupId, Member)>
 mod tests {
     use super::*;
 
-    /// So many partitions that a node could lead.
-    fn in_sync(node: i32, groups: std::ops::Range<u64>) -> Vec<(GroupId, Member)> {
+    /// Returns `groups` as partitions that `node` could take over.
+    fn in_sync/*>candidates_on*/(node: i32, groups: std::ops::Range<u64>) -> Vec<(GroupId, Member)> {
         let member = Member {
             node: NodeId(node),
             id: 1,
@@ -130,53 +141,53 @@ mod tests {
         groups.map(|group| (GroupId(group), member)).collect()
     }
 
-    /// How many partitions are given in each of so many seconds. `left` says which there are, after so many
-    /// were given.
-    fn counts(
+    /// Returns the number of transfers in each second. `remaining` maps the number of transfers so
+    /// far to the partitions that are still led locally.
+    fn counts/*>transfer_counts*/(
         preferred: &mut PreferredLeaders,
-        from: u64,
+        first_second: u64,
         seconds: u64,
-        left: impl Fn(u64) -> std::ops::Range<u64>,
+        remaining: impl Fn(u64) -> std::ops::Range<u64>,
     ) -> Vec<usize> {
-        let mut given = 0;
-        let looks = (from..from + seconds).map(|second| {
+        let mut transferred = 0;
+        let rounds = (first_second..first_second + seconds).map(|second| {
             let now = Monotonic(0) + Duration::from_secs(second);
-            let count = preferred.look(now, in_sync(2, left(given))).len();
-            given += count as u64;
+            let count = preferred.look(now, in_sync(2, remaining(transferred))).len();
+            transferred += count as u64;
             count
         });
-        looks.collect()
+        rounds.collect()
     }
 
     #[test]
     fn a_node_gets_one_partition_first_and_then_more_at_a_time() {
-        let counts = counts(&mut PreferredLeaders::default(), 1, 8, |given| given..100);
+        let counts = counts(&mut PreferredLeaders::default(), 1, 8, |transferred| transferred..100);
         assert_eq!(counts, [0, 0, 0, 1, 8, 64, 27, 0]);
     }
 
     #[test]
-    fn a_node_that_does_not_take_over_is_asked_less_and_less_often() {
+    fn a_node_that_does_not_take_over_is_asked_less_and_less_often/*>a_node_that_does_not_take_over_is_tried_less_and_less_often*/() {
         let counts = counts(&mut PreferredLeaders::default(), 1, 60, |_| 0..100);
         let tried = counts.iter().enumerate().filter(|(_, count)| **count > 0);
-        let tried: Vec<(usize, usize)> = tried.map(|(at, count)| (at, *count)).collect();
+        let tried: Vec<(usize, usize)> = tried.map(|(second, count)| (second, *count)).collect();
         assert_eq!(tried, [(3, 1), (14, 1), (35, 1)]);
     }
 
     #[test]
     fn a_node_that_loses_what_it_got_is_left_alone() {
         let mut preferred = PreferredLeaders::default();
-        counts(&mut preferred, 1, 8, |given| given..10);
-        let again = counts(&mut preferred, 20, 12, |given| given..10);
+        counts(&mut preferred, 1, 8, |transferred| transferred..10);
+        let again = counts(&mut preferred, 20, 12, |transferred| transferred..10);
         assert_eq!(again, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 8]);
-        // After a long time without a loss, it is as any other.
+        // After a long time without a failure, the node's history is dropped.
         preferred.look(Monotonic(0) + Duration::from_secs(1_000), Vec::new());
-        let later = counts(&mut preferred, 2_000, 5, |given| given..10);
+        let later = counts(&mut preferred, 2_000, 5, |transferred| transferred..10);
         assert_eq!(later, [0, 0, 0, 1, 8]);
     }
 
-    /// A node of an older version doesn't say that its disk is full.
+    /// A node of an older version doesn't report that its disk is full.
     #[test]
-    fn a_node_whose_copies_lag_now_and_then_keeps_its_longest_pause() {
+    fn a_node_whose_copies_lag_now_and_then_keeps_its_longest_pause/*>a_node_whose_replicas_lag_now_and_then_keeps_its_longest_backoff*/() {
         let mut preferred = PreferredLeaders::default();
         let tried = (1..4 * 3600).filter(|second| {
             let now = Monotonic(0) + Duration::from_secs(*second);

@@ -1,4 +1,5 @@
-//! The end of a reassignment: a leader whose Raft configuration has reached the target reports that to the controller.
+//! Completes reassignments: a leader whose Raft configuration has reached the target reports that
+//! to the controller.
 
 use std::time::Duration;
 
@@ -9,25 +10,27 @@ use crate::api::admin::AdminRequest;
 use crate::replica::condition::Condition;
 use crate::view::View;
 
-/// Reports get lost, so one is repeated after this time until the metadata shows its effect.
-pub(crate) const REPORT_EVERY: Duration = Duration::from_secs(2);
+/// The interval at which a report to the controller is repeated until the metadata shows its
+/// effect. Reports can get lost.
+pub(crate) const REPORT_EVERY/*>REPORT_RETRY_INTERVAL*/: Duration = Duration::from_secs(2);
 
-/// When each complete reassignment was last reported.
+/// The time at which each completed reassignment was last reported to the controller.
 #[derive(Default)]
-pub(super) struct Reports(IdMap<GroupId, Monotonic>);
+pub(super) struct Reports/*>ReassignmentReports*/(IdMap<GroupId, Monotonic>);
 
 impl Reports {
-    pub(super) fn due(&mut self, view: &View<'_>) -> Vec<AdminRequest> {
+    /// Returns the reports of completed reassignments to send now, and records them as sent.
+    pub(super) fn due/*>take_due*/(&mut self, view: &View<'_>) -> Vec<AdminRequest> {
         let now = view.now();
-        let done = done(view);
+        let completed = done(view);
         self.0
-            .retain(|group, _| done.iter().any(|(id, _)| id == group));
+            .retain(|group, _| completed.iter().any(|(id, _)| id == group));
         let mut due = Vec::new();
-        for (group, request) in done {
+        for (group, request) in completed {
             if self
                 .0
                 .get(&group)
-                .is_none_or(|at| now.since(*at) >= REPORT_EVERY)
+                .is_none_or(|reported_at| now.since(*reported_at) >= REPORT_EVERY)
             {
                 self.0.insert(group, now);
                 due.push(request);
@@ -37,10 +40,12 @@ impl Reports {
     }
 }
 
-fn done(view: &View<'_>) -> Vec<(GroupId, AdminRequest)> {
+/// Returns a report for each reassignment that has reached its target in a group that this core
+/// leads.
+fn done/*>completed_reassignments*/(view: &View<'_>) -> Vec<(GroupId, AdminRequest)> {
     let moves = view.image.moves();
-    let done = moves.filter(|(_, partition, moving)| is_done(view, partition.group, moving));
-    let reports = done.map(|(topic, partition, moving)| {
+    let completed = moves.filter(|(_, partition, moving)| is_done(view, partition.group, moving));
+    let reports = completed.map(|(topic, partition, moving)| {
         let request = AdminRequest::Moved {
             topic: topic.id,
             partition: partition.index,
@@ -52,14 +57,16 @@ fn done(view: &View<'_>) -> Vec<(GroupId, AdminRequest)> {
     reports.collect()
 }
 
-fn is_done(view: &View<'_>, group: GroupId, moving: &Moving) -> bool {
+/// Returns whether this core leads `group`, and its voters are exactly the target of the
+/// reassignment.
+fn is_done/*>has_reached_target*/(view: &View<'_>, group: GroupId, moving: &Moving) -> bool {
     let replica = view.replicas.get(&group);
     let Some(replica) = replica.filter(|replica| replica.partition().leading().is_some()) else {
         return false;
     };
     if view.conditions.of(group) == Condition::ReadOnly {
-        // It has no Raft engine that could change members. But it is the only voter, so a move that is cancelled has
-        // nothing left to do.
+        // A read-only replica has no Raft engine that could change the members. But it is the only
+        // voter, so a cancelled reassignment has nothing left to do.
         let node = view.node;
         let id = replica.assigned.me;
         return moving.target == [Member { node, id }];

@@ -1,4 +1,4 @@
-//! How a task gets room for a piece of a repair: in the window to its node, and at the pace of that window.
+//! Reserves space in the send window to a node for one piece of a repair, and paces its sending.
 
 use corelog_base::{GroupId, NodeId};
 use corelog_log::Urgency;
@@ -7,78 +7,91 @@ use super::cx::Driver;
 use super::throttle;
 use super::window::{Cargo, Flight, PIECE_BYTES_MAX, PIECE_BYTES_MIN, Way};
 
-/// Room for one read. [`Room::leave`] must follow.
+/// The space that one read has reserved in the send window to a node. It must be returned with
+/// [`Room::leave`].
 #[must_use]
-pub(crate) struct Room<'a, D: Driver> {
+pub(crate) struct Room/*>WindowReservation*/<'a, D: Driver> {
     core: &'a D,
-    way: Way,
+    way/*>key*/: Way,
     group: GroupId,
+    /// The reserved size, which limits the read.
     bytes_max: u32,
-    yields: bool,
+    /// Whether the read and its sending are paced in favour of producers.
+    yields/*>yields_to_producers*/: bool,
+    /// The piece that was sent, which replaces this reservation in the window.
     sent: Option<Flight>,
 }
 
-/// Waits for room to read at most `bytes_max` for a node's replica of a partition. Not cancel-safe.
-pub(crate) async fn enter<D: Driver>(
+/// Waits for space in the send window to `node`, to read at most `bytes_max` for its replica of
+/// `group`. Not cancel-safe.
+pub(crate) async fn enter/*>reserve*/<D: Driver>(
     core: &D,
-    (group, node): (GroupId, NodeId),
+    group: GroupId,
+    node: NodeId,
     bytes_max: u32,
 ) -> Room<'_, D> {
     loop {
-        let (way, window, bytes, admitted) = core.replicate(|cx| {
-            let may_wait = throttle::may_yield(&cx.view, group, node);
-            let way = Way { node, may_wait };
-            let window = cx.state.set_window(way, group);
-            let bytes = window.map_or(bytes_max, |window| piece_bytes(window).min(bytes_max));
-            let admitted = cx.state.windows.enter(way, group, bytes.into());
-            (way, window, bytes, admitted)
+        let (key, window_bytes, bytes, admitted) = core.replicate(|cx| {
+            let is_background = throttle::may_yield(&cx.view, group, node);
+            let key = Way { node, may_wait: is_background };
+            let window_bytes = cx.state.set_window(key, group);
+            let bytes = window_bytes.map_or(bytes_max, |window_bytes| piece_bytes(window_bytes).min(bytes_max));
+            let admitted = cx.state.windows.enter(key, group, bytes.into());
+            (key, window_bytes, bytes, admitted)
         });
-        // A read is turned away if producers have come to wait for its replica. It takes the other way then.
+        // The read is evicted from the queue if producers have begun to wait for its replica. It
+        // then retries in the node's other window.
         if admitted.await.is_some() {
             return Room {
                 core,
-                way,
+                way: key,
                 group,
                 bytes_max: bytes,
-                yields: window.is_some(),
+                yields: window_bytes.is_some(),
                 sent: None,
             };
         }
     }
 }
 
-/// Like [`enter`] for a piece of a snapshot's segment. The replica asks for one piece after the other, so its question
-/// acknowledges the last one. None if the repair need not yield: the questions alone set the pace then.
-pub(crate) async fn enter_for_segment<D: Driver>(
+/// Waits for space in the send window for a piece of a snapshot's segment. Returns `None` if the
+/// repair need not yield to producers: the replica's requests alone set the pace then.
+///
+/// The replica requests one piece after the other, so each request acknowledges the previous piece.
+pub(crate) async fn enter_for_segment/*>reserve_for_segment*/<D: Driver>(
     core: &D,
-    (group, node): (GroupId, NodeId),
+    group: GroupId,
+    node: NodeId,
     bytes_max: u32,
 ) -> Option<Room<'_, D>> {
     let yields = core.replicate(|cx| {
-        let may_wait = throttle::may_yield(&cx.view, group, node);
-        let way = Way { node, may_wait };
-        cx.state.windows.land_segment(way, group, cx.view.now());
-        cx.state.set_window(way, group).is_some()
+        let is_background = throttle::may_yield(&cx.view, group, node);
+        let key = Way { node, may_wait: is_background };
+        cx.state.windows.land_segment(key, group, cx.view.now());
+        cx.state.set_window(key, group).is_some()
     });
     if yields {
-        Some(enter(core, (group, node), bytes_max).await)
+        Some(enter(core, group, node, bytes_max).await)
     } else {
         None
     }
 }
 
-/// A flush may have to wait for one whole piece. So a small window has small pieces.
+/// Returns the size of one read for a window of `window_bytes`. A flush may have to wait for one
+/// whole piece, so a small window has small pieces.
 fn piece_bytes(window_bytes: u64) -> u32 {
     let bytes = window_bytes.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
-    u32::try_from(bytes - bytes % PIECE_BYTES_MIN).expect("a piece is small")
+    u32::try_from(bytes - bytes % PIECE_BYTES_MIN).expect("the largest piece fits in a u32")
 }
 
 impl<D: Driver> Room<'_, D> {
+    /// Returns the most bytes that the read may request.
     pub(crate) fn bytes_max(&self) -> u32 {
         self.bytes_max
     }
 
-    /// Whether the disk's scheduler may pace the read.
+    /// Returns the read's priority at the disk scheduler: background if the repair yields to
+    /// producers.
     pub(crate) fn urgency(&self) -> Urgency {
         if self.yields {
             Urgency::Background
@@ -87,30 +100,32 @@ impl<D: Driver> Room<'_, D> {
         }
     }
 
-    /// Waits until so many bytes may leave. The caller sends them at once then.
-    pub(crate) async fn depart(&mut self, cargo: Cargo, bytes: u64) {
+    /// Waits until the window's pace allows sending `bytes`, and records them as sent. The caller
+    /// must then send them at once.
+    pub(crate) async fn depart/*>wait_to_send*/(&mut self, payload: Cargo, bytes: u64) {
         let rt = self.core.rt();
-        let way = self.way;
+        let key = self.way;
         if self.yields {
             let pause = self
                 .core
-                .replicate(|cx| cx.state.windows.pace(way, bytes, cx.view.now()));
+                .replicate(|cx| cx.state.windows.pace(key, bytes, cx.view.now()));
             if !pause.is_zero() {
                 rt.sleep(pause).await;
             }
         }
         self.sent = Some(Flight {
             group: self.group,
-            cargo,
+            cargo: payload,
             bytes,
             sent: rt.now(),
         });
     }
 
-    /// Gives the room back. What was sent takes its place.
-    pub(crate) fn leave(self) {
-        let Self { way, sent, .. } = self;
+    /// Releases the reservation. The bytes that were sent occupy the window until they are
+    /// acknowledged.
+    pub(crate) fn leave/*>release*/(self) {
+        let Self { way: key, sent, .. } = self;
         self.core
-            .replicate(|cx| cx.state.windows.leave(way, self.bytes_max.into(), sent));
+            .replicate(|cx| cx.state.windows.leave(key, self.bytes_max.into(), sent));
     }
 }

@@ -1,7 +1,8 @@
-//! Judges whether this node's producers feel a repair, by its own flush times.
+//! Detects from this node's flush times whether a repair slows its producers down.
 //!
-//! A repair is any copy of records that nobody waits for: the catch-up of a replica, a reassignment, or the segments of a
-//! snapshot. While there is none, the node learns how long its slow flushes usually take.
+//! A *repair* is any transfer of records that no producer waits for: the catch-up of a replica, a
+//! reassignment, or the segments of a snapshot. While none runs, the node measures its *baseline*:
+//! how long its slow flushes usually take.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,25 +10,33 @@ use std::time::Duration;
 use corelog_consensus::Strain;
 use corelog_log::DiskLoad;
 
-/// So many intervals make the usual flush time, and so many are needed to know it.
-const INTERVALS_MAX: usize = 64;
-const INTERVALS_MIN: usize = 8;
-/// Flushes may take so much of the usual time. A record also waits for the flush before its own, so this stays below the
-/// double that producers are to feel at most.
-const ALLOWED_PERCENT: u32 = 150;
-/// A strained interval scores 1, and a calm one takes 1 off. At this score, all senders have reached their floor.
-const SCORE_AT_FLOOR: u32 = 12;
+/// The number of recent intervals from which the baseline flush time is computed.
+const INTERVALS_MAX/*>BASELINE_SAMPLES_MAX*/: usize = 64;
+/// The fewest intervals that yield a baseline flush time.
+const INTERVALS_MIN/*>BASELINE_SAMPLES_MIN*/: usize = 8;
+/// The tolerated flush time during a repair, as a percentage of the baseline. A repair may at most
+/// double the latency of producers. The limit is lower, because a record also waits for the flush
+/// before its own.
+const ALLOWED_PERCENT/*>FLUSH_TIME_PERCENT_MAX*/: u32 = 150;
+/// The excess of slow intervals over normal ones at which all senders have shrunk their windows to
+/// the minimum.
+const SCORE_AT_FLOOR/*>SCORE_AT_SMALLEST_WINDOW*/: u32 = 12;
 
+/// Compares this node's flush times with their baseline, to detect that a repair slows producers
+/// down.
 #[derive(Default)]
-pub(super) struct StrainGauge {
-    /// The slow flush of each interval that counts as usual, the oldest first.
-    usual: VecDeque<Duration>,
+pub(super) struct StrainGauge/*>ProducerLoadGauge*/ {
+    /// The slow flush time of each interval that counts towards the baseline, oldest first.
+    usual/*>baseline_samples*/: VecDeque<Duration>,
+    /// A measure of how long flushes have been slow: each slow interval adds 1, and each normal one
+    /// subtracts 1.
     score: u32,
 }
 
 impl StrainGauge {
-    /// Takes the node's latest interval.
-    pub(super) fn judge(&mut self, load: DiskLoad) -> Strain {
+    /// Returns whether producers were absent, unaffected or slowed down by a repair in the latest
+    /// interval, and updates the baseline.
+    pub(super) fn judge/*>classify*/(&mut self, load: DiskLoad) -> Strain {
         if !load.users.producers {
             self.score = 0;
             return Strain::Idle;
@@ -40,12 +49,13 @@ impl StrainGauge {
             self.learn(load.slow_flush);
             return Strain::Calm;
         }
-        let allowed = self.usual().map(|usual| usual * ALLOWED_PERCENT / 100);
+        let allowed = self.usual().map(|baseline| baseline * ALLOWED_PERCENT / 100);
         if allowed.is_some_and(|allowed| load.slow_flush <= allowed) {
             self.score = self.score.saturating_sub(1);
             return Strain::Calm;
         }
-        // Yielding has not helped. So the producers or the disk have changed, or this node has never been without a repair.
+        // At the highest score, yielding has not helped. So the producers or the disk have changed,
+        // or this node has never run without a repair. The slow time then enters the baseline.
         self.score = SCORE_AT_FLOOR.min(self.score + 1);
         if self.score == SCORE_AT_FLOOR {
             self.learn(load.slow_flush);
@@ -53,19 +63,20 @@ impl StrainGauge {
         Strain::Strained
     }
 
-    fn learn(&mut self, slow_flush: Duration) {
+    fn learn/*>add_baseline_sample*/(&mut self, slow_flush: Duration) {
         if self.usual.len() == INTERVALS_MAX {
             self.usual.pop_front();
         }
         self.usual.push_back(slow_flush);
     }
 
-    /// The usual time is one that three of four intervals have kept. None while too few are known.
-    pub(super) fn usual(&self) -> Option<Duration> {
-        let mut all = Vec::from(self.usual.clone());
-        all.sort_unstable();
-        let usual = all.get(all.len() * 3 / 4).copied();
-        usual.filter(|_| all.len() >= INTERVALS_MIN)
+    /// Returns the baseline flush time, which is the upper quartile of the samples. `None` while
+    /// there are too few.
+    pub(super) fn usual/*>baseline*/(&self) -> Option<Duration> {
+        let mut samples = Vec::from(self.usual.clone());
+        samples.sort_unstable();
+        let upper_quartile = samples.get(samples.len() * 3 / 4).copied();
+        upper_quartile.filter(|_| samples.len() >= INTERVALS_MIN)
     }
 }
 
@@ -75,29 +86,30 @@ mod tests {
 
     use super::*;
 
-    const ALONE: DiskUsers = DiskUsers {
+    const ALONE/*>PRODUCERS_ONLY*/: DiskUsers = DiskUsers {
         producers: true,
         repair_in: false,
         repair_out: false,
     };
-    const BESIDE: DiskUsers = DiskUsers {
+    const BESIDE/*>WITH_REPAIR*/: DiskUsers = DiskUsers {
         repair_in: true,
         ..ALONE
     };
 
-    /// Each phase has its users, a flush time in µs, and a number of intervals. Expects so many strained ones in each.
+    /// Runs phases of (disk users, flush time in µs, intervals), and checks the number of slow
+    /// intervals in each.
     fn check<const N: usize>(phases: [(DiskUsers, u64, usize); N], expected: [usize; N]) {
         let mut gauge = StrainGauge::default();
         let strained = phases.map(|(users, micros, count)| {
             let slow_flush = Duration::from_micros(micros);
-            let all = (0..count).map(|_| gauge.judge(DiskLoad { users, slow_flush }));
-            all.filter(|strain| *strain == Strain::Strained).count()
+            let loads = (0..count).map(|_| gauge.judge(DiskLoad { users, slow_flush }));
+            loads.filter(|load| *load == Strain::Strained).count()
         });
         assert_eq!(strained, expected);
     }
 
     #[test]
-    fn only_slow_flushes_beside_both_a_repair_and_producers_are_a_strain() {
+    fn only_slow_flushes_beside_both_a_repair_and_producers_are_a_strain/*>slow_flushes_count_only_with_both_a_repair_and_producers*/() {
         let repair = DiskUsers {
             producers: false,
             ..BESIDE
@@ -120,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_strain_that_outlasts_the_floor_becomes_usual() {
+    fn a_strain_that_outlasts_the_floor_becomes_usual/*>a_slowdown_that_outlasts_the_smallest_window_becomes_the_baseline*/() {
         let slower = [
             (ALONE, 1_000, 100),
             (BESIDE, 5_000, 100),

@@ -1,8 +1,10 @@
-//! The replication throttle: how fast this node sends records to replicas that catch up.
+//! The replication throttle, which limits how fast this node sends records to replicas that catch
+//! up.
 //!
-//! `leader.replication.throttled.rate` limits the sender, and `follower.replication.throttled.rate` the receiver. All
-//! leaders know which replicas catch up, so they share a receiver's rate without asking it. A follower that keeps up gets
-//! its entries from memory and is never throttled.
+//! `leader.replication.throttled.rate` limits the sender, and `follower.replication.throttled.rate`
+//! the receiver. Every leader tracks which replicas catch up, so the leaders divide a receiver's
+//! rate without contacting it. An in-sync follower gets its entries from memory and is never
+//! throttled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,23 +18,26 @@ use super::cx::Driver;
 use crate::api::PartitionKey;
 use crate::view::View;
 
-/// A rate may change while somebody waits: so it is looked at again after this.
-const LOOK_MAX: Duration = Duration::from_secs(1);
-/// Between two counts of the senders.
-const COUNT_EVERY: Duration = Duration::from_millis(250);
-/// Replicas catch up at any rate, also at 0, as with Kafka: so many bytes per second are sent by each core.
-const RATE_MIN: u64 = 1_000;
+/// The longest that a throttled sender sleeps before it checks whether the rate has changed.
+const LOOK_MAX/*>RATE_RECHECK_INTERVAL*/: Duration = Duration::from_secs(1);
+/// How long the number of cores that send to each node is cached.
+const COUNT_EVERY/*>SENDER_COUNT_INTERVAL*/: Duration = Duration::from_millis(250);
+/// The rate at which each core may always send. As in Kafka, replicas catch up even if the throttle
+/// is 0.
+const RATE_MIN/*>CORE_BYTES_PER_SECOND_MIN*/: u64 = 1_000;
 
-/// Bytes that may be sent to the replicas of a partition. Its end settles what was [used](Turn::used).
-pub(crate) struct Turn<'a, D: Driver> {
+/// A reservation of bytes in the replication throttle, for one send to a partition's replicas.
+/// Dropping it corrects the token buckets by the bytes that were [sent](Turn::used).
+pub(crate) struct Turn/*>ThrottleTicket*/<'a, D: Driver> {
     core: &'a D,
     group: GroupId,
-    places: Places,
+    places/*>positions*/: Places,
     usage: Usage,
 }
 
 impl<D: Driver> Turn<'_, D> {
-    /// Waits until this core may send. A rate that is changed meanwhile counts within a second.
+    /// Waits until the throttle allows the send, or the core stops. A change of the rate takes
+    /// effect within a second.
     pub(crate) async fn wait(&mut self) {
         let core = self.core;
         while !core.is_stopping() {
@@ -40,11 +45,11 @@ impl<D: Driver> Turn<'_, D> {
                 let now = cx.view.now();
                 let throttles = &mut cx.state.throttles;
                 let rates = rates(&cx.view, throttles, self.group);
-                let waits = rates.into_iter().map(|(limited, rate)| {
-                    let bucket = throttles.all.entry(limited).or_default();
-                    let place = self.places.entry(limited);
-                    let place = *place.or_insert_with(|| bucket.take(now, self.usage.taken_bytes));
-                    bucket.wait(now, rate, place)
+                let waits = rates.into_iter().map(|(scope, rate)| {
+                    let bucket = throttles.all.entry(scope).or_default();
+                    let position = self.places.entry(scope);
+                    let position = *position.or_insert_with(|| bucket.take(now, self.usage.taken_bytes));
+                    bucket.wait(now, rate, position)
                 });
                 waits.max().unwrap_or_default()
             });
@@ -55,23 +60,24 @@ impl<D: Driver> Turn<'_, D> {
         }
     }
 
-    pub(crate) fn used(&mut self, bytes: u64) {
+    /// Records that `bytes` were sent under this reservation.
+    pub(crate) fn used/*>record_sent*/(&mut self, bytes: u64) {
         self.usage.sent_bytes += bytes;
     }
 
-    /// The next turn of this partition goes on from this one's place.
-    pub(crate) fn keep(&mut self) {
-        let places = std::mem::take(&mut self.places);
+    /// Saves this ticket's position in the queue for the partition's next ticket.
+    pub(crate) fn keep/*>save_position*/(&mut self) {
+        let positions = std::mem::take(&mut self.places);
         self.core
-            .replicate(|cx| cx.state.throttles.kept.insert(self.group, places));
+            .replicate(|cx| cx.state.throttles.kept.insert(self.group, positions));
     }
 }
 
 impl<D: Driver> Drop for Turn<'_, D> {
     fn drop(&mut self) {
         self.core.replicate(|cx| {
-            for limited in self.places.keys() {
-                if let Some(bucket) = cx.state.throttles.all.get_mut(limited) {
+            for scope in self.places.keys() {
+                if let Some(bucket) = cx.state.throttles.all.get_mut(scope) {
                     bucket.settle(self.usage);
                 }
             }
@@ -79,39 +85,40 @@ impl<D: Driver> Drop for Turn<'_, D> {
     }
 }
 
-/// A turn that has not waited yet. It takes over the place that the partition's last turn has [kept](Turn::keep).
-pub(crate) fn queue<D: Driver>(core: &D, group: GroupId, bytes: u64) -> Turn<'_, D> {
-    let kept = core.replicate(|cx| cx.state.throttles.kept.remove(&group));
-    let places = kept.unwrap_or_default();
+/// Returns a throttle ticket for `bytes` that has not waited yet. It takes over the queue position
+/// that the partition's last ticket [saved](Turn::keep), if any.
+pub(crate) fn queue/*>resume_ticket*/<D: Driver>(core: &D, group: GroupId, bytes: u64) -> Turn<'_, D> {
+    let saved = core.replicate(|cx| cx.state.throttles.kept.remove(&group));
+    let positions = saved.unwrap_or_default();
     Turn {
         core,
         group,
-        places,
+        places: positions,
         usage: Usage::of(bytes),
     }
 }
 
-/// Waits until this core may send so many bytes to replicas of this partition that catch up.
-pub(super) async fn turn<D: Driver>(core: &D, group: GroupId, bytes: u64) -> Turn<'_, D> {
-    let places = Places::new();
-    let mut turn = Turn {
+/// Waits until the throttle lets this core send `bytes` to the lagging replicas of `group`.
+pub(super) async fn turn/*>acquire_ticket*/<D: Driver>(core: &D, group: GroupId, bytes: u64) -> Turn<'_, D> {
+    let positions = Places::new();
+    let mut ticket = Turn {
         core,
         group,
-        places,
+        places: positions,
         usage: Usage::of(bytes),
     };
-    turn.wait().await;
-    turn
+    ticket.wait().await;
+    ticket
 }
 
-/// This core's shares of the rates that hold for the followers of this partition. Empty if none is set, and while
-/// producers wait for one of these followers.
-fn rates(view: &View<'_>, throttles: &mut Throttles, group: GroupId) -> Vec<(Limited, u64)> {
-    // A node isn't ready before it has the metadata.
+/// Returns this core's share of each rate limit that applies to the followers of `group`, in bytes
+/// per second. Empty if no limit is set, or while producers wait for one of these followers.
+fn rates/*>applicable_rates*/(view: &View<'_>, throttles: &mut Throttles, group: GroupId) -> Vec<(Limited, u64)> {
+    // The metadata is never throttled, because a node isn't ready without it.
     if group == GroupId::METADATA {
         return Vec::new();
     }
-    let Some((key, behind)) = catching_up(view, group) else {
+    let Some((key, lagging)) = catching_up(view, group) else {
         return Vec::new();
     };
     let settings = view.image.settings(key.topic);
@@ -121,7 +128,7 @@ fn rates(view: &View<'_>, throttles: &mut Throttles, group: GroupId) -> Vec<(Lim
     {
         rates.push((Limited::Leader, part(rate, view.cores.into())));
     }
-    for node in behind {
+    for node in lagging {
         if let Some(rate) = view.image.follower_rate(node)
             && settings.throttled_followers.has(key.partition, node)
         {
@@ -132,71 +139,76 @@ fn rates(view: &View<'_>, throttles: &mut Throttles, group: GroupId) -> Vec<(Lim
     rates
 }
 
-/// Whether a node's replica of a partition catches up, and the quorum does without it.
-pub(super) fn may_wait(view: &View<'_>, group: GroupId, node: NodeId) -> bool {
-    catching_up(view, group).is_some_and(|(_, behind)| behind.contains(&node))
+/// Returns whether the replica of `group` on `node` is catching up, and the quorum doesn't need it.
+pub(super) fn may_wait/*>may_throttle*/(view: &View<'_>, group: GroupId, node: NodeId) -> bool {
+    catching_up(view, group).is_some_and(|(_, lagging)| lagging.contains(&node))
 }
 
-/// Whether such a replica may also get less for the sake of producers: `min.insync.replicas` does without it, too.
+/// Returns whether the catch-up of the replica on `node` may be slowed down in favour of producers:
+/// neither the quorum nor `min.insync.replicas` needs the replica.
 pub(super) fn may_yield(view: &View<'_>, group: GroupId, node: NodeId) -> bool {
-    let Some((key, behind)) = catching_up(view, group) else {
+    let Some((key, lagging)) = catching_up(view, group) else {
         return false;
     };
-    let voters = view.consensus.configuration(group).map(|all| &all.voters);
+    let voters = view.consensus.configuration(group).map(|configuration| &configuration.voters);
     let voters = voters.map_or(&[][..], Vec::as_slice);
-    let keeps_up = |voter: &&Member| !behind.contains(&voter.node) && view.can_reach(voter.node);
-    let least = view.image.settings(key.topic).min_insync_replicas as usize;
-    let are_enough = voters.iter().filter(keeps_up).count() >= least.min(voters.len());
-    behind.contains(&node) && (are_enough || voters.iter().all(|voter| voter.node != node))
+    let keeps_up = |voter: &&Member| !lagging.contains(&voter.node) && view.can_reach(voter.node);
+    let min_isr = view.image.settings(key.topic).min_insync_replicas as usize;
+    let has_min_isr = voters.iter().filter(keeps_up).count() >= min_isr.min(voters.len());
+    lagging.contains(&node) && (has_min_isr || voters.iter().all(|voter| voter.node != node))
 }
 
-/// What each of so many cores may send.
-fn part(rate: u64, cores: u64) -> u64 {
+/// Divides `rate` among `cores`, but returns at least [`RATE_MIN`].
+fn part/*>rate_per_core*/(rate: u64, cores: u64) -> u64 {
     (rate / cores).max(RATE_MIN)
 }
 
-/// The nodes whose replicas of a partition catch up. None if there are none, or if no majority could do without them.
-fn catching_up(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, Vec<NodeId>)> {
+/// Returns the partition's key and the nodes whose replicas are catching up. `None` if there are
+/// none, or if the quorum needs them.
+fn catching_up/*>throttleable_nodes*/(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, Vec<NodeId>)> {
     let key = view.replicas.get(&group)?.assigned.key;
     let lag_max = view.image.broker_settings().replica_lag_time_max;
-    let all = view.consensus.standings(group, view.now(), lag_max);
+    let statuses = view.consensus.standings(group, view.now(), lag_max);
     let is_behind =
-        |standing: &&Standing| standing.behind_since.is_some() || standing.back_since.is_some();
-    let mut behind: Vec<NodeId> = all
+        |status: &&Standing| status.behind_since.is_some() || status.back_since.is_some();
+    let mut lagging: Vec<NodeId> = statuses
         .iter()
         .filter(is_behind)
-        .map(|standing| standing.member.node)
+        .map(|status| status.member.node)
         .collect();
     let configuration = view.consensus.configuration(group)?;
-    let away = all.iter().filter(|standing| standing.is_away);
-    let late = away
-        .map(|standing| standing.member.node)
-        .chain(behind.iter().copied());
-    if are_needed(configuration, &late.collect::<Vec<_>>()) {
+    let absent = statuses.iter().filter(|status| status.is_away);
+    let unavailable = absent
+        .map(|status| status.member.node)
+        .chain(lagging.iter().copied());
+    if are_needed(configuration, &unavailable.collect::<Vec<_>>()) {
         return None;
     }
-    behind.extend(configuration.learners.iter().map(|learner| learner.node));
-    (!behind.is_empty()).then_some((key, behind))
+    lagging.extend(configuration.learners.iter().map(|learner| learner.node));
+    (!lagging.is_empty()).then_some((key, lagging))
 }
 
-/// Whether there is no quorum without these nodes.
-fn are_needed(configuration: &Configuration, late: &[NodeId]) -> bool {
-    !configuration.has_quorum(|voter| !late.contains(&voter.node))
+/// Returns whether the group has no quorum without `nodes`.
+fn are_needed/*>are_needed_for_quorum*/(configuration: &Configuration, nodes: &[NodeId]) -> bool {
+    !configuration.has_quorum(|voter| !nodes.contains(&voter.node))
 }
 
-/// How many cores, here and elsewhere, send to a node's replicas that catch up: they share its rate.
+/// Returns how many cores in the cluster send catch-up traffic to `node`, and so share its rate.
 pub(super) fn sender_count(view: &View<'_>, throttles: &mut Throttles, node: NodeId) -> u64 {
     let now = view.now();
-    let (counted, known) = &mut throttles.senders;
-    if counted.is_none_or(|at| now.since(at) >= COUNT_EVERY) {
-        (*counted, *known) = (Some(now), count_senders(view));
+    let (counted_at, counts) = &mut throttles.senders;
+    if counted_at.is_none_or(|time| now.since(time) >= COUNT_EVERY) {
+        *counted_at = Some(now);
+        *counts = count_senders(view);
     }
-    known.get(&node).copied().unwrap_or(1)
+    counts.get(&node).copied().unwrap_or(1)
 }
 
+/// Counts, for each node, the cores in the cluster that lead a partition with a lagging or newly
+/// assigned replica on that node.
 fn count_senders(view: &View<'_>) -> BTreeMap<NodeId, u64> {
     let mut senders: BTreeMap<NodeId, BTreeSet<(NodeId, CoreId)>> = BTreeMap::new();
-    let mut add = |group: GroupId, node: NodeId| {
+    let mut add_sender = |group: GroupId, node: NodeId| {
         if let Some(leader) = view.leadership(group).leader {
             let cores = view
                 .image
@@ -206,17 +218,17 @@ fn count_senders(view: &View<'_>) -> BTreeMap<NodeId, u64> {
             senders.entry(node).or_default().insert(sender);
         }
     };
-    for (group, behind) in view.status.all_behind() {
-        behind.iter().for_each(|behind| add(group, behind.node));
+    for (group, lagging) in view.status.all_behind() {
+        lagging.iter().for_each(|replica| add_sender(group, replica.node));
     }
     for (_, partition, moving) in view.image.moves() {
-        let new = moving.target.iter();
-        let new = new.filter(|member| !partition.replicas.contains(member));
-        new.for_each(|member| add(partition.group, member.node));
+        let added = moving.target.iter();
+        let added = added.filter(|member| !partition.replicas.contains(member));
+        added.for_each(|member| add_sender(partition.group, member.node));
     }
-    let count = |all: BTreeSet<_>| u64::try_from(all.len()).unwrap_or(u64::MAX);
+    let count = |sending_cores: BTreeSet<_>| u64::try_from(sending_cores.len()).unwrap_or(u64::MAX);
     let senders = senders.into_iter();
-    senders.map(|(node, all)| (node, count(all))).collect_tree()
+    senders.map(|(node, sending_cores)| (node, count(sending_cores))).collect_tree()
 }
 
 #[cfg(test)]

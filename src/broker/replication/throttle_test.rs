@@ -1,3 +1,5 @@
+//! Tests the token bucket, and which replicas the replication throttle applies to.
+
 use corelog_base::{Member, Monotonic};
 use corelog_cluster::{ConfigScope, ConfigsChanged, Record};
 use corelog_consensus::{Consensus, In, Restored, Spec, StateLoss};
@@ -9,15 +11,16 @@ use super::*;
 use crate::core::testing::{TOPIC, check, grows};
 use crate::metadata::Fresh;
 
-/// Sends pieces of 1 MB as early as it may, and gives how many that were. Half of each is given back.
-fn pieces(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
+/// Sends pieces of 1 MB as early as the bucket allows, and checks their number. Each reserves 2 MB,
+/// so half is refunded.
+fn pieces/*>check_pieces_sent*/(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
     let mut bucket = Bucket::default();
     let mut pieces = 0;
     let mut now = Monotonic(7_000_000_000);
     let end = now + Duration::from_secs(seconds);
     loop {
-        let place = bucket.take(now, 2_000_000);
-        now = now + bucket.wait(now, rate, place);
+        let position = bucket.take(now, 2_000_000);
+        now = now + bucket.wait(now, rate, position);
         if now > end {
             break;
         }
@@ -30,30 +33,31 @@ fn pieces(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
     assert!(expected.contains(&pieces), "{pieces} at {rate} bytes/s");
 }
 
-/// They wait for each other, and not all for the same moment.
+/// Each sender waits for those before it, so they don't all wake at the same moment.
 #[test]
 fn many_that_come_at_a_time_are_let_through_one_by_one() {
     let mut bucket = Bucket::default();
     let rate = 10_000_000;
     let now = Monotonic(7_000_000_000);
-    let places: Vec<u64> = (0..100).map(|_| bucket.take(now, 1_000_000)).collect();
-    let waits = places.iter().map(|place| bucket.wait(now, rate, *place));
+    let positions: Vec<u64> = (0..100).map(|_| bucket.take(now, 1_000_000)).collect();
+    let waits = positions.iter().map(|position| bucket.wait(now, rate, *position));
     let waits: Vec<Duration> = waits.collect();
     assert_eq!(waits.iter().filter(|wait| wait.is_zero()).count(), 2);
     assert!(waits.is_sorted() && waits[99] > Duration::from_secs(9));
 }
 
 #[test]
-fn as_much_is_sent_as_the_rate_says() {
+fn as_much_is_sent_as_the_rate_says/*>the_bytes_sent_match_the_rate*/() {
     pieces(10_000_000, 10, 100..104);
     pieces(1_000_000_000, 2, 2_000..2_120);
     pieces(100_000, 60, 6..9);
     pieces(part(0, 1), 10, 1..2);
 }
 
-/// Of six that vote, four keep up. But nothing commits without one of the two that are late.
+/// Four of six voters are in sync. But the joint configuration commits nothing without one of the
+/// other two.
 #[test]
-fn nobody_is_limited_without_whom_producers_would_wait() {
+fn nobody_is_limited_without_whom_producers_would_wait/*>replicas_that_a_quorum_needs_are_not_throttled*/() {
     let voters = |nodes: std::ops::Range<i32>| {
         let member = |node| Member {
             node: NodeId(node),
@@ -66,9 +70,9 @@ fn nobody_is_limited_without_whom_producers_would_wait() {
         before: voters(1..4),
         ..Configuration::default()
     };
-    let check = |late: &[i32], expected| {
-        let late: Vec<NodeId> = late.iter().copied().map(NodeId).collect();
-        assert_eq!(are_needed(&configuration, &late), expected, "{late:?}");
+    let check = |lagging: &[i32], expected| {
+        let lagging: Vec<NodeId> = lagging.iter().copied().map(NodeId).collect();
+        assert_eq!(are_needed(&configuration, &lagging), expected, "{lagging:?}");
     };
     check(&[5, 6], true);
     check(&[1, 3], true);
@@ -76,55 +80,55 @@ fn nobody_is_limited_without_whom_producers_would_wait() {
     check(&[], false);
 }
 
-/// It gets all records again, however short its leader has led.
+/// The replica needs all records again, however briefly its leader has led.
 #[test]
-fn a_copy_that_has_lost_its_log_catches_up() {
-    check(3, |bench| async move {
-        let (_, spec) = bench.create_replicated("t");
-        let here = &bench.here;
+fn a_copy_that_has_lost_its_log_catches_up/*>a_replica_that_has_lost_its_log_catches_up*/() {
+    check(3, |harness| async move {
+        let (_, spec) = harness.create_replicated("t");
+        let local_core = &harness.here;
         let group = spec.group;
-        let peer = |node: i32, forgot| {
+        let peer = |node: i32, loss| {
             let mut peer = Consensus::new(2, NodeId(node));
             let restored = Restored {
-                forgot,
+                forgot: loss,
                 ..Restored::default()
             };
-            let me = node.unsigned_abs().into();
-            let spec = Spec { me, ..spec.clone() };
+            let replica_id = node.unsigned_abs().into();
+            let spec = Spec { me: replica_id, ..spec.clone() };
             let create = In::Create { spec, restored };
-            peer.step(here.rt.now(), create, &mut Vec::new());
+            peer.step(local_core.rt.now(), create, &mut Vec::new());
             peer
         };
         let mut second = peer(2, StateLoss::Nothing);
         let mut third = peer(3, StateLoss::Everything);
         for _ in 0..3_000 {
-            bench.answer_as_all([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
-            here.rt.sleep(Duration::from_millis(1)).await;
+            harness.answer_as_all([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
+            local_core.rt.sleep(Duration::from_millis(1)).await;
         }
-        let late = here.view(|view| catching_up(view, group));
-        assert_eq!(late.map(|(_, nodes)| nodes), Some(vec![NodeId(3)]));
-        let may_wait = |node| here.view(|view| may_wait(view, group, NodeId(node)));
+        let lagging = local_core.view(|view| catching_up(view, group));
+        assert_eq!(lagging.map(|(_, nodes)| nodes), Some(vec![NodeId(3)]));
+        let may_wait = |node| local_core.view(|view| may_wait(view, group, NodeId(node)));
         assert!(
             may_wait(3) && !may_wait(2),
-            "one that keeps up is not held back with it"
+            "only the lagging replica is throttled"
         );
         let node = NodeId(2);
-        here.run(|_, fx| fx.inputs.push(In::Unreachable { node }));
-        assert!(!may_wait(3), "no majority does without it now");
+        local_core.run(|_, effects| effects.inputs.push(In::Unreachable { node }));
+        assert!(!may_wait(3), "the quorum needs the replica now");
     });
 }
 
 /// Each of the two cores has half of the rate.
 #[test]
-fn copies_that_catch_up_get_no_more_than_the_rate_says() {
-    check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.create_lone("t");
-        let here = &bench.here;
+fn copies_that_catch_up_get_no_more_than_the_rate_says/*>catch_up_obeys_the_leader_rate*/() {
+    check(3, |harness| async move {
+        let (_, Spec { group, .. }) = harness.create_lone("t");
+        let local_core = &harness.here;
         let wait = async || {
-            turn(here, group, 1_000).await.used(1_000);
-            let before = here.rt.now();
-            drop(turn(here, group, 1_000).await);
-            here.rt.now().since(before)
+            turn(local_core, group, 1_000).await.used(1_000);
+            let before = local_core.rt.now();
+            drop(turn(local_core, group, 1_000).await);
+            local_core.rt.now().since(before)
         };
         let limit = ConfigsChanged {
             scope: ConfigScope::Brokers,
@@ -134,29 +138,29 @@ fn copies_that_catch_up_get_no_more_than_the_rate_says() {
             )]
             .into(),
         };
-        bench.hear([Fresh::Records(vec![Record::ConfigsChanged(limit)])]);
-        here.rt.sleep(Duration::from_secs(1)).await;
+        harness.hear([Fresh::Records(vec![Record::ConfigsChanged(limit)])]);
+        local_core.rt.sleep(Duration::from_secs(1)).await;
         assert_eq!(wait().await, Duration::ZERO, "nobody catches up");
-        bench.hear([Fresh::Records(vec![grows()])]);
-        here.rt.sleep(Duration::from_secs(1)).await;
-        let took = wait().await;
-        assert!(took > Duration::from_millis(800) && took < Duration::from_secs(2));
+        harness.hear([Fresh::Records(vec![grows()])]);
+        local_core.rt.sleep(Duration::from_secs(1)).await;
+        let elapsed = wait().await;
+        assert!(elapsed > Duration::from_millis(800) && elapsed < Duration::from_secs(2));
     });
 }
 
-/// Two nodes get replicas from one core. Only that of node 3 has a limit.
+/// One core sends to new replicas on two nodes. Only node 3 has a limit.
 #[test]
-fn a_node_is_sent_no_more_for_its_copies_than_it_takes() {
-    check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.create_lone("t");
-        let here = &bench.here;
-        bench.hear([Fresh::Records(vec![grows()])]);
-        here.rt.sleep(Duration::from_secs(2)).await;
+fn a_node_is_sent_no_more_for_its_copies_than_it_takes/*>catch_up_obeys_the_follower_rate*/() {
+    check(3, |harness| async move {
+        let (_, Spec { group, .. }) = harness.create_lone("t");
+        let local_core = &harness.here;
+        harness.hear([Fresh::Records(vec![grows()])]);
+        local_core.rt.sleep(Duration::from_secs(2)).await;
         let wait = async || {
-            turn(here, group, 1_000).await.used(1_000);
-            let before = here.rt.now();
-            drop(turn(here, group, 1_000).await);
-            here.rt.now().since(before)
+            turn(local_core, group, 1_000).await.used(1_000);
+            let before = local_core.rt.now();
+            drop(turn(local_core, group, 1_000).await);
+            local_core.rt.now().since(before)
         };
         assert_eq!(wait().await, Duration::ZERO, "nothing limits it");
         let set = |scope, name: &str, value: &str| {
@@ -165,27 +169,27 @@ fn a_node_is_sent_no_more_for_its_copies_than_it_takes() {
         };
         let rate = "follower.replication.throttled.rate";
         let limit = set(ConfigScope::Broker(NodeId(3)), rate, "1000");
-        bench.hear([Fresh::Records(vec![limit])]);
-        let took = wait().await;
-        assert!(took > Duration::from_millis(800) && took < Duration::from_secs(2));
-        let none = set(ConfigScope::Broker(NodeId(3)), rate, "0");
-        bench.hear([Fresh::Records(vec![none])]);
-        let took = wait().await;
-        assert!(took < Duration::from_secs(2), "it goes on");
+        harness.hear([Fresh::Records(vec![limit])]);
+        let elapsed = wait().await;
+        assert!(elapsed > Duration::from_millis(800) && elapsed < Duration::from_secs(2));
+        let zero_rate = set(ConfigScope::Broker(NodeId(3)), rate, "0");
+        harness.hear([Fresh::Records(vec![zero_rate])]);
+        let elapsed = wait().await;
+        assert!(elapsed < Duration::from_secs(2), "a rate of 0 still makes progress");
         let replicas = "follower.replication.throttled.replicas";
         let others = set(ConfigScope::Topic(TOPIC), replicas, "0:2");
-        bench.hear([Fresh::Records(vec![others])]);
+        harness.hear([Fresh::Records(vec![others])]);
         assert_eq!(wait().await, Duration::ZERO, "another replica is named");
     });
 }
 
-/// Each read asks for 256 KiB and brings one batch of 1 MB.
+/// Each read requests 256 KiB and returns one batch of 1 MB.
 #[test]
-fn batches_larger_than_a_turn_do_not_raise_the_rate() {
+fn batches_larger_than_a_turn_do_not_raise_the_rate/*>batches_larger_than_a_reservation_do_not_raise_the_rate*/() {
     for senders in [1, 3, 40] {
-        check(3, move |bench| async move {
-            let (_, Spec { group, .. }) = bench.create_lone("t");
-            let here = &bench.here;
+        check(3, move |harness| async move {
+            let (_, Spec { group, .. }) = harness.create_lone("t");
+            let local_core = &harness.here;
             let limit = ConfigsChanged {
                 scope: ConfigScope::Broker(NodeId(3)),
                 changes: [(
@@ -194,20 +198,20 @@ fn batches_larger_than_a_turn_do_not_raise_the_rate() {
                 )]
                 .into(),
             };
-            bench.hear([Fresh::Records(vec![Record::ConfigsChanged(limit), grows()])]);
-            here.rt.sleep(Duration::from_secs(2)).await;
+            harness.hear([Fresh::Records(vec![Record::ConfigsChanged(limit), grows()])]);
+            local_core.rt.sleep(Duration::from_secs(2)).await;
             let batches = Shared::new(0);
             for _ in 0..senders {
-                let core = here.clone();
+                let sender = local_core.clone();
                 let batches = batches.clone();
-                here.rt.spawn(async move {
+                local_core.rt.spawn(async move {
                     while batches.with(|count| *count < 100) {
-                        turn(&core, group, 256 << 10).await.used(1_000_000);
+                        turn(&sender, group, 256 << 10).await.used(1_000_000);
                         batches.with(|count| *count += 1);
                     }
                 });
             }
-            here.rt.sleep(Duration::from_secs(20)).await;
+            local_core.rt.sleep(Duration::from_secs(20)).await;
             let sent = batches.with(|count| *count);
             assert!(
                 (19..=22).contains(&sent),

@@ -1,4 +1,5 @@
-//! Leader transfer: another replica takes over while all is well, because this node stops or that one is preferred.
+//! Leader transfer: hands a healthy leadership to another replica, because this node stops or that
+//! replica is preferred.
 
 use std::time::Duration;
 
@@ -9,76 +10,80 @@ use super::cx::{Cx, Driver};
 use crate::replica::{begin_transfer, end_transfer, is_quiet};
 use crate::view::View;
 
-/// How long a planned stop waits for other nodes to lead.
-const HAND_OVER_MAX: Duration = Duration::from_secs(20);
-/// So many partitions change their leader at a time, or a part of them if there are very many: each stands still only
-/// for as long as these take.
-const SLICE_MIN: usize = 16;
+/// How long a planned stop spends on transferring leaderships slice by slice.
+const HAND_OVER_MAX/*>HAND_OVER_TIMEOUT*/: Duration = Duration::from_secs(20);
+/// The fewest partitions whose leadership is transferred together. A partition pauses only while
+/// its own slice is transferred.
+const SLICE_MIN/*>SLICE_PARTITIONS_MIN*/: usize = 16;
+/// The most slices into which a planned stop divides its leader transfers. With very many
+/// partitions, the slices grow instead.
 const SLICES_MAX: usize = 100;
-/// How long batches under way may take to commit, before their partition goes without them.
-const QUIET_WAIT: Duration = Duration::from_millis(100);
-/// How long the partitions may take that no node took over in their slice.
-const LEFT_MAX: Duration = Duration::from_secs(2);
-/// How long another node may take to lead.
-const TRANSFER_MAX: Duration = Duration::from_millis(500);
-/// Between two checks for a new leader.
-const LOOK: Duration = Duration::from_millis(1);
+/// How long a leader transfer waits for batches in flight to commit, before it proceeds anyway.
+const QUIET_WAIT/*>DRAIN_TIMEOUT*/: Duration = Duration::from_millis(100);
+/// How long a planned stop waits for new leaders of the partitions that no node took over in their
+/// slice.
+const LEFT_MAX/*>REMAINDER_TIMEOUT*/: Duration = Duration::from_secs(2);
+/// How long a leader transfer waits for another node to take over.
+const TRANSFER_MAX/*>TRANSFER_TIMEOUT*/: Duration = Duration::from_millis(500);
+/// The time between two checks for a new leader.
+const LOOK/*>LEADER_POLL_INTERVAL*/: Duration = Duration::from_millis(1);
 
-/// Before a planned stop: other nodes take over what this core leads, so that clients notice no election.
+/// Transfers all leaderships of this core to other nodes before a planned stop, so that clients
+/// notice no election.
 pub(crate) async fn hand_over(core: &impl Driver) {
     let rt = core.rt();
-    let until = rt.now() + HAND_OVER_MAX;
-    let led = core.replicate(|cx| transferable(&cx.view));
-    let slice = SLICE_MIN.max(led.len().div_ceil(SLICES_MAX));
-    let mut is_anybody_there = false;
-    for groups in led.chunks(slice) {
-        let given = groups.iter().map(|group| (*group, None)).collect();
-        // If no node takes any of them, no node is there.
-        let is_taken = run(core, given).await;
-        is_anybody_there |= is_taken;
-        if !is_taken || rt.now() >= until {
+    let deadline = rt.now() + HAND_OVER_MAX;
+    let led_groups = core.replicate(|cx| transferable(&cx.view));
+    let slice_size = SLICE_MIN.max(led_groups.len().div_ceil(SLICES_MAX));
+    let mut has_any_moved = false;
+    for groups in led_groups.chunks(slice_size) {
+        let transfers = groups.iter().map(|group| (*group, None)).collect();
+        // If no partition of a slice moves, assume that no other node is available.
+        let has_slice_moved = run(core, transfers).await;
+        has_any_moved |= has_slice_moved;
+        if !has_slice_moved || rt.now() >= deadline {
             break;
         }
     }
-    // The rest goes at once, because the listeners may close soon.
+    // Give up the remaining leaderships all at once, because the listeners may close soon.
     core.replicate(|cx| cx.fx.inputs.push(In::GiveUpAll));
-    let until = rt.now() + LEFT_MAX;
-    while is_anybody_there && rt.now() < until && count_moved(core, &led) < led.len() {
+    let deadline = rt.now() + LEFT_MAX;
+    while has_any_moved && rt.now() < deadline && count_moved(core, &led_groups) < led_groups.len() {
         rt.sleep(LOOK).await;
     }
 }
 
-/// Transfers each of these groups to the replica with this id, or to any. Requests wait meanwhile. Returns whether any
-/// group has another leader now.
-pub(crate) async fn run(core: &impl Driver, given: Vec<(GroupId, Option<u64>)>) -> bool {
-    let groups: Vec<GroupId> = given.iter().map(|(group, _)| *group).collect();
+/// Transfers the leadership of each group to the replica with the given id, or to any replica for
+/// `None`. Requests wait meanwhile. Returns whether any group has another leader now.
+pub(crate) async fn run(core: &impl Driver, transfers: Vec<(GroupId, Option<u64>)>) -> bool {
+    let groups: Vec<GroupId> = transfers.iter().map(|(group, _)| *group).collect();
     let rt = core.rt();
-    let began = core.rt().now();
+    let started_at = core.rt().now();
     core.step_replicas(&groups, |replica, _| begin_transfer(replica));
-    while rt.now().since(began) < TRANSFER_MAX && count_moved(core, &groups) < groups.len() {
-        core.replicate(|cx| offer(cx, &given, began));
+    while rt.now().since(started_at) < TRANSFER_MAX && count_moved(core, &groups) < groups.len() {
+        core.replicate(|cx| offer(cx, &transfers, started_at));
         rt.sleep(LOOK).await;
     }
     core.step_replicas(&groups, end_transfer);
     count_moved(core, &groups) > 0
 }
 
-/// The partitions that this core leads and that have a voter on another node.
-fn transferable(view: &View<'_>) -> Vec<GroupId> {
-    let replicated = view.replicas.values().filter(|r| !r.assigned.is_lone());
-    let has_other_voter = |group: &GroupId| {
-        let is_other = |voter: &Member| voter.node != view.node;
+/// Returns the partitions that this core leads and that have a voter on another node.
+fn transferable/*>transferable_groups*/(view: &View<'_>) -> Vec<GroupId> {
+    let replicated = view.replicas.values().filter(|replica| !replica.assigned.is_lone());
+    let has_remote_voter = |group: &GroupId| {
+        let is_remote = |voter: &Member| voter.node != view.node;
         let configuration = view.consensus.configuration(*group);
-        configuration.is_some_and(|configuration| configuration.voters.iter().any(is_other))
+        configuration.is_some_and(|configuration| configuration.voters.iter().any(is_remote))
     };
     let groups = replicated.map(|replica| replica.assigned.group);
     groups
-        .filter(has_other_voter)
+        .filter(has_remote_voter)
         .filter(|group| view.leads(*group))
         .collect()
 }
 
-/// How many of these groups another node leads.
+/// Returns how many of `groups` another node leads.
 fn count_moved(core: &impl Driver, groups: &[GroupId]) -> usize {
     core.replicate(|cx| {
         let leaders = groups
@@ -88,15 +93,16 @@ fn count_moved(core: &impl Driver, groups: &[GroupId]) -> usize {
     })
 }
 
-/// Asks consensus to transfer the groups that are still led here and have no batch under way. A follower takes over only
-/// if it is close behind, so this is repeated.
-fn offer(cx: &mut Cx<'_>, given: &[(GroupId, Option<u64>)], began: Monotonic) {
+/// Requests from consensus the transfer of each group that this core still leads and that has no
+/// batch in flight. A follower takes over only if it has nearly caught up, so the caller repeats
+/// this.
+fn offer/*>request_transfers*/(cx: &mut Cx<'_>, transfers: &[(GroupId, Option<u64>)], started_at: Monotonic) {
     let view = cx.view;
-    let is_late = view.now().since(began) > QUIET_WAIT;
-    let ready = given.iter().filter(|(group, _)| {
+    let has_drain_timed_out = view.now().since(started_at) > QUIET_WAIT;
+    let ready = transfers.iter().filter(|(group, _)| {
         let replica = view.replicas.get(group);
-        let is_quiet = is_late || replica.is_none_or(|replica| is_quiet(replica));
-        is_quiet && view.leads(*group)
+        let may_transfer = has_drain_timed_out || replica.is_none_or(|replica| is_quiet(replica));
+        may_transfer && view.leads(*group)
     });
     cx.fx.inputs.extend(ready.map(|(group, to)| match *to {
         Some(to) => In::Transfer { group: *group, to },

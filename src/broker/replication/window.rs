@@ -1,11 +1,12 @@
-//! How much of what was read from the log may be on its way to one node.
+//! Send windows, which limit the catch-up bytes in flight to each node.
 //!
-//! A leader reads faster than a follower flushes. Without a bound, the surplus would wait in the follower's journal
-//! ahead of what producers write, or be dropped on the way and read again. So a read starts only when the node has
-//! acknowledged enough of the earlier ones: the receiver's disk sets the pace.
+//! A leader reads faster than a follower flushes. Without a limit, the surplus would queue in the
+//! follower's journal ahead of the producers' records, or be dropped in transit and read again. So
+//! a read starts only when the node has acknowledged enough of the earlier ones: the receiver's
+//! disk sets the pace.
 //!
-//! Beside producers, `yielding.rs` sets a smaller window. Its bytes are spread evenly over the time that an answer takes,
-//! so a window may also be smaller than one batch.
+//! While there are producers, `yielding.rs` sets a smaller window. Its bytes are spread evenly over
+//! one round trip, so a window may be smaller than one batch.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -15,104 +16,125 @@ use corelog_base::{GroupId, LogIndex, Monotonic, NodeId};
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::oneshot;
 
-/// The window of replicas that nobody waits for, while nothing is produced. A flush of so much takes milliseconds.
-pub(super) const WINDOW_BYTES_MIN: u64 = 1 << 20;
-/// Of one read beside producers. A piece of a segment must be a multiple of the smallest.
+/// The size of the send window for replicas that no producer waits for, while nothing is produced.
+/// A flush of this size takes milliseconds.
+pub(super) const WINDOW_BYTES_MIN/*>BACKGROUND_WINDOW_BYTES*/: u64 = 1 << 20;
+/// The smallest read of a repair that yields to producers. A piece of a segment must be a multiple
+/// of this size.
 pub(super) const PIECE_BYTES_MIN: u64 = 64 << 10;
+/// The largest read of a repair that yields to producers.
 pub(super) const PIECE_BYTES_MAX: u64 = 256 << 10;
-/// Between two pieces, however slow the last answer was.
-const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Both windows of a node fit into the queue for its connection, and leave room for what producers write.
+/// The longest pause between two pieces of a repair, however slow the acknowledgements are.
+const PAUSE_MAX/*>PIECE_PAUSE_MAX*/: Duration = Duration::from_millis(100);
+/// The size of the largest send window. Both windows of a node fit into its connection's queue, and
+/// leave space for the producers' records.
 const WINDOW_BYTES_MAX: u64 = 6 << 20;
-/// The reads under way may ask for so much. Each brings one whole batch at least, which may be larger than that.
+/// The most bytes that the running reads of one window may request together. Each read returns at
+/// least one whole batch, which may be larger.
 const READING_BYTES_MAX: u64 = 1 << 20;
-/// What the smallest flight counts. It bounds their number, because each turn looks at all of them.
-const FLIGHT_BYTES_MIN: u64 = 8 << 10;
-/// Entries count as lost once their node has answered none for so long. On a slow network they may take longer,
-const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// but no longer than this: their replica may never answer, while others do.
-const FLIGHT_MAX: Duration = Duration::from_secs(10);
+/// The least window space that a piece in flight occupies. This bounds the number of pieces,
+/// because each turn scans all of them.
+const FLIGHT_BYTES_MIN/*>PIECE_COST_BYTES_MIN*/: u64 = 8 << 10;
+/// The time without any acknowledgement from a node after which the pieces in flight count as lost.
+/// On a slow network, a single piece may take longer.
+const SILENCE_MAX/*>ACK_SILENCE_MAX*/: Duration = Duration::from_secs(1);
+/// The time after which an unacknowledged piece always counts as lost. Its replica may never
+/// respond, while others on the node do.
+const FLIGHT_MAX/*>IN_FLIGHT_TIME_MAX*/: Duration = Duration::from_secs(10);
 
-/// Whom entries are for. Each way has a window of its own.
+/// The approximate number of acknowledgements over which the round-trip time is averaged.
+const ROUND_TRIP_SAMPLES: u32 = 8;
+
+/// Identifies a send window. Each receiving node has one for background catch-up, and one for all
+/// other replicas.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Way {
+pub(super) struct Way/*>WindowKey*/ {
     pub(super) node: NodeId,
-    /// The replica catches up, and no producer waits for it.
-    pub(super) may_wait: bool,
+    /// Whether the window is for replicas that catch up while no producer waits for them.
+    pub(super) may_wait/*>is_background*/: bool,
 }
 
-/// What a flight carries.
+/// The content of one piece that is sent to a replica that catches up.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Cargo {
+pub(crate) enum Cargo/*>RepairPayload*/ {
+    /// The Raft entries with these indexes.
     Entries(Range<LogIndex>),
     /// A piece of a snapshot's segment.
     Segment,
 }
 
-/// A read that was sent.
-pub(super) struct Flight {
+/// The result of one read, which was sent to a replica and is not acknowledged yet.
+pub(super) struct Flight/*>InFlightPiece*/ {
     pub(super) group: GroupId,
-    pub(super) cargo: Cargo,
+    pub(super) cargo/*>payload*/: Cargo,
     pub(super) bytes: u64,
-    pub(super) sent: Monotonic,
+    pub(super) sent/*>sent_at*/: Monotonic,
 }
 
+/// Limits the catch-up bytes that are being read for one node or are in flight to it.
 #[derive(Default)]
-struct Window {
-    /// The most that the reads under way may bring.
+struct Window/*>SendWindow*/ {
+    /// The bytes that running reads have reserved.
     reading_bytes: u64,
-    flights: Vec<Flight>,
-    /// When a flight last got its answer.
-    answered: Monotonic,
-    /// How long that answer took.
-    answer_time: Duration,
-    /// The same over about eight answers. One outlier must not set the pace.
-    mean_answer_time: Duration,
-    /// Reads that wait for room, with their sizes. First come, first served.
+    flights/*>in_flight*/: Vec<Flight>,
+    /// The time at which a piece was last acknowledged.
+    answered/*>last_ack_at*/: Monotonic,
+    /// The time from send to acknowledgement, for the last acknowledged piece.
+    answer_time/*>round_trip*/: Duration,
+    /// The moving average of the round-trip time, so that one outlier doesn't set the pace.
+    mean_answer_time/*>mean_round_trip*/: Duration,
+    /// The reads that wait for space, with their sizes in bytes, in order of arrival.
     waiting: VecDeque<(GroupId, u64, Sender<()>)>,
-    /// The window while it yields to producers.
+    /// The reduced size of the window while it yields to producers.
     yielding_bytes: Option<u64>,
-    /// Meanwhile the next piece leaves no sooner than this.
-    departure: Monotonic,
+    /// The earliest time to send the next piece while the window yields to producers.
+    departure/*>next_send_at*/: Monotonic,
 }
 
 impl Window {
-    fn land(&mut self, now: Monotonic, is_underway: impl Fn(&Flight) -> bool) {
-        let landed = self.flights.extract_if(.., |flight| !is_underway(flight));
-        if let Some(sent) = landed.map(|flight| flight.sent).min() {
-            (self.answered, self.answer_time) = (now, now.since(sent));
+    /// Removes the pieces that are acknowledged or count as lost, and updates the round-trip time.
+    fn land/*>remove_finished*/(&mut self, now: Monotonic, is_in_flight: impl Fn(&Flight) -> bool) {
+        let acknowledged = self.flights.extract_if(.., |piece| !is_in_flight(piece));
+        if let Some(sent_at) = acknowledged.map(|piece| piece.sent).min() {
+            self.answered = now;
+            self.answer_time = now.since(sent_at);
             self.mean_answer_time = match self.mean_answer_time {
                 Duration::ZERO => self.answer_time,
-                mean => (mean * 7 + self.answer_time) / 8,
+                mean => (mean * (ROUND_TRIP_SAMPLES - 1) + self.answer_time) / ROUND_TRIP_SAMPLES,
             };
         }
-        self.flights.retain(|flight| {
-            let silence = now.since(flight.sent.max(self.answered));
-            silence < SILENCE_MAX && now.since(flight.sent) < FLIGHT_MAX
+        self.flights.retain(|piece| {
+            let silence = now.since(piece.sent.max(self.answered));
+            silence < SILENCE_MAX && now.since(piece.sent) < FLIGHT_MAX
         });
     }
 
-    /// A replica must gain on the producers, or it never catches up. So its window grows by twice what they write while
-    /// one answer is awaited.
-    fn bytes_max(&self, way: Way, produced: Produced) -> u64 {
-        let more = 2 * produced.within(self.answer_time);
-        if way.may_wait {
-            WINDOW_BYTES_MAX.min(self.yielding_bytes.unwrap_or(WINDOW_BYTES_MIN) + more)
+    /// Returns the current size of the window.
+    ///
+    /// A replica must gain on the producers, or it never catches up. So a background window grows
+    /// by twice what they write during one round trip.
+    fn bytes_max(&self, key: Way, produce_rate: Produced) -> u64 {
+        let extra_bytes = 2 * produce_rate.within(self.answer_time);
+        if key.may_wait {
+            WINDOW_BYTES_MAX.min(self.yielding_bytes.unwrap_or(WINDOW_BYTES_MIN) + extra_bytes)
         } else {
             WINDOW_BYTES_MAX
         }
     }
 
-    fn admit(&mut self, way: Way, produced: Produced) {
-        let counted = |flight: &Flight| flight.bytes.max(FLIGHT_BYTES_MIN);
-        let sent_bytes: u64 = self.flights.iter().map(counted).sum();
-        let room = self.bytes_max(way, produced).saturating_sub(sent_bytes);
+    /// Wakes the waiting reads in order and reserves their bytes, as long as they fit. An empty
+    /// window admits one read of any size.
+    fn admit/*>admit_waiting*/(&mut self, key: Way, produce_rate: Produced) {
+        let cost = |piece: &Flight| piece.bytes.max(FLIGHT_BYTES_MIN);
+        let sent_bytes: u64 = self.flights.iter().map(cost).sum();
+        let free_bytes = self.bytes_max(key, produce_rate).saturating_sub(sent_bytes);
         loop {
             let reading = self.reading_bytes;
             let fits = |(_, bytes, _): &mut (_, u64, _)| {
-                // Pauses keep a window that yields, so its last read may reach beyond it.
+                // A yielding window is enforced by pauses between pieces, so its last read may
+                // exceed it.
                 let needed = self.yielding_bytes.map_or(*bytes, |_| 1);
-                sent_bytes + reading == 0 || reading + needed <= room.min(READING_BYTES_MAX)
+                sent_bytes + reading == 0 || reading + needed <= free_bytes.min(READING_BYTES_MAX)
             };
             let Some((_, bytes, reader)) = self.waiting.pop_front_if(fits) else {
                 return;
@@ -124,96 +146,104 @@ impl Window {
     }
 }
 
-/// What producers write to the partitions that this core repairs.
+/// The rate at which producers write to the partitions that this core repairs.
 #[derive(Clone, Copy, Default)]
-struct Produced {
-    /// When the total was last looked at, and what it was.
-    total: (Monotonic, u64),
+struct Produced/*>ProduceRate*/ {
+    /// The time of the last sample, and the total of produced bytes at that time.
+    total/*>last_sample*/: (Monotonic, u64),
     bytes_per_ms: u64,
 }
 
 impl Produced {
-    fn within(self, time: Duration) -> u64 {
+    /// Returns the bytes produced at this rate during `time`, which is capped at [`FLIGHT_MAX`].
+    fn within/*>bytes_within*/(self, time: Duration) -> u64 {
         self.bytes_per_ms * time.min(FLIGHT_MAX).as_micros() as u64 / 1_000
     }
 }
 
-/// Of one core.
+/// The send windows of one core, which limit its catch-up bytes in flight to each node.
 #[derive(Default)]
-pub(super) struct Windows {
-    all: BTreeMap<Way, Window>,
-    produced: Produced,
+pub(super) struct Windows/*>SendWindows*/ {
+    all/*>by_key*/: BTreeMap<Way, Window>,
+    produced/*>produce_rate*/: Produced,
 }
 
 impl Windows {
-    /// Asks for room for a read of so many bytes. Once it is given, [`Windows::leave`] must follow. The receiver gives
-    /// None if the read was [turned away](Windows::keep_waiting).
-    pub(super) fn enter(&mut self, way: Way, group: GroupId, bytes: u64) -> Receiver<()> {
+    /// Queues a read of `bytes` for space in a window. The receiver completes once the space is
+    /// reserved, and [`Windows::leave`] must then follow. It yields `None` if the read was
+    /// [evicted](Windows::keep_waiting).
+    pub(super) fn enter/*>reserve*/(&mut self, key: Way, group: GroupId, bytes: u64) -> Receiver<()> {
         let (sender, receiver) = oneshot();
-        let window = self.all.entry(way).or_default();
+        let window = self.all.entry(key).or_default();
         window.waiting.push_back((group, bytes, sender));
-        window.admit(way, self.produced);
+        window.admit(key, self.produced);
         receiver
     }
 
-    /// Sets the window that yields to producers, or with None the usual one.
-    pub(super) fn limit(&mut self, way: Way, bytes: Option<u64>) {
-        self.all.entry(way).or_default().yielding_bytes = bytes;
+    /// Sets the reduced size of a window that yields to producers. `None` restores the normal size.
+    pub(super) fn limit/*>set_yielding_limit*/(&mut self, key: Way, bytes: Option<u64>) {
+        self.all.entry(key).or_default().yielding_bytes = bytes;
     }
 
-    /// How long a read of so many bytes must wait before it is sent.
-    pub(super) fn pace(&mut self, way: Way, bytes: u64, now: Monotonic) -> Duration {
-        let window = self.all.entry(way).or_default();
-        let part = bytes as f64 / window.bytes_max(way, self.produced) as f64;
-        let departure = window.departure.max(now);
-        window.departure = departure + PAUSE_MAX.min(window.mean_answer_time.mul_f64(part));
-        departure.since(now)
+    /// Schedules the sending of `bytes`, and returns how long the caller must wait first. The
+    /// pauses spread a window's bytes over one round trip.
+    pub(super) fn pace/*>schedule_send*/(&mut self, key: Way, bytes: u64, now: Monotonic) -> Duration {
+        let window = self.all.entry(key).or_default();
+        let window_fraction = bytes as f64 / window.bytes_max(key, self.produced) as f64;
+        let send_at = window.departure.max(now);
+        window.departure = send_at + PAUSE_MAX.min(window.mean_answer_time.mul_f64(window_fraction));
+        send_at.since(now)
     }
 
-    /// Asks of each read that waits behind a window that yields whether it still may. The others are turned away.
-    pub(super) fn keep_waiting(&mut self, mut may_wait: impl FnMut(NodeId, GroupId) -> bool) {
-        let all = self.all.iter_mut();
-        for (way, window) in all.filter(|(_, window)| window.yielding_bytes.is_some()) {
+    /// Evicts from the queues of yielding windows each read for which `may_yield` returns false.
+    pub(super) fn keep_waiting/*>retain_waiting*/(&mut self, mut may_yield: impl FnMut(NodeId, GroupId) -> bool) {
+        let windows = self.all.iter_mut();
+        for (key, window) in windows.filter(|(_, window)| window.yielding_bytes.is_some()) {
             let waiting = &mut window.waiting;
-            waiting.retain(|(group, ..)| may_wait(way.node, *group));
+            waiting.retain(|(group, ..)| may_yield(key.node, *group));
         }
     }
 
-    /// A replica has written the last piece of a segment that it was sent.
-    pub(super) fn land_segment(&mut self, way: Way, group: GroupId, now: Monotonic) {
-        if let Some(window) = self.all.get_mut(&way) {
-            window.land(now, |sent| {
-                sent.group != group || sent.cargo != Cargo::Segment
+    /// Frees the window space of the segment piece that was last sent to a replica, which has now
+    /// written it.
+    pub(super) fn land_segment/*>acknowledge_segment_piece*/(&mut self, key: Way, group: GroupId, now: Monotonic) {
+        if let Some(window) = self.all.get_mut(&key) {
+            window.land(now, |piece| {
+                piece.group != group || piece.cargo != Cargo::Segment
             });
-            window.admit(way, self.produced);
+            window.admit(key, self.produced);
         }
     }
 
-    /// A read that had room for so many bytes has ended. What it has sent takes its place.
-    pub(super) fn leave(&mut self, way: Way, bytes: u64, sent: Option<Flight>) {
-        let window = self.all.entry(way).or_default();
+    /// Releases the `bytes` that a finished read had reserved. The piece that it sent, if any,
+    /// occupies the window instead.
+    pub(super) fn leave/*>release*/(&mut self, key: Way, bytes: u64, sent: Option<Flight>) {
+        let window = self.all.entry(key).or_default();
         window.reading_bytes -= bytes;
         window.flights.extend(sent);
-        window.admit(way, self.produced);
+        window.admit(key, self.produced);
     }
 
-    /// Ends the flights that have their answer, and gives their room to reads that wait.
-    pub(super) fn land(&mut self, now: Monotonic, is_underway: impl Fn(&Flight) -> bool) {
-        self.all.retain(|way, window| {
-            window.land(now, &is_underway);
-            window.admit(*way, self.produced);
-            // The pace must outlast the moment between an answer and the next read.
+    /// Removes the acknowledged and lost pieces from all windows, gives their space to waiting
+    /// reads, and drops idle windows.
+    pub(super) fn land/*>remove_finished*/(&mut self, now: Monotonic, is_in_flight: impl Fn(&Flight) -> bool) {
+        self.all.retain(|key, window| {
+            window.land(now, &is_in_flight);
+            window.admit(*key, self.produced);
+            // Keep a yielding window between an acknowledgement and the next read, or its pace
+            // would be lost.
             let is_paced =
                 window.yielding_bytes.is_some() && now.since(window.answered) < SILENCE_MAX;
             window.reading_bytes > 0 || !window.flights.is_empty() || is_paced
         });
     }
 
-    /// `total_bytes` is all that was ever produced to partitions while this core repaired them.
-    pub(super) fn tick(&mut self, now: Monotonic, total_bytes: u64) {
-        let (then, before) = std::mem::replace(&mut self.produced.total, (now, total_bytes));
-        let ms = u64::try_from(now.since(then).as_millis()).unwrap_or(u64::MAX);
-        self.produced.bytes_per_ms = (total_bytes - before) / ms.max(1);
+    /// Updates the produce rate from `total_bytes`, the total ever produced to partitions while
+    /// this core repaired them.
+    pub(super) fn tick/*>update_produce_rate*/(&mut self, now: Monotonic, total_bytes: u64) {
+        let (previous_time, previous_bytes) = std::mem::replace(&mut self.produced.total, (now, total_bytes));
+        let elapsed_ms = u64::try_from(now.since(previous_time).as_millis()).unwrap_or(u64::MAX);
+        self.produced.bytes_per_ms = (total_bytes - previous_bytes) / elapsed_ms.max(1);
     }
 }
 

@@ -1,9 +1,10 @@
-//! Repair yields to producers: how much of it may be on its way to each node.
+//! Makes repairs yield to producers, by adapting the size of the send window to each node.
 //!
-//! Each node judges its own flush times (`strain.rs`), and says the verdict in its answers to leaders. A sending core
-//! shrinks its window to a node while either end is strained, and lets it grow otherwise. So any number of senders share
-//! what a receiver can take, as TCP does with explicit congestion notification. Only the sender knows whether producers wait
-//! for a replica, so the receiver never delays anything.
+//! Each node classifies its own flush times ([`StrainGauge`]), and reports the result in its
+//! responses to leaders. A sending core shrinks its window to a node while producers are slowed
+//! down at either end, and grows it otherwise. So any number of senders share a receiver's
+//! capacity, as in TCP with explicit congestion notification. Only the sender can determine whether
+//! producers wait for a replica, so the receiver never delays anything.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,114 +16,138 @@ use corelog_log::{DiskLoad, DiskUsers};
 use super::strain::StrainGauge;
 use super::window::WINDOW_BYTES_MIN;
 
-/// The length of an interval: long enough for tens of flushes, and for the senders to react.
-const INTERVAL: Duration = Duration::from_millis(100);
-/// Producers and repairs count for so many intervals after their last record.
-const LINGERS: u8 = 10;
-/// The floor: the senders to one node together may always have so much on its way, so no repair starves. It is what this
-/// rate writes in a usual flush time. Even a slow disk is twice as fast, so less would not help the producers.
-const FLOOR_BYTES_PER_SECOND: u64 = 48 << 20;
-/// The floor's bounds. A sender without producers knows no usual flush time, and has the lower one.
-const FLOOR_BYTES_MIN: u64 = 64 << 10;
-const FLOOR_BYTES_MAX: u64 = 512 << 10;
-/// A start at full speed would be felt before the first verdict.
-const START_BYTES: u64 = 128 << 10;
+/// The time between two adjustments of the repair windows. It is long enough for tens of flushes,
+/// and for the senders to react.
+const INTERVAL/*>ADJUST_INTERVAL*/: Duration = Duration::from_millis(100);
+/// The number of intervals for which producers and repairs count as active after their last record.
+const LINGERS/*>LINGER_INTERVALS*/: u8 = 10;
+/// The rate that sizes the guaranteed window, so that no repair starves. The senders to one node
+/// may together always have in flight what this rate writes in one baseline flush time. Even a slow
+/// disk is twice as fast, so a lower rate would not help the producers.
+const FLOOR_BYTES_PER_SECOND/*>GUARANTEED_BYTES_PER_SECOND*/: u64 = 48 << 20;
+/// The lower bound of the window that repairs to a node always get. It applies to a sender without
+/// producers, which has no baseline flush time.
+const FLOOR_BYTES_MIN/*>GUARANTEED_WINDOW_BYTES_MIN*/: u64 = 64 << 10;
+/// The upper bound of the window that repairs to a node always get.
+const FLOOR_BYTES_MAX/*>GUARANTEED_WINDOW_BYTES_MAX*/: u64 = 512 << 10;
+/// The initial size of a window that yields to producers. A start at full speed would slow them
+/// down before the first measurement.
+const START_BYTES/*>INITIAL_WINDOW_BYTES*/: u64 = 128 << 10;
 
-/// Something that has happened within the last [`LINGERS`] intervals.
+/// A repair window grows by its size divided by this number in each interval with normal flushes.
+const GROWTH_DIVISOR: u64 = 8;
+
+/// A repair window shrinks by its size divided by this number in each interval with slow flushes.
+const SHRINK_DIVISOR: u64 = 4;
+
+/// A countdown that shows whether something happened within the last [`LINGERS`] intervals.
 #[derive(Clone, Copy, Default)]
-struct Recent(u8);
+struct Recent/*>RecentActivity*/(u8);
 
 impl Recent {
+    /// An activity in the current interval.
     const NOW: Self = Self(LINGERS);
 
-    /// Ends an interval. False if it was too long ago.
-    fn age(&mut self) -> bool {
-        let counts = self.0 > 0;
+    /// Counts down one interval, and returns whether the activity was still recent in it.
+    fn age/*>tick*/(&mut self) -> bool {
+        let is_recent = self.0 > 0;
         self.0 = self.0.saturating_sub(1);
-        counts
+        is_recent
     }
 }
 
-/// The window to a node while there are producers at either end.
-struct Pace {
+/// The size of the repair window to one node while there are producers at either end.
+struct Pace/*>YieldingWindow*/ {
     bytes: u64,
+    /// Whether a repair has used the window recently. An unused window is dropped.
     used: Recent,
 }
 
-/// Of one core.
+/// Sizes one core's repair windows by the flush times at both ends, so that repairs yield to
+/// producers.
 #[derive(Default)]
-pub(crate) struct Yielding {
-    interval_began: Monotonic,
+pub(crate) struct Yielding/*>RepairPacer*/ {
+    interval_began/*>interval_start*/: Monotonic,
+    /// Whether this core has recently received new records, as leader or as follower.
     producers: Recent,
+    /// Whether this core has recently received records of a repair.
     repair_in: Recent,
     gauge: StrainGauge,
-    /// This node's verdict, and the last one that each other node has said.
-    own: Strain,
-    heard: BTreeMap<NodeId, Strain>,
-    paces: BTreeMap<NodeId, Pace>,
-    /// The partitions whose replicas get a repair from this core.
-    repaired: BTreeMap<GroupId, Recent>,
-    /// All that was produced to partitions while they were among these.
-    chased_bytes: u64,
+    /// This node's producer load in the last interval.
+    own/*>local_load*/: Strain,
+    /// The producer load that each other node last reported.
+    heard/*>peer_loads*/: BTreeMap<NodeId, Strain>,
+    paces/*>windows*/: BTreeMap<NodeId, Pace>,
+    /// The partitions for which this core has recently sent repair traffic.
+    repaired/*>groups_in_repair*/: BTreeMap<GroupId, Recent>,
+    /// The total bytes produced to partitions while this core was repairing them.
+    chased_bytes/*>produced_during_repair_bytes*/: u64,
 }
 
 impl Yielding {
-    /// A batch has come for a partition that this core leads.
-    pub(crate) fn note_produced(&mut self, group: GroupId, bytes: u64) {
+    /// Records that a batch of `bytes` has arrived for a partition that this core leads.
+    pub(crate) fn note_produced/*>record_produce*/(&mut self, group: GroupId, bytes: u64) {
         self.producers = Recent::NOW;
         if self.repaired.contains_key(&group) {
             self.chased_bytes += bytes;
         }
     }
 
-    /// A leader has sent entries that it wants to commit.
-    pub(super) fn note_followed(&mut self) {
+    /// Records that a leader has sent uncommitted entries, which count as producer activity.
+    pub(super) fn note_followed/*>record_follower_append*/(&mut self) {
         self.producers = Recent::NOW;
     }
 
-    /// Records have come that were committed without this node.
-    pub(crate) fn note_repair_in(&mut self) {
+    /// Records the arrival of records that were committed without this node.
+    pub(crate) fn note_repair_in/*>record_repair_received*/(&mut self) {
         self.repair_in = Recent::NOW;
     }
 
-    pub(super) fn note_repair_out(&mut self, group: GroupId) {
+    /// Records that this core is sending repair traffic for `group`.
+    pub(super) fn note_repair_out/*>record_repair_sent*/(&mut self, group: GroupId) {
         self.repaired.insert(group, Recent::NOW);
     }
 
-    pub(super) fn hear(&mut self, node: NodeId, strain: Strain) {
-        self.heard.insert(node, strain);
+    /// Records the producer load that `node` has reported.
+    pub(super) fn hear/*>record_peer_load*/(&mut self, node: NodeId, load: Strain) {
+        self.heard.insert(node, load);
     }
 
-    pub(crate) fn own_strain(&self) -> Strain {
+    /// Returns this node's producer load in the last interval.
+    pub(crate) fn own_strain/*>local_load*/(&self) -> Strain {
         self.own
     }
 
-    pub(super) fn chased_bytes(&self) -> u64 {
+    /// Returns the total bytes produced to partitions while this core was repairing them.
+    pub(super) fn chased_bytes/*>produced_during_repair_bytes*/(&self) -> u64 {
         self.chased_bytes
     }
 
-    /// The window for a repair that goes to this node now. None if nobody produces at either end.
-    pub(super) fn window_to(&mut self, node: NodeId) -> Option<u64> {
+    /// Returns the size of the repair window to `node`, and marks the window as used. `None` if
+    /// neither end has producers.
+    pub(super) fn window_to/*>window_bytes_to*/(&mut self, node: NodeId) -> Option<u64> {
         if self.strain_with(node) == Strain::Idle {
             return None;
         }
-        let pace = self.paces.entry(node).or_insert(Pace {
+        let window = self.paces.entry(node).or_insert(Pace {
             bytes: START_BYTES,
             used: Recent::NOW,
         });
-        pace.used = Recent::NOW;
-        Some(pace.bytes)
+        window.used = Recent::NOW;
+        Some(window.bytes)
     }
 
-    /// The nodes that get a repair slower than they would without producers.
-    pub(crate) fn held_back(&self) -> impl Iterator<Item = NodeId> {
-        let paces = self.paces.iter();
-        // Beside this node's own producers, the disk's scheduler paces the reads whatever the window is.
-        let is_slower = |pace: &Pace| pace.bytes < WINDOW_BYTES_MIN || self.own != Strain::Idle;
-        paces.filter_map(move |(node, pace)| is_slower(pace).then_some(*node))
+    /// Returns the nodes whose repair is slowed down in favour of producers.
+    pub(crate) fn held_back/*>slowed_nodes*/(&self) -> impl Iterator<Item = NodeId> {
+        let windows = self.paces.iter();
+        // While this node has producers, the disk scheduler paces the reads regardless of the
+        // window.
+        let is_slower = |window: &Pace| window.bytes < WINDOW_BYTES_MIN || self.own != Strain::Idle;
+        windows.filter_map(move |(node, window)| is_slower(window).then_some(*node))
     }
 
-    /// Gives this core's users of the disk if an interval is over. [`Yielding::adjust`] must follow then.
+    /// Ends the current interval if it has elapsed, and returns which kinds of work used the disk
+    /// on this core. [`Yielding::adjust`] must then follow.
     pub(super) fn end_interval(&mut self, now: Monotonic) -> Option<DiskUsers> {
         if now.since(self.interval_began) < INTERVAL {
             return None;
@@ -136,33 +161,37 @@ impl Yielding {
         })
     }
 
-    /// Judges the node's interval, and moves each window. `senders` counts the cores that send a repair to a node.
-    pub(super) fn adjust(&mut self, load: DiskLoad, mut senders: impl FnMut(NodeId) -> u64) {
+    /// Classifies the node's disk load in the last interval, and grows or shrinks each window.
+    /// `count_senders` returns the number of cores that send repair traffic to a node.
+    pub(super) fn adjust/*>adjust_windows*/(&mut self, load: DiskLoad, mut count_senders: impl FnMut(NodeId) -> u64) {
         self.own = self.gauge.judge(load);
-        let mut paces = std::mem::take(&mut self.paces);
-        paces.retain(|node, pace| {
-            pace.bytes = match self.strain_with(*node) {
+        let mut windows = std::mem::take(&mut self.paces);
+        windows.retain(|node, window| {
+            window.bytes = match self.strain_with(*node) {
                 Strain::Idle => return false,
-                Strain::Calm => WINDOW_BYTES_MIN.min(pace.bytes + pace.bytes.div_ceil(8)),
+                Strain::Calm => WINDOW_BYTES_MIN.min(window.bytes + window.bytes.div_ceil(GROWTH_DIVISOR)),
                 Strain::Strained => {
-                    let floor = floor_bytes(self.gauge.usual().unwrap_or_default());
-                    (pace.bytes / 4 * 3).max(floor.div_ceil(senders(*node)))
+                    let guaranteed = floor_bytes(self.gauge.usual().unwrap_or_default());
+                    let shrunk = window.bytes / SHRINK_DIVISOR * (SHRINK_DIVISOR - 1);
+                    shrunk.max(guaranteed.div_ceil(count_senders(*node)))
                 }
             };
-            pace.used.age()
+            window.used.age()
         });
-        self.paces = paces;
+        self.paces = windows;
     }
 
-    /// The worse of both ends. A node of an older version says nothing.
-    fn strain_with(&self, node: NodeId) -> Strain {
-        let theirs = self.heard.get(&node).copied().unwrap_or_default();
-        self.own.max(theirs)
+    /// Returns the higher producer load of this node and `node`. A node of an older version reports
+    /// none, and counts as idle.
+    fn strain_with/*>combined_load*/(&self, node: NodeId) -> Strain {
+        let peer_load = self.heard.get(&node).copied().unwrap_or_default();
+        self.own.max(peer_load)
     }
 }
 
-fn floor_bytes(usual_flush: Duration) -> u64 {
-    let bytes = (FLOOR_BYTES_PER_SECOND as f64 * usual_flush.as_secs_f64()) as u64;
+/// Returns the bytes that all senders to one node may together always have in flight.
+fn floor_bytes/*>guaranteed_window_bytes*/(baseline_flush: Duration) -> u64 {
+    let bytes = (FLOOR_BYTES_PER_SECOND as f64 * baseline_flush.as_secs_f64()) as u64;
     bytes.clamp(FLOOR_BYTES_MIN, FLOOR_BYTES_MAX)
 }
 
@@ -172,43 +201,44 @@ mod tests {
 
     const NODE: NodeId = NodeId(2);
 
-    /// The receiver says this for so many intervals, to one of four senders. Gives the window in KiB.
-    fn after(yielding: &mut Yielding, strain: Strain, intervals: usize) -> Option<u64> {
-        yielding.hear(NODE, strain);
+    /// Returns the window of one of four senders in KiB, after the receiver has reported `load` for
+    /// `intervals`.
+    fn after/*>window_kib_after*/(pacer: &mut Yielding, load: Strain, intervals: usize) -> Option<u64> {
+        pacer.hear(NODE, load);
         for _ in 0..intervals {
-            yielding.window_to(NODE);
-            yielding.adjust(DiskLoad::default(), |_| 4);
+            pacer.window_to(NODE);
+            pacer.adjust(DiskLoad::default(), |_| 4);
         }
-        yielding.window_to(NODE).map(|bytes| bytes >> 10)
+        pacer.window_to(NODE).map(|bytes| bytes >> 10)
     }
 
     #[test]
-    fn a_window_shrinks_to_its_share_of_the_floor_and_grows_back() {
-        let yielding = &mut Yielding::default();
-        assert_eq!(after(yielding, Strain::Idle, 1), None);
-        assert_eq!(after(yielding, Strain::Calm, 0), Some(128));
-        assert_eq!(after(yielding, Strain::Strained, 1), Some(96));
-        assert_eq!(after(yielding, Strain::Strained, 100), Some(16));
-        assert_eq!(Vec::from_iter(yielding.held_back()), [NODE]);
-        assert_eq!(after(yielding, Strain::Calm, 40), Some(1024));
-        assert_eq!(yielding.held_back().count(), 0);
-        after(yielding, Strain::Strained, 100);
-        assert_eq!(after(yielding, Strain::Idle, 1), None);
-        assert_eq!(yielding.held_back().count(), 0);
+    fn a_window_shrinks_to_its_share_of_the_floor_and_grows_back/*>a_window_shrinks_to_its_guaranteed_share_and_grows_back*/() {
+        let pacer = &mut Yielding::default();
+        assert_eq!(after(pacer, Strain::Idle, 1), None);
+        assert_eq!(after(pacer, Strain::Calm, 0), Some(128));
+        assert_eq!(after(pacer, Strain::Strained, 1), Some(96));
+        assert_eq!(after(pacer, Strain::Strained, 100), Some(16));
+        assert_eq!(Vec::from_iter(pacer.held_back()), [NODE]);
+        assert_eq!(after(pacer, Strain::Calm, 40), Some(1024));
+        assert_eq!(pacer.held_back().count(), 0);
+        after(pacer, Strain::Strained, 100);
+        assert_eq!(after(pacer, Strain::Idle, 1), None);
+        assert_eq!(pacer.held_back().count(), 0);
     }
 
     #[test]
-    fn the_floor_is_higher_where_flushes_are_slow_anyway() {
+    fn the_floor_is_higher_where_flushes_are_slow_anyway/*>the_guaranteed_window_is_larger_where_flushes_are_slow_anyway*/() {
         let kib = |ms| floor_bytes(Duration::from_millis(ms)) >> 10;
         assert_eq!([kib(1), kib(4), kib(1_000)], [64, 196, 512]);
     }
 
     #[test]
     fn a_repair_only_has_to_gain_on_the_producers_of_its_own_partitions() {
-        let mut yielding = Yielding::default();
-        yielding.note_repair_out(GroupId(1));
-        yielding.note_produced(GroupId(1), 10);
-        yielding.note_produced(GroupId(2), 1_000);
-        assert_eq!(yielding.chased_bytes(), 10);
+        let mut pacer = Yielding::default();
+        pacer.note_repair_out(GroupId(1));
+        pacer.note_produced(GroupId(1), 10);
+        pacer.note_produced(GroupId(2), 1_000);
+        assert_eq!(pacer.chased_bytes(), 10);
     }
 }
