@@ -75,7 +75,7 @@ pub(crate) async fn serve(core: &impl Driver, job: ServeSegmentJob) {
             // The other node gets no answer, asks again, and finds its place in the queue.
             return turn.keep();
         }
-        room = room::enter_for_segment(core, (job.group, node), PIECE_BYTES).await;
+        room = room::enter_for_segment(core, job.group, node, PIECE_BYTES).await;
     }
     let bytes_max = room.as_ref().map_or(PIECE_BYTES, Room::bytes_max);
     let urgency = room.as_ref().map_or(Urgency::Awaited, Room::urgency);
