@@ -1,4 +1,4 @@
-//! How long a core believes the announcement of a leader.
+//! Tests how long the announcement of a leader stays valid.
 
 use corelog_base::{LeaderEpoch, NodeId};
 
@@ -12,20 +12,20 @@ use crate::status::leaders::LeaderNews;
 fn a_leader_that_the_replica_never_followed_is_forgotten_with_its_node() {
     check(3, |bench| async move {
         let (_, spec) = bench.create_replicated("t");
-        let here = &bench.here;
+        let core = &bench.here;
         let group = spec.group;
         let node = NodeId(2);
-        let leader = || here.view(|view| view.leadership(group).leader);
+        let leader = || core.view(|view| view.leadership(group).leader);
         let leadership = Leadership {
             leader: Some(node),
             epoch: LeaderEpoch(4),
         };
-        let news = Frame::Leaders(vec![LeaderNews { group, leadership }]);
-        let announce = || inbox::peer_frame(here, node, news.encode().concat().into());
+        let frame = Frame::Leaders(vec![LeaderNews { group, leadership }]);
+        let announce = || inbox::peer_frame(core, node, frame.encode().concat().into());
         announce();
         assert_eq!(leader(), Some(node));
-        inbox::peer_changed(here, node, false);
-        inbox::peer_changed(here, node, true);
+        inbox::peer_changed(core, node, false);
+        inbox::peer_changed(core, node, true);
         assert_eq!(leader(), None, "the node may be back without its state");
         announce();
         assert_eq!(leader(), Some(node));

@@ -1,7 +1,7 @@
-//! Turns the shard's reply into the answer for another node.
+//! Converts a shard's reply to the response for another node, and chooses its traffic class.
 
 use bytes::Bytes;
-use corelog_coordinator::Reply as Coordinated;
+use corelog_coordinator::Reply as CoordinatorReply;
 
 use super::transport::Traffic;
 use crate::api::Fetched;
@@ -16,35 +16,35 @@ const URGENT_STATUS_BYTES_MAX: usize = 256 << 10;
 
 /// Converts a shard's reply to the response for another broker. Returns `None` if the final reply
 /// is still to come.
-pub(super) fn answer(shard: &Shard, reply: Reply) -> Option<PeerResponse> {
-    let answer = match reply {
+pub(super) fn answer/*>to_peer_response*/(shard: &Shard, reply: Reply) -> Option<PeerResponse> {
+    let response = match reply {
         Reply::Admin(reply) => PeerResponse::Admin {
             applied: shard.metadata_applied(),
             reply,
         },
-        Reply::Quorum(found) => PeerResponse::Quorum(found, Some(shard.told_time())),
+        Reply::Quorum(quorum) => PeerResponse::Quorum(quorum, Some(shard.told_time())),
         Reply::Produce(outcomes) => PeerResponse::Produced(outcomes),
-        // The coordinator has the request: its answer follows.
+        // The coordinator has only accepted the request. Its reply follows later.
         Reply::Coordinating => return None,
         Reply::Coordinated(Err(error)) => PeerResponse::Transaction(Err(error)),
-        Reply::Coordinated(Ok(Coordinated::Transaction(answer))) => {
-            PeerResponse::Transaction(Ok(answer))
+        Reply::Coordinated(Ok(CoordinatorReply::Transaction(response))) => {
+            PeerResponse::Transaction(Ok(response))
         }
-        Reply::Coordinated(Ok(Coordinated::Share(answer))) => PeerResponse::Share(answer),
-        Reply::Offsets(ends) => {
-            let end = ends.into_iter().next().unwrap_or(Err(Error::Stopping));
-            PeerResponse::Offset(end.map(|end| end.offset))
+        Reply::Coordinated(Ok(CoordinatorReply::Share(response))) => PeerResponse::Share(response),
+        Reply::Offsets(offsets) => {
+            let lookup = offsets.into_iter().next().unwrap_or(Err(Error::Stopping));
+            PeerResponse::Offset(lookup.map(|lookup| lookup.offset))
         }
         Reply::Fetch(mut fetched) => {
             let read = fetched.outcomes.pop().unwrap_or(Err(Error::Stopping));
             PeerResponse::Records(read.and_then(originals))
         }
-        Reply::Remains(copy) => PeerResponse::RemainingReplica(copy),
-        Reply::Inspected(told) => PeerResponse::Inspected(told),
-        Reply::Segment(told) => PeerResponse::Segment(told),
-        _ => unreachable!("no other question comes from another broker"),
+        Reply::Remains(replica) => PeerResponse::RemainingReplica(replica),
+        Reply::Inspected(state) => PeerResponse::Inspected(state),
+        Reply::Segment(piece) => PeerResponse::Segment(piece),
+        _ => unreachable!("other brokers send no other kind of request"),
     };
-    Some(answer)
+    Some(response)
 }
 
 /// Returns the traffic class in which a response is sent.
@@ -58,11 +58,15 @@ pub(super) fn response_traffic(response: &PeerResponse) -> Traffic {
     }
 }
 
-/// The batches of a read for dead letters. If there are none, the letter is written without its original.
-fn originals(read: Fetched) -> Result<Bytes> {
-    let read = read.known()?;
-    if read.bytes() <= ORIGINAL_BYTES_MAX as u64 {
-        Ok(read.batches.concat().into())
+/// Joins the batches of a forwarded read into one buffer. A dead letter whose read returns no
+/// batches is written without its original record.
+///
+/// # Errors
+/// `NotLeader` if the leader has no high watermark yet. `TooLarge` above [`ORIGINAL_BYTES_MAX`].
+fn originals/*>concat_batches*/(fetched: Fetched) -> Result<Bytes> {
+    let fetched = fetched.known()?;
+    if fetched.bytes() <= ORIGINAL_BYTES_MAX as u64 {
+        Ok(fetched.batches.concat().into())
     } else {
         Err(Error::TooLarge)
     }
@@ -82,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_does_not_say_that_an_original_is_gone() {
+    fn a_new_leader_does_not_report_that_an_original_is_gone() {
         let leader = None;
         let epoch = LeaderEpoch(3);
         let read = Fetched {

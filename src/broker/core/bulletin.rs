@@ -1,7 +1,8 @@
-//! Carries each node's bulletin, its figures for the status page, to the node that asks for it.
+//! Exchanges the data of the status page between nodes.
 //!
-//! The metadata's core answers from memory. So this needs neither a quorum nor a disk. A lookup asks for details that no
-//! bulletin has, and the status page answers it.
+//! Each node publishes a report with its metrics. The metadata core serves that report from memory,
+//! so the exchange needs neither a quorum nor a disk. A *lookup* requests details that the report
+//! lacks, and runs a handler that the status page has registered.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -16,61 +17,66 @@ use super::peers;
 use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::step::message::{METADATA_CORE, Reply, ReplyTo};
 
-const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// A lookup may wait for a coordinator.
-const LOOKUP_MAX: Duration = Duration::from_secs(2);
+/// How long to wait for the status reports of the other nodes.
+const ANSWER_MAX/*>REPORT_WAIT_MAX*/: Duration = Duration::from_secs(1);
+/// How long to wait for the other nodes' responses to a lookup, which may wait for a coordinator.
+const LOOKUP_MAX/*>LOOKUP_WAIT_MAX*/: Duration = Duration::from_secs(2);
 
-pub(crate) type Answering = Pin<Box<dyn Future<Output = Option<Bytes>>>>;
+/// A running lookup for the status page. It yields the encoded result, if there is one.
+pub(crate) type Answering/*>StatusLookupFuture*/ = Pin<Box<dyn Future<Output = Option<Bytes>>>>;
 
-/// What other nodes get from this one.
+/// The data that this node offers to the status pages of other nodes.
 #[derive(Default)]
-pub(crate) struct Published {
-    pub(crate) text: Bytes,
-    pub(crate) lookups: Option<Rc<dyn Fn(Bytes) -> Answering>>,
+pub(crate) struct Published/*>PublishedStatus*/ {
+    /// This node's latest metrics, as the status page has encoded them.
+    pub(crate) text/*>report*/: Bytes,
+    /// Handles another node's encoded lookup. `None` until the status page has registered a
+    /// handler.
+    pub(crate) lookups/*>lookup_handler*/: Option<Rc<dyn Fn(Bytes) -> Answering>>,
 }
 
-/// The bulletins of all other nodes that answer in time, or their answers to a lookup. None are asked below the
-/// question's feature level.
-pub(crate) async fn of_others(here: &Core, lookup: Option<Bytes>) -> Vec<(NodeId, Bytes)> {
-    let (call, limit) = match lookup {
+/// Requests the status report of every other node, or runs `lookup` on each. Returns the responses
+/// that arrive in time. Sends nothing below the feature level of the call.
+pub(crate) async fn of_others/*>query_peers*/(core: &Core, lookup: Option<Bytes>) -> Vec<(NodeId, Bytes)> {
+    let (call, wait_max) = match lookup {
         Some(_) => (Call::StatusLookup, LOOKUP_MAX),
         None => (Call::Status, ANSWER_MAX),
     };
-    if !peers::cluster_supports_call(here, call) {
+    if !peers::cluster_supports_call(core, call) {
         return Vec::new();
     }
-    let others = here.other_nodes().into_iter();
-    let others = others.map(|node| (node, METADATA_CORE)).collect_tree();
+    let targets = core.other_nodes().into_iter();
+    let targets = targets.map(|node| (node, METADATA_CORE)).collect_tree();
     let make_request = || match &lookup {
         Some(query) => PeerRequest::StatusLookup(query.clone()),
         None => PeerRequest::Status,
     };
-    let replies = ask_all(here, others, limit, make_request).await;
-    let told = replies
+    let replies = ask_all(core, targets, wait_max, make_request).await;
+    let bodies = replies
         .into_iter()
         .filter_map(|((node, _), reply)| match reply {
-            Some(Reply::Remote(PeerResponse::Status(text))) => Some((node, text)),
+            Some(Reply::Remote(PeerResponse::Status(body))) => Some((node, body)),
             _ => None,
         });
-    told.collect()
+    bodies.collect()
 }
 
 /// Responds to another node with the metrics that this node has published.
-pub(super) fn handle_status_request(here: &Core, to: ReplyTo) {
-    let body = here.bulletin.with(|published| published.text.clone());
-    here.respond_to_peer(to, PeerResponse::Status(body));
+pub(super) fn handle_status_request(core: &Core, reply_to: ReplyTo) {
+    let body = core.bulletin.with(|published| published.text.clone());
+    core.respond_to_peer(reply_to, PeerResponse::Status(body));
 }
 
 /// Runs another node's lookup in a new task, and responds with the result. The response is empty
 /// if there is no result.
-pub(super) fn handle_lookup_request(here: &Rc<Core>, to: ReplyTo, query: Bytes) {
-    let core = Rc::clone(here);
-    let handler = here.bulletin.with(|published| published.lookups.clone());
-    here.rt.spawn(async move {
+pub(super) fn handle_lookup_request(core: &Rc<Core>, reply_to: ReplyTo, query: Bytes) {
+    let task_core = Rc::clone(core);
+    let handler = core.bulletin.with(|published| published.lookups.clone());
+    core.rt.spawn(async move {
         let body = match handler {
             Some(handler) => handler(query).await,
             None => None,
         };
-        core.respond_to_peer(to, PeerResponse::Status(body.unwrap_or_default()));
+        task_core.respond_to_peer(reply_to, PeerResponse::Status(body.unwrap_or_default()));
     });
 }

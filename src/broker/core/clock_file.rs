@@ -1,5 +1,5 @@
-//! The file `clock` in the data directory, which carries the believed time to the next start. Each core reads it, and the
-//! metadata's core replaces it as a whole. No start or stop waits for a write.
+//! The file `clock` in the data directory, which carries the steady clock to the next start. Each
+//! core reads it, and the metadata core replaces it as a whole. No start or stop waits for a write.
 //!
 //! | bytes | field (little-endian) |
 //! |---|---|
@@ -20,56 +20,63 @@ use super::core::Core;
 use crate::replica::{SteadyClock, StoredTime};
 use crate::step::message::METADATA_CORE;
 
-const NAME: &str = "clock";
+const NAME/*>FILE_NAME*/: &str = "clock";
 const MAGIC: &[u8; 8] = b"CLGCLK\x01\x00";
+/// The size of the encoded [`StoredTime`].
 const BODY_BYTES: usize = 32;
-/// The pause before a write doubles from the one to the other, so that short lives count too.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The first interval between writes of the clock file. It is short, so that the time of a
+/// short-lived process is stored too, and doubles after each write.
+const PAUSE_MIN/*>WRITE_INTERVAL_MIN*/: Duration = Duration::from_secs(1);
+/// The longest interval between two writes of the clock file.
+const PAUSE_MAX/*>WRITE_INTERVAL_MAX*/: Duration = Duration::from_secs(60);
 
-/// Without a sound file, the node starts from its clock.
+/// Restores the steady clock from the clock file in `dir`. Starts from the host's clock if the file
+/// is missing or unreadable.
 pub(super) async fn load(rt: &Runtime, dir: &Path) -> SteadyClock {
     let path = dir.join(NAME);
     match read(rt, &path).await {
         Ok(stored) => SteadyClock::resume(stored, rt.now(), rt.wall()),
         Err(error) => {
+            // Every core reads the file, but one warning is enough.
             if error.kind() != io::ErrorKind::NotFound && rt.core() == METADATA_CORE {
                 let path = path.display();
-                tracing::warn!("this start believes the host's clock: read {path}: {error}");
+                tracing::warn!("starting from the host's clock instead of the stored time: read {path}: {error}");
             }
             SteadyClock::new(rt.now(), rt.wall())
         }
     }
 }
 
-/// Writes the file until the node stops.
-pub(super) async fn keep(here: Rc<Core>) {
-    let path = here.shard.with(|shard| shard.site().dir.join(NAME));
-    let mut pause = PAUSE_MIN;
-    let mut fails = false;
-    // Only a directory without a time has its start share the disk with this write.
-    if read(&here.rt, &path).await.is_ok() {
-        here.rt.sleep(pause).await;
+/// Stores the steady clock in the clock file at growing intervals, until the node stops.
+pub(super) async fn keep/*>write_periodically*/(core: Rc<Core>) {
+    let path = core.shard.with(|shard| shard.site().dir.join(NAME));
+    let mut interval = PAUSE_MIN;
+    let mut was_failing = false;
+    // Keep this write out of the start's disk traffic, unless no time is stored yet.
+    if read(&core.rt, &path).await.is_ok() {
+        core.rt.sleep(interval).await;
     }
-    while !here.stopping() {
-        let stored = here
+    while !core.stopping() {
+        let stored = core
             .shard
-            .with(|shard| shard.site().clock.stored(here.rt.now()));
-        let written = here.rt.write_small(&path, encode(stored)).await;
-        if let (Err(error), false) = (&written, fails) {
+            .with(|shard| shard.site().clock.stored(core.rt.now()));
+        let written = core.rt.write_small(&path, encode(stored)).await;
+        if let Err(error) = &written && !was_failing {
             let path = path.display();
             tracing::warn!("the next start may misjudge the host's clock: write {path}: {error}");
         }
-        fails = written.is_err();
-        pause = PAUSE_MAX.min(2 * pause);
-        here.rt.sleep(pause).await;
+        was_failing = written.is_err();
+        interval = PAUSE_MAX.min(2 * interval);
+        core.rt.sleep(interval).await;
     }
 }
 
+/// Reads and decodes the clock file.
 async fn read(rt: &Runtime, path: &Path) -> io::Result<StoredTime> {
     decode(&rt.read_small(path).await?).ok_or_else(|| io::Error::other("it is corrupt"))
 }
 
+/// Returns the contents of the clock file for `stored`.
 fn encode(stored: StoredTime) -> Vec<u8> {
     let fields = [
         stored.believed.0,
@@ -81,10 +88,11 @@ fn encode(stored: StoredTime) -> Vec<u8> {
     [&MAGIC[..], &crc32c(&body).to_le_bytes(), &body].concat()
 }
 
+/// Parses a clock file. Returns `None` if its magic, length or checksum is wrong.
 fn decode(bytes: &[u8]) -> Option<StoredTime> {
-    let (sum, mut body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
-    let is_sound = body.len() == BODY_BYTES && crc32c(body) == u32::from_le_bytes(*sum);
-    is_sound.then(|| StoredTime {
+    let (checksum, mut body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+    let is_valid = body.len() == BODY_BYTES && crc32c(body) == u32::from_le_bytes(*checksum);
+    is_valid.then(|| StoredTime {
         believed: TimestampMs(body.get_i64_le()),
         waited_ms: body.get_i64_le(),
         ahead_ms_min: body.get_i64_le(),
@@ -97,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_sound_file_is_read() {
+    fn only_a_valid_file_is_read() {
         let stored = StoredTime {
             believed: TimestampMs(1),
             waited_ms: 2,
@@ -106,10 +114,10 @@ mod tests {
         };
         let bytes = encode(stored);
         assert_eq!(decode(&bytes), Some(stored));
-        for at in 0..bytes.len() {
+        for position in 0..bytes.len() {
             let mut flipped = bytes.clone();
-            flipped[at] ^= 1;
-            assert_eq!((decode(&flipped), decode(&bytes[..at])), (None, None));
+            flipped[position] ^= 1;
+            assert_eq!((decode(&flipped), decode(&bytes[..position])), (None, None));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The metadata's leader as other cores and nodes reach it: changes go there, whichever node it is,
-//! and a node that follows learns from it how far it must come.
+//! Sends requests to the controller, on whichever node it runs, and waits for this node to catch up
+//! with the controller's metadata.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,102 +17,115 @@ use crate::shard::lifecycle::caught_up;
 use crate::step::message::{METADATA_CORE, Reply, Request};
 use crate::{Error, Result};
 
-/// Between two looks for a controller while none is known.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The metadata's core answers from memory.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The pause between two attempts to reach a controller.
+const LOOK_EVERY/*>RETRY_INTERVAL*/: Duration = Duration::from_millis(20);
+/// How long to wait for the state of the quorum, which the metadata core has in memory. Also bounds
+/// the wait for this node to catch up.
+const ANSWER_MAX/*>METADATA_WAIT_MAX*/: Duration = Duration::from_secs(1);
 
-/// Others may have changed since what the first try did: it is not done again later than this. An election takes
-/// about a second.
-const AGAIN_MAX: Duration = Duration::from_secs(5);
+/// How long an admin request is retried after its first timeout. A later retry could overwrite what
+/// other clients have changed since. An election takes about a second.
+const AGAIN_MAX/*>RETRY_WINDOW*/: Duration = Duration::from_secs(5);
 
-/// Whether a request may be repeated at any time, because no later request can have undone it.
-fn is_harmless(request: &AdminRequest) -> bool {
+/// Returns whether a request may be repeated at any time, because no later request can have undone
+/// it.
+fn is_harmless/*>is_always_retriable*/(request: &AdminRequest) -> bool {
     matches!(
         request,
         AdminRequest::ReserveProducerIds | AdminRequest::DeleteTopics(_)
     )
 }
 
-/// Asks the controller for a change, and waits at most `limit` until the change is committed and
-/// served by every core of this node. After `TimedOut` it may still happen.
-pub(crate) async fn admin(
-    here: &Rc<Core>,
+/// Sends a metadata change to the controller, and waits until it is committed and every core of
+/// this node has applied it. Retries across a change of controller, for at most `wait_max`.
+///
+/// # Errors
+/// The controller's refusal, `NotController`, `Stopping` or `TimedOut`. After `TimedOut` the change
+/// may still take effect.
+pub(crate) async fn admin/*>send_admin_request*/(
+    core: &Rc<Core>,
     request: AdminRequest,
-    limit: Duration,
+    wait_max: Duration,
 ) -> Result<AdminReply> {
-    let mut until = here.rt.now() + limit;
+    let mut deadline = core.rt.now() + wait_max;
     let content = request.content();
-    let open = here.view(|view| retry::open_parts(content, view.image));
-    let mut is_again = false;
+    // Note which parts are not in effect yet. If a retry finds one of them done, such as a topic
+    // that exists, that counts as the success of the first attempt.
+    let open_parts = core.view(|view| retry::open_parts(content, view.image));
+    let mut may_have_applied = false;
     loop {
-        let left = until.since(here.rt.now());
-        let reply = match controller_elsewhere(here) {
-            Some(node) => admin_at(here, node, request.clone(), left).await,
+        let time_left = deadline.since(core.rt.now());
+        let reply = match controller_elsewhere(core) {
+            Some(node) => admin_at(core, node, request.clone(), time_left).await,
             None => {
-                let asked = Request::Admin(request.clone());
-                match here.ask_within(METADATA_CORE, asked, left).await? {
+                let local_request = Request::Admin(request.clone());
+                match core.ask_within(METADATA_CORE, local_request, time_left).await? {
                     Reply::Admin(reply) => reply,
                     _ => unreachable!("an admin request is answered by its reply"),
                 }
             }
         };
-        // Another node may decide soon. If an answer got lost, that one knows what came of the first try.
-        let is_early = match reply {
+        // Another node may become the controller soon. If a response was lost, the next controller
+        // has the outcome of that attempt.
+        let is_retriable = match reply {
             Err(Error::NotController { .. }) => true,
             Err(Error::TimedOut) => {
-                if !is_again && !is_harmless(content) {
-                    until = until.min(here.rt.now() + AGAIN_MAX);
+                if !may_have_applied && !is_harmless(content) {
+                    deadline = deadline.min(core.rt.now() + AGAIN_MAX);
                 }
-                is_again = true;
+                may_have_applied = true;
                 true
             }
             _ => false,
         };
-        let has_peers = here.view(|view| view.has_peers());
-        if !is_early || !has_peers || here.stopping() || here.rt.now() >= until {
-            let judge = |reply| here.view(|view| retry::judge(reply, content, &open, view.image));
+        let has_peers = core.view(|view| view.has_peers());
+        if !is_retriable || !has_peers || core.stopping() || core.rt.now() >= deadline {
+            let reinterpret = |reply| core.view(|view| retry::judge(reply, content, &open_parts, view.image));
             return match reply {
-                // Nobody could say what came of the first try.
-                Err(Error::NotController { .. }) if is_again => Err(Error::TimedOut),
-                Err(error) if is_again && error.is_forbidden() => Err(Error::TimedOut),
-                Ok(reply) if is_again => Ok(judge(reply)),
+                // The outcome of the first attempt is unknown, so a definite refusal could be
+                // wrong.
+                Err(Error::NotController { .. }) if may_have_applied => Err(Error::TimedOut),
+                Err(error) if may_have_applied && error.is_forbidden() => Err(Error::TimedOut),
+                Ok(reply) if may_have_applied => Ok(reinterpret(reply)),
                 reply => reply,
             };
         }
-        here.rt.sleep(LOOK_EVERY).await;
+        core.rt.sleep(LOOK_EVERY).await;
     }
 }
 
-/// The controller, if it is on another node as far as this core has heard.
-fn controller_elsewhere(here: &Core) -> Option<NodeId> {
-    let leadership = here.view(|view| view.leadership(GroupId::METADATA));
-    leadership.leader.filter(|leader| *leader != here.node)
+/// Returns the node of the last known controller. Returns `None` if there is none, or it is this
+/// node.
+fn controller_elsewhere/*>remote_controller*/(core: &Core) -> Option<NodeId> {
+    let leadership = core.view(|view| view.leadership(GroupId::METADATA));
+    leadership.leader.filter(|leader| *leader != core.node)
 }
 
-async fn admin_at(
-    here: &Rc<Core>,
+/// Sends an admin request once to the controller on `node`, and waits until this node has applied
+/// the result.
+async fn admin_at/*>forward_admin_request*/(
+    core: &Rc<Core>,
     node: NodeId,
     request: AdminRequest,
-    limit: Duration,
+    wait_max: Duration,
 ) -> Result<AdminReply> {
-    let until = here.rt.now() + limit;
-    let request = PeerRequest::Admin(authorize_below_level(here, request).await?);
-    if !peers::supports_call(here, node, request.call()) {
+    let deadline = core.rt.now() + wait_max;
+    let request = PeerRequest::Admin(authorize_below_level(core, request).await?);
+    if !peers::supports_call(core, node, request.call()) {
         return Err(Error::Cluster(corelog_cluster::Error {
             kind: Kind::InvalidRequest,
             message: format!(
                 "node {node} is the controller and may run an older version of corelog, which doesn't \
-                 know how to do that: start the newer version there"
+                 support this request: start the newer version there"
             ),
         }));
     }
-    let asked = peers::call_node(here, node, METADATA_CORE, request, limit);
-    match asked.await {
+    let call = peers::call_node(core, node, METADATA_CORE, request, wait_max);
+    match call.await {
         Ok(PeerResponse::Admin { applied, reply }) => {
-            // It has happened, whether this node hears of it in time or not.
-            let left = until.since(here.rt.now());
-            follow(here, applied, left).await;
+            // The reply is valid even if this node does not catch up in time.
+            let time_left = deadline.since(core.rt.now());
+            follow(core, applied, time_left).await;
             reply
         }
         Err(Unanswered::Unsent) => Err(Error::NotController { leader: None }),
@@ -120,73 +133,78 @@ async fn admin_at(
     }
 }
 
-/// Below [`LEVEL_OF_ENFORCEMENT`] no envelope is sent. This node then gets the controller's metadata before each try, and
-/// judges the request as a whole.
-async fn authorize_below_level(here: &Rc<Core>, request: AdminRequest) -> Result<AdminRequest> {
-    let is_below = here.view(|view| view.image.level() < LEVEL_OF_ENFORCEMENT);
-    if !is_below || !matches!(request, AdminRequest::Envelope(..)) {
+/// Authorizes a client's request on this node and removes its envelope, if the cluster is below
+/// [`LEVEL_OF_ENFORCEMENT`]. Otherwise returns the request unchanged.
+///
+/// Below that level no envelope is sent. So this node catches up with the controller's metadata
+/// before each attempt, and allows or refuses the request as a whole.
+async fn authorize_below_level/*>authorize_for_old_controller*/(core: &Rc<Core>, request: AdminRequest) -> Result<AdminRequest> {
+    let is_below_level = core.view(|view| view.image.level() < LEVEL_OF_ENFORCEMENT);
+    if !is_below_level || !matches!(request, AdminRequest::Envelope(..)) {
         return Ok(request);
     }
-    if !catch_up_metadata(here).await {
+    if !catch_up_metadata(core).await {
         return Err(Error::NotController { leader: None });
     }
-    let verdicts = here.view(|view| request.authorize(view.image));
+    let verdicts = core.view(|view| request.authorize(view.image));
     verdicts.into_iter().collect::<Result<()>>()?;
     Ok(request.content().clone())
 }
 
-/// The metadata's replicas, asked of their leader.
-pub(crate) async fn quorum(here: &Rc<Core>) -> Result<Quorum> {
-    let Some(node) = controller_elsewhere(here) else {
-        let asked = here.ask_within(METADATA_CORE, Request::Quorum, ANSWER_MAX);
-        return match asked.await? {
-            Reply::Quorum(found) => found,
-            _ => unreachable!("a question for the quorum is answered by it"),
+/// Requests the state of the controller quorum from the controller.
+pub(crate) async fn quorum/*>describe_quorum*/(core: &Rc<Core>) -> Result<Quorum> {
+    let Some(node) = controller_elsewhere(core) else {
+        let call = core.ask_within(METADATA_CORE, Request::Quorum, ANSWER_MAX);
+        return match call.await? {
+            Reply::Quorum(state) => state,
+            _ => unreachable!("a quorum request gets a quorum reply"),
         };
     };
-    let asked = peers::call_node(here, node, METADATA_CORE, PeerRequest::Quorum, ANSWER_MAX);
-    match asked.await {
-        Ok(PeerResponse::Quorum(found, _)) => found,
+    let call = peers::call_node(core, node, METADATA_CORE, PeerRequest::Quorum, ANSWER_MAX);
+    match call.await {
+        Ok(PeerResponse::Quorum(state, _)) => state,
         _ => Err(Error::NotController { leader: None }),
     }
 }
 
-/// Waits at most `limit` until every core of this node has applied the metadata up to `index`.
-/// False if it has not.
-async fn follow(here: &Rc<Core>, index: LogIndex, limit: Duration) -> bool {
-    let asked = Request::Follow(index, here.rt.now() + limit);
-    let followed = here.ask_within(METADATA_CORE, asked, limit);
-    matches!(followed.await, Ok(Reply::Followed(true)))
+/// Waits until every core of this node has applied the metadata through `index`. Returns `false` if
+/// that takes longer than `wait_max`.
+async fn follow/*>wait_until_applied*/(core: &Rc<Core>, index: LogIndex, wait_max: Duration) -> bool {
+    let request = Request::Follow(index, core.rt.now() + wait_max);
+    let reply = core.ask_within(METADATA_CORE, request, wait_max);
+    matches!(reply.await, Ok(Reply::Followed(true)))
 }
 
-/// What this node doesn't know as a topic has been deleted. False if that can't be said.
-pub(crate) async fn knows_all_topics(here: &Rc<Core>) -> bool {
-    !here.view(|view| view.has_peers()) || catch_up_metadata(here).await
+/// Catches up with the controller's metadata, unless this is the only node. After `true`, an
+/// earlier topic that is missing from the image has been deleted.
+pub(crate) async fn knows_all_topics/*>ensure_current_metadata*/(core: &Rc<Core>) -> bool {
+    !core.view(|view| view.has_peers()) || catch_up_metadata(core).await
 }
 
-/// Waits until this node has applied all metadata that was committed when it was called. False
-/// if there is no controller that could say so, or this node doesn't get there in time.
-pub(crate) async fn catch_up_metadata(here: &Rc<Core>) -> bool {
-    let Ok(quorum) = quorum(here).await else {
+/// Waits until this node has applied all metadata that was committed before the call. Returns
+/// `false` if no controller responds, or this node does not catch up in time.
+pub(crate) async fn catch_up_metadata(core: &Rc<Core>) -> bool {
+    let Ok(quorum) = quorum(core).await else {
         return false;
     };
-    follow_quorum(here, &quorum).await
+    follow_quorum(core, &quorum).await
 }
 
-/// Waits until this node has applied what the controller had committed. False if it doesn't get there in time.
-pub(super) async fn follow_quorum(here: &Rc<Core>, quorum: &Quorum) -> bool {
-    let last = u64::try_from(quorum.high_watermark - 1).unwrap_or(0);
-    follow(here, LogIndex(last), ANSWER_MAX).await
+/// Waits until this node has applied the metadata up to the high watermark of `quorum`. Returns
+/// `false` on a timeout.
+pub(super) async fn follow_quorum/*>catch_up_to_quorum*/(core: &Rc<Core>, quorum: &Quorum) -> bool {
+    let last_committed = u64::try_from(quorum.high_watermark - 1).unwrap_or(0);
+    follow(core, LogIndex(last_committed), ANSWER_MAX).await
 }
 
-/// A node that follows at its start knows all metadata once it has what its leader had. Where
-/// this node leads, its first committed entry says so.
-pub(super) async fn catch_up(here: &Rc<Core>) {
-    while !here.view(|view| view.boot.is_complete()) && !here.stopping() {
-        if controller_elsewhere(here).is_some() && catch_up_metadata(here).await {
-            here.run(caught_up);
+/// Catches up with a remote controller after a start, and then marks this node's metadata as
+/// complete. If this node becomes the controller, its first committed entry does that instead.
+pub(super) async fn catch_up/*>catch_up_at_start*/(core: &Rc<Core>) {
+    while !core.view(|view| view.boot.is_complete()) && !core.stopping() {
+        if controller_elsewhere(core).is_some() && catch_up_metadata(core).await {
+            core.run(caught_up);
         } else {
-            here.rt.sleep(LOOK_EVERY).await;
+            core.rt.sleep(LOOK_EVERY).await;
         }
     }
 }

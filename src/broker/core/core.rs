@@ -1,4 +1,5 @@
-//! One core of the broker: it runs the steps of its shard, and asks other cores. Everything that it has lives on this core.
+//! One core of the broker. It runs the steps of its shard, and sends requests to other cores. Its
+//! state never leaves its thread.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -27,46 +28,57 @@ use crate::util::turns::Turns;
 use crate::view::View;
 use crate::{Error, Result};
 
-/// How many requests of a core may be on their way to one other core.
-pub(crate) const LANE_CREDITS: u64 = 1024;
+/// The maximum number of requests in transit from one core to another.
+pub(crate) const LANE_CREDITS/*>CHANNEL_CREDITS*/: u64 = 1024;
 
-/// One core: its shard, its log, and the ways to all others.
+/// The broker's state on one CPU core: its shard, its log, and its connections to other cores and
+/// nodes.
 pub(crate) struct Core {
     pub(crate) rt: Runtime,
+    /// The id of the local node.
     pub(crate) node: NodeId,
-    pub(crate) local: Arc<Local>,
-    pub(crate) cores: u16,
+    /// This node's own configuration, which is one layer of every topic's settings.
+    pub(crate) local/*>local_config*/: Arc<Local>,
+    /// The number of cores of this node.
+    pub(crate) cores/*>core_count*/: u16,
     pub(crate) log: Log,
+    /// The replicas, coordinators and metadata of this core. Never borrowed across an await.
     pub(crate) shard: Shared<Shard>,
+    /// The channels to the other cores. `None` until the core has started.
     pub(super) mesh: Shared<Option<Mesh<Message>>>,
+    /// The requests that this core has sent and that still wait for a reply.
     pub(crate) pending: Shared<Pending>,
-    /// By destination core.
-    pub(super) lane_credits: Vec<Credits>,
+    /// The credits that bound the requests in transit to each other core, indexed by that core.
+    pub(super) lane_credits/*>channel_credits*/: Vec<Credits>,
+    /// The transport to other nodes.
     pub(super) peers: Box<dyn Peers>,
-    /// The nodes that know which partitions are led here.
-    pub(super) told: Shared<BTreeSet<NodeId>>,
-    /// What other nodes get who ask for this one's figures.
-    pub(crate) bulletin: Shared<Published>,
+    /// The nodes that have been sent all of this core's leader announcements.
+    pub(super) told/*>informed_nodes*/: Shared<BTreeSet<NodeId>>,
+    /// The metrics and the lookup handler that this node offers to other nodes' status pages.
+    pub(crate) bulletin/*>published_status*/: Shared<Published>,
+    /// The producer ids that this core has reserved and not assigned yet.
     pub(crate) producer_ids: Shared<ProducerIds>,
-    /// Proposals wait in the groups for the flush task.
-    pub(super) proposals: Notify,
-    /// Turns for clients' reads from the disk, by partition.
+    /// Wakes the task that flushes consensus, when Raft groups have new proposals.
+    pub(super) proposals/*>proposals_ready*/: Notify,
+    /// Limits the concurrent disk reads for clients, in total and per partition.
     pub(super) disk_turns: Turns<GroupId>,
-    /// The same for reads on behalf of other replicas, by their nodes.
+    /// Limits the concurrent disk reads for other replicas, in total and per node.
     pub(super) replication_turns: Turns<NodeId>,
-    /// Work in flight: jobs, and requests from the listeners.
+    /// Tracks the work in flight that a shutdown waits for. Closed once the node is stopping.
     pub(crate) gate: Gate,
-    /// `effects::carry_out`. Effects start jobs and jobs run steps, so naming it here would make all of them one circle.
-    pub(super) carry_out: fn(&Rc<Self>, &mut Effects),
-    /// Empty, with the capacity that earlier steps have needed. None during a step.
-    pub(super) effects: Cell<Option<Box<Effects>>>,
+    /// Executes the effects of a step. This is a pointer to avoid a cycle between modules: effects
+    /// start jobs, and jobs run steps.
+    pub(super) carry_out/*>execute_effects*/: fn(&Rc<Self>, &mut Effects),
+    /// An empty list of effects that each step reuses, to save allocations. `None` during a step.
+    pub(super) effects/*>spare_effects*/: Cell<Option<Box<Effects>>>,
 }
 
-/// A request's place in the lane to another core. One for the own core needs none.
-pub(crate) struct Admitted(Option<(CoreId, Credit)>);
+/// The permission to send one request to a core: the destination, and a credit of its mesh channel.
+/// Holds `None` for the local core, which needs no credit.
+pub(crate) struct Admitted/*>SendPermit*/(Option<(CoreId, Credit)>);
 
-/// See [`Core::closing`].
-pub(crate) struct Closing<'a> {
+/// Closes the slot of a pending request when dropped, so that a late reply is discarded.
+pub(crate) struct Closing/*>SlotGuard*/<'a> {
     core: &'a Core,
     slot: u64,
 }
@@ -78,43 +90,50 @@ impl Drop for Closing<'_> {
 }
 
 impl Core {
-    /// The core that owns a group on this node.
+    /// Returns the core that owns `group` on this node.
     pub(crate) fn owner(&self, group: GroupId) -> CoreId {
         corelog_cluster::core_of(group, self.cores)
     }
 
-    pub(crate) fn stopping(&self) -> bool {
+    /// Returns whether this core has begun to shut down, and refuses new work.
+    pub(crate) fn stopping/*>is_shutting_down*/(&self) -> bool {
         self.gate.is_closed()
     }
 
+    /// Queues a message for another core. Never waits.
     pub(crate) fn post(&self, to: CoreId, message: Message) {
         let mesh = self.mesh.with(|mesh| mesh.clone());
         mesh.expect("the mesh is attached at start")
             .post(to, message);
     }
 
-    pub(crate) fn post_to_others(&self, make: impl Fn() -> Message) {
-        let me = self.rt.core();
-        for core in (0..self.cores).map(CoreId).filter(|core| *core != me) {
-            self.post(core, make());
+    /// Queues one message for each other core of this node.
+    pub(crate) fn post_to_others/*>post_to_other_cores*/(&self, make_message: impl Fn() -> Message) {
+        let local_core = self.rt.core();
+        for core_id in (0..self.cores).map(CoreId).filter(|core_id| *core_id != local_core) {
+            self.post(core_id, make_message());
         }
     }
 
-    /// Asks the core `to`. Waits for a credit of its lane, in order; once this returns, the
-    /// request is on its way, behind all that was asked of that core before.
-    pub(crate) async fn ask(self: &Rc<Self>, to: CoreId, request: Request) -> Receiver<Reply> {
-        let admitted = match self.admit(to) {
-            Some(admitted) => admitted,
+    /// Sends a request to the core `to`, which may be this one, and returns the receiver of the
+    /// reply.
+    ///
+    /// Waits in FIFO order for a credit of the mesh channel. On return, the request is queued
+    /// behind all earlier requests to that core.
+    pub(crate) async fn ask/*>send_request*/(self: &Rc<Self>, to: CoreId, request: Request) -> Receiver<Reply> {
+        let permit = match self.admit(to) {
+            Some(permit) => permit,
             None => Admitted(Some((
                 to,
                 self.lane_credits[usize::from(to.0)].take(1).await,
             ))),
         };
-        self.send(admitted, request)
+        self.send(permit, request)
     }
 
-    /// None if a request for that core would have to wait.
-    pub(crate) fn admit(&self, to: CoreId) -> Option<Admitted> {
+    /// Reserves capacity for one request to the core `to`. Returns `None` if its mesh channel has
+    /// no free credit.
+    pub(crate) fn admit/*>try_reserve*/(&self, to: CoreId) -> Option<Admitted> {
         Some(Admitted(if to == self.rt.core() {
             None
         } else {
@@ -122,89 +141,101 @@ impl Core {
         }))
     }
 
-    /// The second half of [`Core::ask`].
-    pub(crate) fn send(
+    /// Sends a request for which [`Core::admit`] has reserved capacity, and returns the receiver of
+    /// the reply. A request to the local core runs at once.
+    pub(crate) fn send/*>send_reserved*/(
         self: &Rc<Self>,
-        Admitted(lane): Admitted,
+        Admitted(credit): Admitted,
         request: Request,
     ) -> Receiver<Reply> {
-        let to = lane.as_ref().map(|(to, _)| *to);
-        let (slot, receiver) = self.pending.with(|pending| pending.open(lane));
+        let to = credit.as_ref().map(|(to, _)| *to);
+        let (slot, receiver) = self.pending.with(|pending| pending.open(credit));
         let Some(to) = to else {
             let reply_to = ReplyTo::here(self.rt.core(), slot);
-            self.run(|shard, fx| handle(shard, reply_to, request, fx));
+            self.run(|shard, effects| handle(shard, reply_to, request, effects));
             return receiver;
         };
         self.post(to, Message::Request { slot, request });
+        // Replies return the credits, but a reply may wait long for a commit. A probe frees the
+        // credits of all requests that the other core has received.
         if self.lane_credits[usize::from(to.0)].free() == 0 {
             self.post(to, Message::Probe { slot });
         }
         receiver
     }
 
-    /// Asks and waits for the answer, at most for `limit`.
-    pub(crate) async fn ask_within(
+    /// Sends a request to the core `to`, and waits at most `wait_max` for the reply.
+    pub(crate) async fn ask_within/*>call*/(
         self: &Rc<Self>,
         to: CoreId,
         request: Request,
-        limit: Duration,
+        wait_max: Duration,
     ) -> Result<Reply> {
-        let answered = async { self.ask(to, request).await.await };
-        self.answer(answered, limit).await
+        // The first await sends the request, and the second receives the reply.
+        let reply = async { self.ask(to, request).await.await };
+        self.answer(reply, wait_max).await
     }
 
-    /// Waits for an answer, at most for `limit`.
-    pub(crate) async fn answer(
+    /// Waits at most `wait_max` for a reply.
+    ///
+    /// # Errors
+    /// `TimedOut`, or `Stopping` if the slot was closed without a reply.
+    pub(crate) async fn answer/*>wait_for_reply*/(
         &self,
-        answered: impl Future<Output = Option<Reply>>,
-        limit: Duration,
+        receiver: impl Future<Output = Option<Reply>>,
+        wait_max: Duration,
     ) -> Result<Reply> {
-        match corelog_rt::timeout(&self.rt, limit, answered).await {
+        match corelog_rt::timeout(&self.rt, wait_max, receiver).await {
             Ok(Some(reply)) => Ok(reply),
             Ok(None) => Err(Error::Stopping),
             Err(_) => Err(Error::TimedOut),
         }
     }
 
-    /// Opens a slot for a message that may come later; `close` it when it is no longer wanted.
+    /// Opens a slot for a reply that may come later, and returns its address and its receiver. Call
+    /// [`Core::close_slot`] once the reply is no longer needed.
     pub(crate) fn open_slot(&self) -> (ReplyTo, Receiver<Reply>) {
-        let core = self.rt.core();
+        let core_id = self.rt.core();
         let (slot, receiver) = self.pending.with(|pending| pending.open(None));
-        (ReplyTo::here(core, slot), receiver)
+        (ReplyTo::here(core_id, slot), receiver)
     }
 
+    /// Removes a pending request. A later reply to `slot` is discarded.
     pub(crate) fn close_slot(&self, slot: u64) {
         drop(self.pending.with(|pending| pending.take(slot)));
     }
 
-    /// Closes a slot when this is dropped: nobody waits for the answer any more.
-    pub(crate) fn closing(&self, slot: u64) -> Closing<'_> {
+    /// Returns a guard that closes `slot` when dropped.
+    pub(crate) fn closing/*>guard_slot*/(&self, slot: u64) -> Closing<'_> {
         Closing { core: self, slot }
     }
 
-    /// One step of the shard, then its effects.
+    /// Runs one step on the shard, and then executes the step's effects.
     pub(crate) fn run<O>(self: &Rc<Self>, step: impl FnOnce(&mut Shard, &mut Effects) -> O) -> O {
+        // An effect may run a nested step, which finds the cell empty and allocates its own list.
         let mut effects = self.effects.take().unwrap_or_default();
-        let out = self.shard.with(|shard| shard.run(&mut effects, step));
+        let output = self.shard.with(|shard| shard.run(&mut effects, step));
         (self.carry_out)(self, &mut effects);
         self.effects.set(Some(effects));
-        out
+        output
     }
 
-    /// Reads the shard.
-    pub(crate) fn view<O>(&self, look: impl FnOnce(&View<'_>) -> O) -> O {
-        self.shard.with(|shard| look(&shard.view()))
+    /// Calls `read` with a read-only view of the shard.
+    pub(crate) fn view<O>(&self, read: impl FnOnce(&View<'_>) -> O) -> O {
+        self.shard.with(|shard| read(&shard.view()))
     }
 
     pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
         self.view(|view| view.other_nodes())
     }
 
+    /// Returns whether `node` is reachable, by this core's latest information.
     pub(crate) fn can_reach(&self, node: NodeId) -> bool {
         self.view(|view| view.can_reach(node))
     }
 
-    pub(crate) fn deliver(&self, to: ReplyTo, reply: Reply) {
+    /// Delivers a reply to its requester, which may be on this core, another core or another node.
+    pub(crate) fn deliver/*>deliver_reply*/(&self, to: ReplyTo, reply: Reply) {
         if to.node.is_some() {
             if let Some(response) = self.shard.with(|shard| answer(shard, reply)) {
                 self.respond_to_peer(to, response);
@@ -217,7 +248,7 @@ impl Core {
             return;
         }
         if let Some(sender) = self.pending.with(|pending| pending.take(to.slot)) {
-            // The asker may have gone: nobody wants the reply then.
+            // The send fails if the requester has stopped waiting.
             drop(sender.send(reply));
         }
     }
@@ -234,14 +265,15 @@ impl Core {
         self.peers.send(node, to.core, traffic, frame.encode());
     }
 
-    /// Nobody waits for this reply any more, as far as this core knows.
+    /// Returns whether the requester has stopped waiting for this reply. Always `false` for a
+    /// requester on another core or node.
     pub(crate) fn is_abandoned(&self, to: ReplyTo) -> bool {
-        let is_own = to.node.is_none() && to.core == self.rt.core();
-        is_own && self.pending.with(|pending| pending.is_abandoned(to.slot))
+        let is_local = to.node.is_none() && to.core == self.rt.core();
+        is_local && self.pending.with(|pending| pending.is_abandoned(to.slot))
     }
 
-    /// A fetch does not wait here any more.
-    pub(crate) fn disarm(&self, wait: u64) {
-        self.shard.with(|shard| shard.disarm(wait));
+    /// Cancels the wait for new records that a fetch has registered on this core.
+    pub(crate) fn disarm/*>cancel_fetch_wait*/(&self, wait_id: u64) {
+        self.shard.with(|shard| shard.disarm(wait_id));
     }
 }

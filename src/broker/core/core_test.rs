@@ -1,4 +1,4 @@
-//! What a core promises to those who ask it, and it asks, when nobody answers.
+//! Tests how a core behaves when other cores and nodes do not respond.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -12,7 +12,7 @@ use corelog_base::{
 use corelog_cluster::{Image, LEVELS, Node, Record};
 use corelog_consensus::{Consensus, In, LogSnapshot, Restored, Spec, StateLoss};
 use corelog_coordinator::transactions::{Mark, Partitions, Protocol};
-use corelog_coordinator::{Error as Refusal, Kind, Request as Asked, groups, shares};
+use corelog_coordinator::{Error as CoordinatorError, Kind, Request as CoordinatorRequest, groups, shares};
 use corelog_partition::{Producers, Verified};
 use corelog_record::{BatchBuilder, BatchHeader, Codec};
 
@@ -38,39 +38,39 @@ use crate::{Broker, Error};
 const SHORT: Duration = Duration::from_millis(1);
 
 #[test]
-fn nobody_waits_longer_than_he_wants_for_a_core_that_does_not_answer() {
+fn a_request_to_a_silent_core_times_out() {
     check(1, |bench| async move {
-        let here = &bench.here;
+        let core = &bench.here;
         for _ in 0..=LANE_CREDITS {
-            let asked = here.ask_within(CoreId(1), Request::Sizes, SHORT);
-            assert!(matches!(asked.await, Err(Error::TimedOut)));
+            let call = core.ask_within(CoreId(1), Request::Sizes, SHORT);
+            assert!(matches!(call.await, Err(Error::TimedOut)));
         }
     });
 }
 
-/// Its replica may be the one that has most.
+/// The starting node's replica may be the one with the most records.
 #[test]
-fn a_node_that_starts_does_not_say_that_it_has_nothing() {
+fn a_node_that_starts_does_not_report_that_it_has_nothing() {
     check(3, |bench| async move {
-        let remains = async |group| {
-            let asked = bench
+        let has_replica = async |group| {
+            let call = bench
                 .here
                 .ask_within(CoreId(0), Request::Remains(group), SHORT);
-            match asked.await {
-                Ok(Reply::Remains(told)) => told.map(|copy| copy.is_some()),
-                _ => panic!("it answers"),
+            match call.await {
+                Ok(Reply::Remains(outcome)) => outcome.map(|replica| replica.is_some()),
+                _ => panic!("the core must reply"),
             }
         };
-        assert_eq!(remains(GroupId(100)).await, Err(Error::TimedOut));
+        assert_eq!(has_replica(GroupId(100)).await, Err(Error::TimedOut));
         let (_, Spec { group, .. }) = bench.create_replicated("t");
-        assert_eq!(remains(group).await, Ok(true));
-        assert_eq!(remains(GroupId(102)).await, Ok(false));
-        // Another core's, now that this node has more of them than before.
-        assert_eq!(remains(GroupId(101)).await, Err(Error::TimedOut));
+        assert_eq!(has_replica(group).await, Ok(true));
+        assert_eq!(has_replica(GroupId(102)).await, Ok(false));
+        // This group belongs to another core, now that the node has more cores than before.
+        assert_eq!(has_replica(GroupId(101)).await, Err(Error::TimedOut));
     });
 }
 
-/// It would serve an old image for ever, while the others go on.
+/// Otherwise the node would serve a stale image forever, while the other nodes continue.
 #[test]
 fn a_node_that_was_alone_and_has_peers_now_ends_without_its_metadata() {
     check(1, |bench| async move {
@@ -81,15 +81,15 @@ fn a_node_that_was_alone_and_has_peers_now_ends_without_its_metadata() {
             };
             let _ = shard.image_mut().apply(&Record::Voters(vec![member(1)]));
             let _ = shard.image_mut().apply(&Record::Learners(vec![member(2)]));
-            let mut fx = Effects::default();
-            shard.fail(GroupId::METADATA, "a disk", &mut fx);
-            assert!(fx.fatal.is_some());
+            let mut effects = Effects::default();
+            shard.fail(GroupId::METADATA, "a disk", &mut effects);
+            assert!(effects.fatal.is_some());
         });
     });
 }
 
 #[test]
-fn markers_are_asked_of_all_nodes_at_once_and_for_seconds_only() {
+fn markers_are_sent_to_all_nodes_at_once_and_for_seconds_only() {
     check(3, |bench| async move {
         let parts = bench.learn(&[2, 3]).into_iter().map(|key| MarkerPart {
             key,
@@ -101,16 +101,16 @@ fn markers_are_asked_of_all_nodes_at_once_and_for_seconds_only() {
             },
             rule: MarkerEpoch::AtLeast,
         });
-        let before = bench.here.rt.now();
+        let started = bench.here.rt.now();
         let outcomes = write_markers(&bench.here, parts.collect()).await;
         assert_eq!(outcomes, [Err(Error::TimedOut), Err(Error::TimedOut)]);
         assert_eq!(bench.asked(), [NodeId(2), NodeId(3)]);
-        let took = bench.here.rt.now().since(before);
-        assert!(took < Duration::from_secs(6), "{took:?}");
+        let elapsed = bench.here.rt.now().since(started);
+        assert!(elapsed < Duration::from_secs(6), "{elapsed:?}");
     });
 }
 
-/// The coordinator would store that the transaction has ended everywhere.
+/// Otherwise the coordinator would store that the transaction has ended in all partitions.
 #[test]
 fn a_node_that_stops_takes_no_partition_for_deleted() {
     check(3, |bench| async move {
@@ -130,31 +130,31 @@ fn a_node_that_stops_takes_no_partition_for_deleted() {
             epoch: 1,
             mark,
         };
-        let here = bench.here.clone();
+        let core = bench.here.clone();
         bench.here.rt.spawn(async move {
-            here.rt.sleep(Duration::from_secs(1)).await;
-            here.gate.close().await;
+            core.rt.sleep(Duration::from_secs(1)).await;
+            core.gate.close().await;
         });
         assert!(markers::known_parts(&bench.here, &job).await.is_none());
     });
 }
 
 #[test]
-fn whoever_waits_for_a_flush_hears_that_the_node_stops() {
+fn a_request_that_waits_for_a_flush_fails_when_the_node_stops() {
     check(1, |bench| async move {
-        let here = &bench.here;
-        here.gate.close().await;
-        let (to, receiver) = here.open_slot();
+        let core = &bench.here;
+        core.gate.close().await;
+        let (to, receiver) = core.open_slot();
         let flushed = Flushed::Starts(vec![Ok(Offset(3))]);
-        here.run(|_, fx| fx.jobs.push(Job::Flush(FlushJob { to, flushed })));
-        let answer = here.answer(receiver, SHORT).await;
-        assert!(matches!(answer, Ok(Reply::Trim(starts)) if starts == [Err(Error::Stopping)]));
+        core.run(|_, effects| effects.jobs.push(Job::Flush(FlushJob { to, flushed })));
+        let reply = core.answer(receiver, SHORT).await;
+        assert!(matches!(reply, Ok(Reply::Trim(starts)) if starts == [Err(Error::Stopping)]));
     });
 }
 
 /// Another node may have taken over, and store newer offsets.
 #[test]
-fn a_coordinator_that_nobody_follows_tells_nothing_from_memory() {
+fn a_coordinator_that_nobody_follows_serves_nothing_from_memory() {
     check(3, |bench| async move {
         let (key, spec) = bench.create_replicated(Kind::Groups.topic());
         let mut peer = Consensus::new(2, NodeId(2));
@@ -163,7 +163,7 @@ fn a_coordinator_that_nobody_follows_tells_nothing_from_memory() {
         peer.step(now, In::Create { spec, restored }, &mut Vec::new());
         let broker = Broker(bench.here.clone());
         let list = async || {
-            let request = Asked::Group(groups::Request::List(Default::default()));
+            let request = CoordinatorRequest::Group(groups::Request::List(Default::default()));
             broker.coordinate_at(key, request, SHORT).await
         };
         let mut is_served = false;
@@ -175,26 +175,28 @@ fn a_coordinator_that_nobody_follows_tells_nothing_from_memory() {
         assert!(is_served && list().await.is_ok());
         bench.here.rt.sleep(Duration::from_millis(450)).await;
         assert_eq!(broker.leadership(key).leader, Some(NodeId(1)));
-        assert_eq!(list().await, Err(Refusal::TimedOut));
-        // The answer is held until this leader steps down.
-        let request = Asked::Group(groups::Request::List(Default::default()));
-        let told = broker.coordinate_at(key, request, Duration::from_secs(2));
-        assert_eq!(told.await, Err(Refusal::NotCoordinator));
+        assert_eq!(list().await, Err(CoordinatorError::TimedOut));
+        // The reply is held back until this leader steps down.
+        let request = CoordinatorRequest::Group(groups::Request::List(Default::default()));
+        let outcome = broker.coordinate_at(key, request, Duration::from_secs(2));
+        assert_eq!(outcome.await, Err(CoordinatorError::NotCoordinator));
     });
 }
 
-/// What is behind the end here may be there.
+/// A newer leader may have records beyond the end of this log.
 #[test]
-fn a_leader_that_nobody_follows_does_not_say_where_the_log_ends() {
+fn a_leader_that_nobody_follows_does_not_report_where_the_log_ends() {
     check_end_is_withheld(Duration::from_millis(450), None);
 }
 
 /// The next leader doesn't wait for the end of the lease.
 #[test]
-fn a_leader_that_hands_over_does_not_say_where_the_log_ends() {
+fn a_leader_that_hands_over_does_not_report_where_the_log_ends() {
     check_end_is_withheld(Duration::ZERO, Some(2));
 }
 
+/// Checks that a fetch beyond the log end gets `NotLeader` once the followers have been silent for
+/// `silence`, or a transfer to `successor` has begun.
 fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
     check(3, move |bench| async move {
         let (key, spec) = bench.create_replicated("t");
@@ -223,27 +225,28 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
             bench.answer_as(&mut peer);
             bench.here.rt.sleep(SHORT).await;
         }
-        let found = read().await;
+        let outcome = read().await;
         assert!(
-            matches!(found, Err(Error::OffsetOutOfRange { .. })),
-            "{found:?}"
+            matches!(outcome, Err(Error::OffsetOutOfRange { .. })),
+            "{outcome:?}"
         );
         let group = bench.here.view(|view| view.group_of(key)).unwrap();
         let transfer = successor.map(|to| In::Transfer { group, to });
-        bench.here.run(|_, fx| fx.inputs.extend(transfer));
+        bench.here.run(|_, effects| effects.inputs.extend(transfer));
         bench.here.rt.sleep(silence).await;
         assert_eq!(broker.leadership(key).leader, Some(NodeId(1)));
-        let found = read().await;
+        let outcome = read().await;
         assert!(
-            matches!(found, Err(Error::NotLeader { leader: None, .. })),
-            "{found:?}"
+            matches!(outcome, Err(Error::NotLeader { leader: None, .. })),
+            "{outcome:?}"
         );
     });
 }
 
-/// A share fetch asks for one partition after the other, and what it has got is locked for 30 s.
+/// A share fetch reads one partition after the other, and its acquired records stay locked for 30
+/// s.
 #[test]
-fn a_share_groups_place_is_soon_asked_for_again() {
+fn a_lost_read_of_a_share_groups_position_fails_early() {
     check(3, |bench| async move {
         let partition = bench.learn(&[2])[0];
         let node = Node {
@@ -253,7 +256,7 @@ fn a_share_groups_place_is_soon_asked_for_again() {
             ..Node::default()
         };
         bench.hear([Fresh::Records(vec![Record::Node(node)])]);
-        let request = Asked::Share(shares::Request::Next(shares::Next {
+        let request = CoordinatorRequest::Share(shares::Request::Next(shares::Next {
             key: shares::Key {
                 group: "g".into(),
                 topic: partition.topic,
@@ -261,22 +264,22 @@ fn a_share_groups_place_is_soon_asked_for_again() {
             },
             log_start: Offset(0),
         }));
-        let before = bench.here.rt.now();
-        let limit = Duration::from_secs(30);
+        let started = bench.here.rt.now();
+        let wait_max = Duration::from_secs(30);
         let broker = Broker(bench.here.clone());
-        let told = broker.coordinate_at(partition, request, limit).await;
-        assert_eq!(told, Err(Refusal::NotCoordinator));
+        let outcome = broker.coordinate_at(partition, request, wait_max).await;
+        assert_eq!(outcome, Err(CoordinatorError::NotCoordinator));
         assert_eq!(bench.asked(), [NodeId(2)]);
-        assert!(bench.here.rt.now().since(before) < Duration::from_secs(5));
+        assert!(bench.here.rt.now().since(started) < Duration::from_secs(5));
     });
 }
 
-/// While a replica is corrupt, it matters who lacks nothing: `replica.lag.time.max.ms` is 30 s.
+/// While a replica is corrupt, the ISR must be accurate. `replica.lag.time.max.ms` would take 30 s.
 #[test]
-fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
+fn silent_replicas_soon_leave_the_isr_if_one_is_corrupt() {
     check(3, |bench| async move {
         let (_, spec) = bench.create_replicated("t");
-        let here = &bench.here;
+        let core = &bench.here;
         let group = spec.group;
         let node = Node {
             id: NodeId(3),
@@ -287,10 +290,10 @@ fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
         let peer = |node: i32| {
             let mut peer = Consensus::new(2, NodeId(node));
             let restored = Restored::default();
-            let me = node.unsigned_abs().into();
-            let spec = Spec { me, ..spec.clone() };
+            let replica_id = node.unsigned_abs().into();
+            let spec = Spec { me: replica_id, ..spec.clone() };
             peer.step(
-                here.rt.now(),
+                core.rt.now(),
                 In::Create { spec, restored },
                 &mut Vec::new(),
             );
@@ -298,16 +301,16 @@ fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
         };
         let mut second = peer(2);
         let mut third = peer(3);
-        let behind = || here.view(|view| view.status.behind(group).to_vec());
+        let behind = || core.view(|view| view.status.behind(group).to_vec());
         for _ in 0..3_000 {
             bench.answer_as_all([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
-            here.rt.sleep(SHORT).await;
+            core.rt.sleep(SHORT).await;
         }
         for is_corrupt in [false, true] {
-            here.run(|_, fx| fx.inputs.push(In::Corrupt { group, is_corrupt }));
+            core.run(|_, effects| effects.inputs.push(In::Corrupt { group, is_corrupt }));
             for _ in 0..3_000 {
                 bench.answer_as(&mut second);
-                here.rt.sleep(SHORT).await;
+                core.rt.sleep(SHORT).await;
             }
             let is_behind = behind().iter().any(|behind| behind.node == NodeId(3));
             assert_eq!(is_behind, is_corrupt);
@@ -315,23 +318,23 @@ fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
     });
 }
 
-/// They may need hours for a large log, and decide nothing until then.
+/// New replicas may need hours to copy a large log, and have no vote until then.
 #[test]
-fn copies_that_are_being_added_hold_up_no_coordinator() {
+fn replicas_that_are_being_added_hold_up_no_coordinator() {
     check(3, |bench| async move {
         let (key, Spec { group, .. }) = bench.create_lone(Kind::Groups.topic());
         bench.hear([Fresh::Records(vec![grows()])]);
         bench.here.rt.sleep(Duration::from_secs(2)).await;
         assert_eq!(copies(&bench, group), 3);
-        let request = Asked::Group(groups::Request::List(Default::default()));
+        let request = CoordinatorRequest::Group(groups::Request::List(Default::default()));
         let broker = Broker(bench.here.clone());
         assert!(broker.coordinate_at(key, request, SHORT).await.is_ok());
     });
 }
 
-/// All replicas that can vote are enough, however many are asked for.
+/// An acknowledgement by all voters is enough, even if `min.insync.replicas` is higher.
 #[test]
-fn copies_that_are_being_added_hold_up_no_producer() {
+fn replicas_that_are_being_added_hold_up_no_producer() {
     check(3, |bench| async move {
         let (key, Spec { group, .. }) = bench.create_lone("t");
         bench.here.rt.sleep(Duration::from_secs(1)).await;
@@ -343,8 +346,8 @@ fn copies_that_are_being_added_hold_up_no_producer() {
     });
 }
 
-/// A batch that wants to be held by `min.insync.replicas`.
-async fn write_in_sync(bench: &Bench, key: PartitionKey) {
+/// Produces one batch that needs `min.insync.replicas` replicas, and asserts that it succeeds.
+async fn write_in_sync/*>produce_with_acks_all*/(bench: &Bench, key: PartitionKey) {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(TimestampMs(1), None, None, &[]).unwrap();
     let batch = builder.finish();
@@ -364,53 +367,53 @@ async fn write_in_sync(bench: &Bench, key: PartitionKey) {
     assert!(outcomes[0].is_ok(), "{outcomes:?}");
 }
 
-/// How many members the group has, by its log.
-fn copies(bench: &Bench, group: GroupId) -> usize {
+/// Returns the number of members in the Raft configuration of `group`.
+fn copies/*>member_count*/(bench: &Bench, group: GroupId) -> usize {
     let configuration = |shard: &mut Shard| shard.view().consensus.configuration(group).cloned();
     let configuration = bench.here.shard.with(configuration);
     configuration.map_or(0, |configuration| configuration.members().len())
 }
 
 #[test]
-fn a_copy_that_comes_back_takes_entries_though_the_one_before_had_failed() {
+fn a_replica_that_comes_back_takes_entries_though_the_one_before_had_failed() {
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.create_replicated("t");
-        let here = &bench.here;
-        here.shard
+        let core = &bench.here;
+        core.shard
             .with(|shard| shard.conditions_mut().note(group, Event::Failed));
         bench.hear([Fresh::Records(vec![moved([4, 2, 3])])]);
-        here.rt.sleep(Duration::from_secs(1)).await;
-        assert!(!here.view(|view| view.replicas.contains_key(&group)));
+        core.rt.sleep(Duration::from_secs(1)).await;
+        assert!(!core.view(|view| view.replicas.contains_key(&group)));
         bench.hear([Fresh::Records(vec![moved([11, 2, 3])])]);
-        here.rt.sleep(Duration::from_secs(1)).await;
-        assert_eq!(here.view(|view| view.replicas[&group].assigned.me), 11);
+        core.rt.sleep(Duration::from_secs(1)).await;
+        assert_eq!(core.view(|view| view.replicas[&group].assigned.me), 11);
         assert_eq!(
-            here.view(|view| view.conditions.of(group)),
+            core.view(|view| view.conditions.of(group)),
             Condition::Serving
         );
     });
 }
 
-/// The log that it would replace is another replica's, which is in use.
+/// The snapshot would replace the log of the new replica, which is in use.
 #[test]
-fn a_copy_that_comes_back_is_left_alone_by_the_one_that_was_to_install_snapshot() {
+fn a_replica_that_comes_back_is_left_alone_by_the_one_that_was_to_install_snapshot() {
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.create_replicated("t");
-        let here = &bench.here;
-        install_snapshot(here, group, 0, StateLoss::Nothing);
-        here.rt.sleep(Duration::from_millis(500)).await;
+        let core = &bench.here;
+        install_snapshot(core, group, 0, StateLoss::Nothing);
+        core.rt.sleep(Duration::from_millis(500)).await;
         for members in [[4, 2, 3], [11, 2, 3]] {
             bench.hear([Fresh::Records(vec![moved(members)])]);
-            here.rt.sleep(Duration::from_secs(1)).await;
+            core.rt.sleep(Duration::from_secs(1)).await;
         }
-        here.rt.sleep(Duration::from_secs(10)).await;
-        assert_eq!(here.view(|view| view.replicas[&group].assigned.me), 11);
+        core.rt.sleep(Duration::from_secs(10)).await;
+        assert_eq!(core.view(|view| view.replicas[&group].assigned.me), 11);
         assert_eq!(bench.asked(), [NodeId(2)]);
     });
 }
 
 #[test]
-fn a_move_is_heard_of_by_a_snapshot_of_the_metadata_too() {
+fn a_move_is_learned_from_a_snapshot_of_the_metadata_too() {
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.create_lone("t");
         let mut later = Image::default();
@@ -423,7 +426,7 @@ fn a_move_is_heard_of_by_a_snapshot_of_the_metadata_too() {
 }
 
 #[test]
-fn a_partition_that_is_written_anew_still_gets_its_copies() {
+fn a_partition_that_is_rebuilt_still_gets_its_replicas() {
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.create_lone(Kind::Groups.topic());
         bench.hear([Fresh::Records(vec![grows()])]);
@@ -433,8 +436,9 @@ fn a_partition_that_is_written_anew_still_gets_its_copies() {
     });
 }
 
-/// Its log is to begin at offset 50, as node 2 says in term 3. Records from `offset` on are copied before.
-fn install_snapshot(here: &Rc<Core>, group: GroupId, offset: i64, forgot: StateLoss) {
+/// Starts to install a snapshot at offset 50, sent by node 2 in term 3. The records from `offset`
+/// on are copied first.
+fn install_snapshot(core: &Rc<Core>, group: GroupId, offset: i64, state_loss: StateLoss) {
     let term = Term(3);
     let vote = 0;
     let commit = LogIndex(8);
@@ -443,7 +447,7 @@ fn install_snapshot(here: &Rc<Core>, group: GroupId, offset: i64, forgot: StateL
         number: 1,
         leader: NodeId(2),
         hard_state: HardState { term, vote, commit },
-        forgot,
+        forgot: state_loss,
         beginning: LogSnapshot {
             start: LogStart {
                 index: LogIndex(9),
@@ -458,46 +462,46 @@ fn install_snapshot(here: &Rc<Core>, group: GroupId, offset: i64, forgot: StateL
         began: Default::default(),
         copied: Vec::new(),
     };
-    here.run(|_, fx| fx.inputs.push(In::Remove { group }));
-    here.repair(|cx| snapshot::receive(cx, job));
+    core.run(|_, effects| effects.inputs.push(In::Remove { group }));
+    core.repair(|cx| snapshot::receive(cx, job));
 }
 
-/// What it has acknowledged lies behind the begin of its new log, too.
+/// The replica may have acknowledged records beyond the snapshot too.
 #[test]
-fn a_copy_that_begins_anew_still_lacks_what_it_has_forgotten() {
+fn a_replica_that_lost_records_is_still_recovering_after_a_snapshot() {
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.create_replicated("t");
-        let here = &bench.here;
-        install_snapshot(here, group, 50, StateLoss::Records);
-        here.rt.sleep(Duration::from_secs(1)).await;
-        assert!(here.view(|view| view.conditions.of(group).is_recovering()));
+        let core = &bench.here;
+        install_snapshot(core, group, 50, StateLoss::Records);
+        core.rt.sleep(Duration::from_secs(1)).await;
+        assert!(core.view(|view| view.conditions.of(group).is_recovering()));
     });
 }
 
 /// The next leader has files of its own, and its log may begin elsewhere.
 #[test]
-fn a_copy_begins_nowhere_if_its_leader_has_changed_meanwhile() {
+fn a_snapshot_is_abandoned_if_its_leader_has_changed_meanwhile() {
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.create_replicated("t");
-        let here = &bench.here;
-        install_snapshot(here, group, 0, StateLoss::Nothing);
-        here.rt.sleep(Duration::from_millis(500)).await;
+        let core = &bench.here;
+        install_snapshot(core, group, 0, StateLoss::Nothing);
+        core.rt.sleep(Duration::from_millis(500)).await;
         assert_eq!(bench.asked(), [NodeId(2)]);
         assert_eq!(
-            here.view(|view| view.conditions.of(group)),
+            core.view(|view| view.conditions.of(group)),
             Condition::Serving
         );
         let leadership = Leadership {
             leader: Some(NodeId(3)),
             epoch: LeaderEpoch::of(Term(4)),
         };
-        let news = Frame::Leaders(vec![LeaderNews { group, leadership }]);
-        inbox::peer_frame(here, NodeId(3), news.encode().concat().into());
-        here.rt.sleep(Duration::from_secs(10)).await;
+        let frame = Frame::Leaders(vec![LeaderNews { group, leadership }]);
+        inbox::peer_frame(core, NodeId(3), frame.encode().concat().into());
+        core.rt.sleep(Duration::from_secs(10)).await;
         assert_eq!(bench.asked(), [NodeId(2)]);
-        // It takes nothing until it hears where its log begins.
+        // The replica accepts no entries until it receives another snapshot.
         assert_eq!(
-            here.view(|view| view.conditions.of(group)),
+            core.view(|view| view.conditions.of(group)),
             Condition::Corrupt
         );
     });

@@ -1,4 +1,5 @@
-//! Each node tells the controller how much its disk has free and how large its replicas are, for the planner.
+//! Reports this node's free disk space and replica sizes to the controller, for the placement
+//! planner.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
@@ -15,63 +16,71 @@ use crate::status::report::DiskReport;
 use crate::step::message::{METADATA_CORE, Reply, Request};
 use crate::view::View;
 
-/// Between two reports to one controller. A report that gets lost is replaced by the next one.
-const REPORT_EVERY: Duration = Duration::from_secs(5);
-/// A new controller gets its first report within this time, which is before it plans.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A report names only the largest replicas, which bounds it to half a megabyte. The others count as foreign files.
+/// The interval between two disk reports to the same controller. The next report replaces a lost
+/// one.
+const REPORT_EVERY/*>REPORT_INTERVAL*/: Duration = Duration::from_secs(5);
+/// How often to check for a new controller, so that it receives its first disk report before it
+/// plans.
+const LOOK_EVERY/*>CONTROLLER_POLL_INTERVAL*/: Duration = Duration::from_millis(250);
+/// The maximum number of replicas in a disk report, which bounds it to half a megabyte. The largest
+/// are listed, and the others count as foreign files.
 const REPLICAS_MAX: usize = 20_000;
 
-/// Runs on the metadata's core.
-pub(super) async fn run(here: Rc<Core>) {
-    let mut last: Option<(NodeId, Monotonic)> = None;
+/// Sends disk reports to the controller periodically. Runs on the metadata core.
+pub(super) async fn run(core: Rc<Core>) {
+    let mut last_report: Option<(NodeId, Monotonic)> = None;
     loop {
-        here.rt.sleep(LOOK_EVERY).await;
-        let Some(controller) = here.view(receiver).filter(|_| !here.stopping()) else {
-            last = None;
+        core.rt.sleep(LOOK_EVERY).await;
+        let Some(controller) = core.view(receiver).filter(|_| !core.stopping()) else {
+            last_report = None;
             continue;
         };
-        let now = here.rt.now();
-        if last.is_some_and(|(to, at)| to == controller && now.since(at) < REPORT_EVERY) {
+        let now = core.rt.now();
+        if last_report.is_some_and(|(recipient, sent_at)| recipient == controller && now.since(sent_at) < REPORT_EVERY) {
             continue;
         }
-        last = Some((controller, now));
-        let Some(report) = measure(&here).await else {
+        last_report = Some((controller, now));
+        let Some(report) = measure(&core).await else {
             continue;
         };
-        if controller == here.node {
-            here.shard.with(|shard| shard.hear_disk(here.node, &report));
+        if controller == core.node {
+            core.shard.with(|shard| shard.hear_disk(core.node, &report));
         } else {
             let frame = Frame::Disk(report).encode();
-            here.peers
+            core.peers
                 .send(controller, METADATA_CORE, Traffic::Urgent, frame);
         }
     }
 }
 
-/// The controller, if it reads reports and has a use for this one.
-fn receiver(view: &View<'_>) -> Option<NodeId> {
-    let is_due = view.image.level() >= Call::ReportDisk.feature_level()
+/// Returns the controller's node, if the controller supports disk reports and needs one from this
+/// node.
+fn receiver/*>report_recipient*/(view: &View<'_>) -> Option<NodeId> {
+    let is_needed = view.image.level() >= Call::ReportDisk.feature_level()
         && view.boot.is_complete()
         && view.image.node(view.node).is_some()
         && view.has_peers();
-    view.leadership(GroupId::METADATA).leader.filter(|_| is_due)
+    view.leadership(GroupId::METADATA).leader.filter(|_| is_needed)
 }
 
-/// None if the disk or a core doesn't answer. The planner then puts nothing here, or goes by the report before.
-async fn measure(here: &Rc<Core>) -> Option<DiskReport> {
+/// Measures the free disk space and the replica sizes of all cores.
+///
+/// Returns `None` if the disk or a core does not respond. The planner then uses the previous
+/// report, or places nothing on this node.
+async fn measure/*>build_report*/(core: &Rc<Core>) -> Option<DiskReport> {
     let mut sizes: Vec<PartitionSize> = Vec::new();
-    for core in (0..here.cores).map(CoreId) {
-        match here.ask_within(core, Request::Sizes, REPORT_EVERY).await {
-            Ok(Reply::Sizes(more)) => sizes.extend(more),
+    for core_id in (0..core.cores).map(CoreId) {
+        match core.ask_within(core_id, Request::Sizes, REPORT_EVERY).await {
+            Ok(Reply::Sizes(core_sizes)) => sizes.extend(core_sizes),
             _ => return None,
         }
     }
-    // After the sizes, so that records which come in between make the disk look smaller and not larger.
-    let (dir, reserve_bytes) = here.shard.with(|shard| shard.data_dir());
-    let space = here.rt.space(&dir).await.ok()?;
-    // A quota may refuse records while the file system has room.
-    let free_bytes = if here.log.core_stats().disk_full {
+    // Measure the free space after the sizes, so that records written in between make the disk look
+    // smaller and not larger.
+    let (dir, reserve_bytes) = core.shard.with(|shard| shard.data_dir());
+    let space = core.rt.space(&dir).await.ok()?;
+    // A disk quota may refuse writes while the file system still has free space.
+    let free_bytes = if core.log.core_stats().disk_full {
         0
     } else {
         space.free_bytes.saturating_sub(reserve_bytes)
@@ -79,14 +88,15 @@ async fn measure(here: &Rc<Core>) -> Option<DiskReport> {
     sizes.retain(|size| size.bytes > 0);
     sizes.cold_sort_by_key(|size| Reverse(size.bytes));
     sizes.truncate(REPLICAS_MAX);
-    let replicas = here.view(|view| sizes.iter().filter_map(|s| replica(view, s)).collect());
+    let replicas = core.view(|view| sizes.iter().filter_map(|size| replica(view, size)).collect());
     Some(DiskReport {
         free_bytes,
         replicas,
     })
 }
 
-fn replica(view: &View<'_>, size: &PartitionSize) -> Option<ReplicaSize> {
+/// Returns a replica's entry in the disk report, or `None` if its partition is not in the image.
+fn replica/*>replica_size*/(view: &View<'_>, size: &PartitionSize) -> Option<ReplicaSize> {
     let partition = view
         .image
         .topic(size.key.topic)?
@@ -96,6 +106,6 @@ fn replica(view: &View<'_>, size: &PartitionSize) -> Option<ReplicaSize> {
         group: partition.group,
         bytes: size.bytes,
         is_complete: partition.has_replica_on(view.node)
-            && out_of_sync.all(|r| r.node != view.node),
+            && out_of_sync.all(|lagging| lagging.node != view.node),
     })
 }

@@ -1,4 +1,4 @@
-//! A core as the tasks of replication and repair see it.
+//! Implements the interfaces through which the tasks of replication and repair use a core.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,13 +35,13 @@ impl replication::Driver for Rc<Core> {
     }
 
     fn replicate<O>(&self, step: impl FnOnce(&mut replication::Cx<'_>) -> O) -> O {
-        self.run(|shard, fx| shard.replicate(fx, step))
+        self.run(|shard, effects| shard.replicate(effects, step))
     }
 
     fn step_replicas(&self, groups: &[GroupId], step: impl Fn(&mut Replica, &mut replica::Cx<'_>)) {
-        self.run(|shard, fx| {
+        self.run(|shard, effects| {
             for group in groups {
-                shard.with(*group, fx, &step);
+                shard.with(*group, effects, &step);
             }
         });
     }
@@ -49,7 +49,7 @@ impl replication::Driver for Rc<Core> {
 
 impl repair::Driver for Rc<Core> {
     fn repair<O>(&self, step: impl FnOnce(&mut repair::Cx<'_>) -> O) -> O {
-        self.run(|shard, fx| shard::repair(shard, fx, step))
+        self.run(|shard, effects| shard::repair(shard, effects, step))
     }
 
     fn gate(&self) -> &Gate {
@@ -79,11 +79,11 @@ impl repair::Driver for Rc<Core> {
         node: NodeId,
         group: GroupId,
         part: SegmentPart,
-        limit: Duration,
+        wait_max: Duration,
     ) -> Option<PeerResponse> {
-        let core = peers::core_there(self, node, group);
-        let question = PeerRequest::Segment(group, part);
-        peers::call_node(self, node, core, question, limit)
+        let remote_core = peers::core_there(self, node, group);
+        let request = PeerRequest::Segment(group, part);
+        peers::call_node(self, node, remote_core, request, wait_max)
             .await
             .ok()
     }

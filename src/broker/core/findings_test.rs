@@ -1,4 +1,5 @@
-//! States that don't end by themselves: health names each, and says what ends it.
+//! Tests that the health report names each state that needs an operator, with the command that ends
+//! it.
 
 use std::time::Duration;
 
@@ -18,28 +19,29 @@ use crate::status::findings::{Reported, Severity};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn finding(bench: &Bench, kind: &str) -> Option<Reported> {
-    let all = bench.here.shard.with(|shard| shard.report());
-    all.into_iter().find(|found| found.kind == kind)
+/// Returns the core's first finding of this kind.
+fn finding/*>find_finding*/(bench: &Bench, kind: &str) -> Option<Reported> {
+    let findings = bench.here.shard.with(|shard| shard.report());
+    findings.into_iter().find(|reported| reported.kind == kind)
 }
 
 #[test]
 fn minutes_without_a_permit_to_delete_are_named_until_one_comes() {
     check(3, |bench| async move {
         bench.create_lone("t");
-        let here = &bench.here;
-        here.rt.sleep(110 * SECOND).await;
+        let core = &bench.here;
+        core.rt.sleep(110 * SECOND).await;
         assert_eq!(finding(&bench, "no_permit_to_delete"), None);
-        here.rt.sleep(20 * SECOND).await;
-        let found = finding(&bench, "no_permit_to_delete").expect("no other node answers");
-        assert!(found.why.contains("no controller quorum"), "{found:?}");
-        assert_eq!(found.severity, Severity::Warning);
-        here.run(|shard, fx| {
+        core.rt.sleep(20 * SECOND).await;
+        let reported = finding(&bench, "no_permit_to_delete").expect("no other node answers");
+        assert!(reported.why.contains("no controller quorum"), "{reported:?}");
+        assert_eq!(reported.severity, Severity::Warning);
+        core.run(|shard, effects| {
             start_quorum_read(shard, 1);
             let time = shard.clock();
-            end_quorum_read(shard, Some(Permit { time }), Vec::new(), fx);
+            end_quorum_read(shard, Some(Permit { time }), Vec::new(), effects);
         });
-        here.rt.sleep(2 * SECOND).await;
+        core.rt.sleep(2 * SECOND).await;
         assert_eq!(finding(&bench, "no_permit_to_delete"), None);
     });
 }
@@ -60,22 +62,22 @@ const KEY: PartitionKey = PartitionKey {
 };
 const CANCEL: Option<&str> = Some("corelog cluster moves --cancel t:0");
 
-/// The node starts with the only voter of a partition that is getting two more replicas, whose nodes are away. Its log is
-/// settled up to index 5, and corrupt from index 2 to `last`.
+/// Starts the node with the only voter of a partition that is gaining two replicas on unreachable
+/// nodes. The log is settled through index 5, and corrupt from index 2 through `last`.
 fn start_corrupt(bench: &Bench, last: LogIndex) {
-    let mut found = empty_log(GROUP, KEY, Term(1));
-    (found.settled.index, found.settled.next_offset) = (LogIndex(5), Offset(4));
-    found.corruption.push(CorruptRange {
+    let mut restored = empty_log(GROUP, KEY, Term(1));
+    (restored.settled.index, restored.settled.next_offset) = (LogIndex(5), Offset(4));
+    restored.corruption.push(CorruptRange {
         first: LogIndex(2),
         last,
         base_offset: Offset(0),
         next_offset: Offset(1),
     });
-    let here = &bench.here;
-    here.log
+    let core = &bench.here;
+    core.log
         .create_corrupt_group(GROUP, TOPIC, KEY.partition)
         .unwrap();
-    here.shard.with(|shard| shard.boot_mut().stash(vec![found]));
+    core.shard.with(|shard| shard.boot_mut().stash(vec![restored]));
     bench.hear([
         Fresh::Records(vec![lone_topic("t"), grows()]),
         Fresh::Complete,
@@ -86,14 +88,14 @@ fn start_corrupt(bench: &Bench, last: LogIndex) {
 fn the_move_of_a_read_only_replica_is_named_and_can_be_cancelled() {
     check(3, |bench| async move {
         start_corrupt(&bench, LogIndex(2));
-        let here = &bench.here;
+        let core = &bench.here;
         assert!(
-            here.view(|view| view.leads(GROUP)),
-            "what is sound is served"
+            core.view(|view| view.leads(GROUP)),
+            "the intact records are served"
         );
-        let found = finding(&bench, "reassignment_stuck").expect("it never ends by itself");
-        assert_eq!(found.command.as_deref(), CANCEL);
-        let reports = || here.replicate(|cx| cx.state.reassignment_reports(&cx.view));
+        let reported = finding(&bench, "reassignment_stuck").expect("it never ends by itself");
+        assert_eq!(reported.command.as_deref(), CANCEL);
+        let reports = || core.replicate(|cx| cx.state.reassignment_reports(&cx.view));
         assert!(reports().is_empty());
         let cancelled = Record::Moving {
             topic: TOPIC,
@@ -112,29 +114,29 @@ fn the_move_of_a_read_only_replica_is_named_and_can_be_cancelled() {
             },
         ] = &reports()[..]
         else {
-            panic!("the controller is told that the move is over");
+            panic!("the end of the move must be reported to the controller");
         };
         let plan =
             |image| corelog_cluster::plan_moved(image, TOPIC, KEY.partition, replicas, *epoch);
-        let image = here.shard.with(|shard| shard.image().clone());
+        let image = core.shard.with(|shard| shard.image().clone());
         bench.hear([Fresh::Records(plan(&image))]);
-        assert_eq!(here.view(|view| view.image.moves().count()), 0);
+        assert_eq!(core.view(|view| view.image.moves().count()), 0);
         assert_eq!(finding(&bench, "reassignment_stuck"), None);
-        assert!(here.view(|view| view.leads(GROUP)));
+        assert!(core.view(|view| view.leads(GROUP)));
         assert!(finding(&bench, "corrupt_only_replica").is_some());
     });
 }
 
-/// The lost end may have given the others a vote, so it must not be served.
+/// The lost entries may have made the other replicas voters, so this replica must not lead alone.
 #[test]
 fn a_voter_whose_end_is_corrupt_waits_for_a_recovery_that_health_names() {
     check(3, |bench| async move {
         start_corrupt(&bench, LogIndex(u64::MAX));
-        let here = &bench.here;
-        here.rt.sleep(5 * SECOND).await;
-        assert!(!here.view(|view| view.leads(GROUP)));
-        let found = finding(&bench, "lost_state").expect("no leader repairs it");
-        assert_eq!(found.command.as_deref(), Some("corelog cluster recover"));
+        let core = &bench.here;
+        core.rt.sleep(5 * SECOND).await;
+        assert!(!core.view(|view| view.leads(GROUP)));
+        let reported = finding(&bench, "lost_state").expect("no leader repairs it");
+        assert_eq!(reported.command.as_deref(), Some("corelog cluster recover"));
     });
 }
 
@@ -149,8 +151,8 @@ fn a_move_that_meets_corrupt_records_of_the_only_voter_is_named() {
         let range = Offset(0)..Offset(1);
         bench
             .here
-            .run(|shard, fx| log_events(shard, vec![Event::Unreadable { group, range }], fx));
-        let found = finding(&bench, "reassignment_stuck").expect("no learner gets past it");
-        assert_eq!(found.command.as_deref(), CANCEL);
+            .run(|shard, effects| log_events(shard, vec![Event::Unreadable { group, range }], effects));
+        let reported = finding(&bench, "reassignment_stuck").expect("no learner gets past it");
+        assert_eq!(reported.command.as_deref(), CANCEL);
     });
 }

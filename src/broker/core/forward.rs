@@ -1,4 +1,4 @@
-//! Takes a read or an append to the leader of its partition.
+//! Forwards a read or an append to the leader of its partition.
 
 use std::rc::Rc;
 
@@ -12,24 +12,26 @@ use crate::remote::{Forwarded, PeerRequest, PeerResponse};
 use crate::step::message::{FORWARDED_WAIT_MAX, Request};
 use crate::{Error, Result};
 
-/// Asks the leader of a partition, on whichever node it is.
-pub(crate) async fn ask_leader(
-    here: &Rc<Core>,
+/// Runs a read, an append or an offset lookup at the leader of `partition`, on whichever node it
+/// is. `make_request` builds the request from the partition's Raft group.
+pub(crate) async fn ask_leader/*>call_leader*/(
+    core: &Rc<Core>,
     partition: PartitionKey,
-    forwarded: impl FnOnce(GroupId) -> Forwarded,
+    make_request: impl FnOnce(GroupId) -> Forwarded,
 ) -> Result<PeerResponse> {
-    let (group, core) = route(here, partition)?;
-    let forwarded = forwarded(group);
-    if let Some(leader) = led_elsewhere(here, partition) {
-        let question = PeerRequest::Forwarded(forwarded);
-        let asked = peers::call_node(here, leader.node, leader.core, question, FORWARDED_WAIT_MAX);
-        return asked.await.map_err(|_| Error::TimedOut);
+    let (group, owner) = route(core, partition)?;
+    let forwarded = make_request(group);
+    if let Some(leader) = led_elsewhere(core, partition) {
+        let peer_request = PeerRequest::Forwarded(forwarded);
+        let call = peers::call_node(core, leader.node, leader.core, peer_request, FORWARDED_WAIT_MAX);
+        return call.await.map_err(|_| Error::TimedOut);
     }
-    let request = Request::forwarded(forwarded, here.rt.now());
-    let reply = here.ask_within(core, request, FORWARDED_WAIT_MAX).await?;
-    let answer = here
+    let request = Request::forwarded(forwarded, core.rt.now());
+    let reply = core.ask_within(owner, request, FORWARDED_WAIT_MAX).await?;
+    // Convert the local reply, so that callers handle both cases alike.
+    let response = core
         .shard
         .with(|shard| answer::answer(shard, reply))
-        .expect("a partition answers at once");
-    Ok(answer)
+        .expect("only a coordinator sends a preliminary reply");
+    Ok(response)
 }

@@ -1,6 +1,7 @@
-//! Asks all cores of all nodes how they are now, when somebody asks for the cluster's health or whether a node may stop.
+//! Collects fresh health reports from all cores of all nodes, for `cluster health` and `may-stop`.
 //!
-//! Each core first probes its links. So the limits nest: links, then a node's cores, then the other nodes.
+//! Each core probes its links before it reports. So the timeouts nest: that for links is the
+//! shortest, then that for a node's cores, then that for other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -18,76 +19,87 @@ use crate::status::findings::{Finding, FindingKind, Findings, Subject, Summary, 
 use crate::status::report::{Link, Report};
 use crate::step::message::{METADATA_CORE, Reply, ReplyTo, Request};
 
-/// A problem, because the silent core or node may have one.
+/// The finding for a core or node that did not report its health. It counts as a problem, because
+/// the missing report could contain one.
 const UNANSWERED: FindingKind = FindingKind::problem("unanswered");
 
 /// How long a probe of a link may take. A connection that has just failed is dialled again within this time.
-const LINKS_MAX: Duration = Duration::from_secs(2);
-/// How long the cores of a node may take to report.
-const CORES_MAX: Duration = Duration::from_secs(3);
-/// The same for other nodes, which wait for their cores.
-const NODES_MAX: Duration = Duration::from_secs(4);
-/// Before a question is sent again that has got lost with its connection.
-const ASK_PAUSE: Duration = Duration::from_millis(50);
-/// All nodes are asked once more if they contradict this one about a leader, and have answered within this time.
-const AGAIN_WITHIN: Duration = Duration::from_secs(1);
+const LINKS_MAX/*>LINK_PROBE_WAIT_MAX*/: Duration = Duration::from_secs(2);
+/// How long the cores of a node may take to report their health.
+const CORES_MAX/*>CORE_REPORT_WAIT_MAX*/: Duration = Duration::from_secs(3);
+/// How long other nodes may take to report their health, including the wait for their cores.
+const NODES_MAX/*>NODE_REPORT_WAIT_MAX*/: Duration = Duration::from_secs(4);
+/// The pause before a request is sent again, such as after its connection was lost.
+const ASK_PAUSE/*>RETRY_INTERVAL*/: Duration = Duration::from_millis(50);
+/// The longest first round of health reports after which a second round may follow. A second round
+/// is needed if the reports contradict this node about a leader.
+const AGAIN_WITHIN/*>SECOND_ROUND_CUTOFF*/: Duration = Duration::from_secs(1);
 
-/// What the nodes have answered.
-struct Gathered {
+/// The result of one round of health requests to all nodes.
+struct Gathered/*>ClusterReports*/ {
+    /// The health report of each node that responded, including this one.
     reports: BTreeMap<NodeId, Report>,
-    /// About nodes that can be reached and have not answered.
-    silent: Vec<Summary>,
+    /// One finding for each node that is reachable but did not respond.
+    silent/*>unanswered_findings*/: Vec<Summary>,
 }
 
-pub(crate) async fn of_cluster(here: &Rc<Core>) -> HealthVerdict {
-    let Gathered { reports, silent } = gather_settled(here).await;
-    here.view(|view| {
-        let answers = Answers::new(view.image, view.status, &reports);
-        let reported = reports.values().flat_map(|r| r.findings.iter().cloned());
-        let mute = Vec::from_iter(silent.iter().filter_map(|found| found.node));
-        let whole = cluster::find(view, &answers, &mute);
-        let derived = [silent, answers.link_findings(), whole].concat();
+/// Collects the reports of all nodes, and derives the cluster's health from them.
+pub(crate) async fn of_cluster/*>check_cluster*/(core: &Rc<Core>) -> HealthVerdict {
+    let Gathered { reports, silent: unanswered_findings } = gather_settled(core).await;
+    core.view(|view| {
+        let responses = Answers::new(view.image, view.status, &reports);
+        let reported = reports.values().flat_map(|node_report| node_report.findings.iter().cloned());
+        let silent_nodes = Vec::from_iter(unanswered_findings.iter().filter_map(|finding| finding.node));
+        let cluster_findings = cluster::find(view, &responses, &silent_nodes);
+        let derived = [unanswered_findings, responses.link_findings(), cluster_findings].concat();
         HealthVerdict {
-            partitions: answers.partitions(|group| view.leadership(group)),
+            partitions: responses.partitions(|group| view.leadership(group)),
             findings: merge(reported.chain(derived)),
         }
     })
 }
 
-pub(crate) async fn may_stop(here: &Rc<Core>, node: NodeId) -> StopVerdict {
-    let Gathered { reports, .. } = gather_settled(here).await;
-    here.view(|view| judge_stop(&Answers::new(view.image, view.status, &reports), node))
+/// Collects the reports of all nodes, and decides whether the cluster stays available without
+/// `node`.
+pub(crate) async fn may_stop(core: &Rc<Core>, node: NodeId) -> StopVerdict {
+    let Gathered { reports, .. } = gather_settled(core).await;
+    core.view(|view| judge_stop(&Answers::new(view.image, view.status, &reports), node))
 }
 
-/// Nodes don't answer at one instant. If the next leader answers just before a transfer and the old one just after it,
-/// nobody claims the partition, although it was never offline.
-async fn gather_settled(here: &Rc<Core>) -> Gathered {
-    // A topic that was just created through another node counts too.
-    controller::knows_all_topics(here).await;
-    let started = here.rt.now();
-    let gathered = gather(here).await;
-    let is_contradicted = here.view(|view| {
-        let answers = Answers::new(view.image, view.status, &gathered.reports);
+/// Collects the health reports of all nodes, and repeats that once if they contradict this node
+/// about a leader.
+///
+/// Nodes do not report at the same instant. If the new leader reports just before a transfer and
+/// the old one just after it, no node claims the partition, although it was never offline.
+async fn gather_settled/*>collect_consistent_reports*/(core: &Rc<Core>) -> Gathered {
+    // Include topics that were just created through another node.
+    controller::knows_all_topics(core).await;
+    let started = core.rt.now();
+    let first_round = gather(core).await;
+    let is_contradicted = core.view(|view| {
+        let responses = Answers::new(view.image, view.status, &first_round.reports);
         let partitions = view.image.topics().flat_map(|topic| topic.partitions());
         let mut groups = partitions.map(|p| p.group).chain([GroupId::METADATA]);
-        groups.any(|group| answers.is_denied(group, view.leadership(group)))
+        groups.any(|group| responses.is_denied(group, view.leadership(group)))
     });
-    if !is_contradicted || here.rt.now().since(started) > AGAIN_WITHIN {
-        return gathered;
+    if !is_contradicted || core.rt.now().since(started) > AGAIN_WITHIN {
+        return first_round;
     }
-    here.rt.sleep(ASK_PAUSE).await;
-    gather(here).await
+    core.rt.sleep(ASK_PAUSE).await;
+    gather(core).await
 }
 
-/// Nodes that can't be reached are not asked: health names them anyway. Nor are those of a version without reports.
-async fn gather(here: &Rc<Core>) -> Gathered {
-    let others = here.other_nodes().into_iter();
-    let others = others.filter(|node| peers::supports_call(here, *node, Call::Health));
-    let others = others.map(|node| (node, METADATA_CORE)).collect();
-    let own = ask_cores(here).await;
-    let replies = ask_all(here, others, NODES_MAX, || PeerRequest::Health).await;
+/// Requests the health report of every node once. Skips nodes whose version has no reports, and
+/// unreachable nodes, which the verdict lists anyway.
+async fn gather/*>collect_reports*/(core: &Rc<Core>) -> Gathered {
+    let targets = core.other_nodes().into_iter();
+    let targets = targets.filter(|node| peers::supports_call(core, *node, Call::Health));
+    let targets = targets.map(|node| (node, METADATA_CORE)).collect();
+    // Send to the local cores first, so that they work while the other nodes do.
+    let local_reports = ask_cores(core).await;
+    let replies = ask_all(core, targets, NODES_MAX, || PeerRequest::Health).await;
     let mut gathered = Gathered {
-        reports: [(here.node, of_node(here, own).await)].into(),
+        reports: [(core.node, of_node(core, local_reports).await)].into(),
         silent: Vec::new(),
     };
     for ((node, _), reply) in replies {
@@ -95,9 +107,9 @@ async fn gather(here: &Rc<Core>) -> Gathered {
             Some(Reply::Remote(PeerResponse::Health(report))) => {
                 gathered.reports.insert(node, *report);
             }
-            _ if here.can_reach(node) => {
-                let why = format!("it did not say how it is within {NODES_MAX:?}");
-                gathered.silent.extend(unanswered(here, node, why));
+            _ if core.can_reach(node) => {
+                let reason = format!("it did not report its health within {NODES_MAX:?}");
+                gathered.silent.extend(unanswered(core, node, reason));
             }
             _ => {}
         }
@@ -107,112 +119,122 @@ async fn gather(here: &Rc<Core>) -> Gathered {
 
 /// Responds to another node with this node's health report. A new task collects the reports of the
 /// cores, because no handler may wait for another core.
-pub(super) fn handle_health_request(here: &Rc<Core>, to: ReplyTo) {
-    let core = Rc::clone(here);
-    here.rt.spawn(async move {
-        let report = Box::new(of_node(&core, ask_cores(&core).await).await);
-        core.respond_to_peer(to, PeerResponse::Health(report));
+pub(super) fn handle_health_request(core: &Rc<Core>, reply_to: ReplyTo) {
+    let task_core = Rc::clone(core);
+    core.rt.spawn(async move {
+        let report = Box::new(of_node(&task_core, ask_cores(&task_core).await).await);
+        task_core.respond_to_peer(reply_to, PeerResponse::Health(report));
     });
 }
 
-/// The cores of this node, which have been asked and answer until this time.
-struct AskedCores {
-    until: Monotonic,
-    /// By core. None where the question could not be posted in time.
-    answers: Vec<Option<Receiver<Reply>>>,
+/// The outstanding requests for the health reports of this node's cores.
+struct AskedCores/*>PendingCoreReports*/ {
+    until/*>deadline*/: Monotonic,
+    /// The receiver of each core's report, indexed by core. `None` if the request could not be sent
+    /// in time.
+    answers/*>receivers*/: Vec<Option<Receiver<Reply>>>,
 }
 
-async fn ask_cores(here: &Rc<Core>) -> AskedCores {
-    let until = here.rt.now() + CORES_MAX;
-    let mut answers = Vec::new();
-    for core in (0..here.cores).map(CoreId) {
-        let left = until.since(here.rt.now());
-        let asked = timeout(&here.rt, left, here.ask(core, Request::Report));
-        answers.push(asked.await.ok());
+/// Requests a health report from each core of this node, without waiting for the replies.
+async fn ask_cores/*>request_core_reports*/(core: &Rc<Core>) -> AskedCores {
+    let deadline = core.rt.now() + CORES_MAX;
+    let mut receivers = Vec::new();
+    for core_id in (0..core.cores).map(CoreId) {
+        let time_left = deadline.since(core.rt.now());
+        let send = timeout(&core.rt, time_left, core.ask(core_id, Request::Report));
+        receivers.push(send.await.ok());
     }
-    AskedCores { until, answers }
+    AskedCores { until: deadline, answers: receivers }
 }
 
-async fn of_node(here: &Core, asked: AskedCores) -> Report {
-    let left = || asked.until.since(here.rt.now());
-    let mut all = Report::default();
-    for (core, answer) in asked.answers.into_iter().enumerate() {
-        let reply = match answer {
-            Some(receiver) => here.answer(receiver, left()).await.ok(),
+/// Waits for the reports of this node's cores, and merges them into the node's report. A core that
+/// misses the deadline makes the node unfit.
+async fn of_node/*>merge_core_reports*/(core: &Core, pending: AskedCores) -> Report {
+    let time_left = || pending.until.since(core.rt.now());
+    let mut merged = Report::default();
+    for (core_id, receiver) in pending.answers.into_iter().enumerate() {
+        let reply = match receiver {
+            Some(receiver) => core.answer(receiver, time_left()).await.ok(),
             None => None,
         };
         match reply {
-            Some(Reply::Report(report)) => all.absorb(*report),
+            Some(Reply::Report(report)) => merged.absorb(*report),
             _ => {
-                let why = format!("core {core} did not answer within {CORES_MAX:?}");
-                all.findings.extend(unanswered(here, here.node, why));
-                all.is_unfit = true;
+                let reason = format!("core {core_id} did not answer within {CORES_MAX:?}");
+                merged.findings.extend(unanswered(core, core.node, reason));
+                merged.is_unfit = true;
             }
         }
     }
-    all.findings = merge(all.findings);
-    all
+    merged.findings = merge(merged.findings);
+    merged
 }
 
-/// Probes this core's links, and reports. An idle link shows no failure by itself, and followers never talk to each
-/// other until they need an election.
-pub(super) async fn report(here: &Core, to: ReplyTo) {
-    // Each core of each version answers this question at once, if only with a refusal.
+/// Probes this core's links to other nodes, and replies with the core's health report.
+///
+/// An idle link shows no failure by itself, and followers exchange no messages until they need an
+/// election.
+pub(super) async fn report/*>report_core_health*/(core: &Core, reply_to: ReplyTo) {
+    // Every core of every version responds to this request at once, if only with a refusal.
     let probe = || PeerRequest::Quorum;
-    let replies = ask_all(here, here.view(own::partners), LINKS_MAX, probe).await;
-    let from = here.rt.core();
+    let replies = ask_all(core, core.view(own::partners), LINKS_MAX, probe).await;
+    let from = core.rt.core();
     let broken = replies.into_iter().filter(|(_, reply)| reply.is_none());
-    let broken = broken.map(|((node, core), _)| Link { from, node, core });
+    let broken = broken.map(|((node, core_id), _)| Link { from, node, core: core_id });
     let report = Report {
         broken: broken.collect(),
-        ..here.shard.with(|shard| shard.own_report())
+        ..core.shard.with(|shard| shard.own_report())
     };
-    here.deliver(to, Reply::Report(Box::new(report)));
+    core.deliver(reply_to, Reply::Report(Box::new(report)));
 }
 
-/// What a core says whose node is stopping.
-pub(super) fn stopping() -> Reply {
+/// Returns the health report of a core that is shutting down, which marks it as unfit.
+pub(super) fn stopping/*>shutdown_report*/() -> Reply {
     Reply::Report(Box::new(Report {
         is_unfit: true,
         ..Report::default()
     }))
 }
 
-/// Asks cores of other nodes side by side, until each has answered or its node can't be reached, at most for `limit`.
+/// Sends a request to each of the remote `targets` concurrently, and returns their replies. Retries
+/// until a target has replied, its node is unreachable, or `wait_max` has passed.
+///
 /// The caller must have checked that the nodes support the request.
-pub(super) async fn ask_all(
-    here: &Core,
+pub(super) async fn ask_all/*>call_all*/(
+    core: &Core,
     targets: BTreeSet<(NodeId, CoreId)>,
-    limit: Duration,
+    wait_max: Duration,
     make_request: impl Fn() -> PeerRequest,
 ) -> BTreeMap<(NodeId, CoreId), Option<Reply>> {
-    let until = here.rt.now() + limit;
+    let deadline = core.rt.now() + wait_max;
     let mut replies: BTreeMap<_, _> = targets.iter().map(|target| (*target, None)).collect();
-    let mut open = targets;
-    open.retain(|(node, _)| here.can_reach(*node));
-    while !open.is_empty() && here.rt.now() < until && !here.stopping() {
-        let asked = open.iter().filter_map(|&(node, core)| {
-            let (closing, receiver) =
-                peers::send_supported_request(here, node, core, make_request())?;
-            Some(((node, core), closing, receiver))
+    let mut remaining = targets;
+    remaining.retain(|(node, _)| core.can_reach(*node));
+    while !remaining.is_empty() && core.rt.now() < deadline && !core.stopping() {
+        let requests = remaining.iter().filter_map(|&(node, core_id)| {
+            let (guard, receiver) =
+                peers::send_supported_request(core, node, core_id, make_request())?;
+            Some(((node, core_id), guard, receiver))
         });
-        for (target, _closing, receiver) in asked.collect::<Vec<_>>() {
-            if let Ok(reply) = here.answer(receiver, until.since(here.rt.now())).await {
+        // Collecting sends all requests before the first reply is awaited.
+        for (target, _guard, receiver) in requests.collect::<Vec<_>>() {
+            if let Ok(reply) = core.answer(receiver, deadline.since(core.rt.now())).await {
                 replies.insert(target, Some(reply));
-                open.remove(&target);
+                remaining.remove(&target);
             }
         }
-        open.retain(|(node, _)| here.can_reach(*node));
-        if !open.is_empty() {
-            here.rt.sleep(ASK_PAUSE).await;
+        remaining.retain(|(node, _)| core.can_reach(*node));
+        if !remaining.is_empty() {
+            core.rt.sleep(ASK_PAUSE).await;
         }
     }
     replies
 }
 
-fn unanswered(here: &Core, node: NodeId, why: String) -> Vec<Summary> {
-    let mut found = Findings::default();
-    found.set(UNANSWERED, Subject::Node, Finding::new(why));
-    let reported = here.view(|view| found.report(node, view.image));
+/// Builds the finding that `node`, or one of its cores, did not report its health.
+fn unanswered/*>unanswered_finding*/(core: &Core, node: NodeId, reason: String) -> Vec<Summary> {
+    let mut findings = Findings::default();
+    findings.set(UNANSWERED, Subject::Node, Finding::new(reason));
+    let reported = core.view(|view| findings.report(node, view.image));
     reported.into_iter().map(Summary::from).collect()
 }

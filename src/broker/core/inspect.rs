@@ -1,4 +1,5 @@
-//! Questions that come before records are given up: what does a replica hold, and is it sound?
+//! Inspects a replica before records are given up: which records it holds, and whether they are
+//! intact.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,32 +12,32 @@ use crate::api::{Inspected, Inspection};
 use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{Reply, Request};
 
-/// Each node answers from memory.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// How long to wait for the result of an inspection. Each node responds from memory.
+const ANSWER_MAX/*>RESPONSE_WAIT_MAX*/: Duration = Duration::from_secs(2);
 
-/// Asks the replica on a node, which may be this one. None if the node doesn't answer, starts, or runs a version that
-/// can't be asked.
-pub(crate) async fn ask(
-    here: &Rc<Core>,
+/// Inspects the replica of `group` on `node`, which may be this node. Returns `None` if the node
+/// does not respond, is still starting, or runs a version without inspections.
+pub(crate) async fn ask/*>inspect_replica*/(
+    core: &Rc<Core>,
     node: NodeId,
     group: GroupId,
     inspection: Inspection,
 ) -> Option<Inspected> {
-    if node == here.node {
-        let core = core_of(group, here.cores);
+    if node == core.node {
+        let owner = core_of(group, core.cores);
         let request = Request::Inspect(group, inspection);
-        return match here.ask_within(core, request, ANSWER_MAX).await {
-            Ok(Reply::Inspected(told)) => told,
+        return match core.ask_within(owner, request, ANSWER_MAX).await {
+            Ok(Reply::Inspected(state)) => state,
             _ => None,
         };
     }
-    if !here.can_reach(node) {
+    if !core.can_reach(node) {
         return None;
     }
-    let core = peers::core_there(here, node, group);
-    let question = PeerRequest::Inspect(group, inspection);
-    match peers::call_node(here, node, core, question, ANSWER_MAX).await {
-        Ok(PeerResponse::Inspected(told)) => told,
+    let owner = peers::core_there(core, node, group);
+    let peer_request = PeerRequest::Inspect(group, inspection);
+    match peers::call_node(core, node, owner, peer_request, ANSWER_MAX).await {
+        Ok(PeerResponse::Inspected(state)) => state,
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! The lanes between two cores.
+//! Tests the credits of the mesh channel between two cores.
 
 use std::time::Duration;
 
@@ -9,30 +9,31 @@ use super::core::LANE_CREDITS;
 use super::testing::check;
 use crate::step::message::{Reply, Request};
 
-/// These wait for metadata that never comes, as others wait for a partition that can't commit.
+/// The requests wait for metadata that never arrives, as others wait for a partition that cannot
+/// commit.
 #[test]
-fn requests_that_wait_at_another_core_leave_the_lane_to_others() {
+fn requests_that_wait_at_another_core_leave_the_channel_to_others() {
     check(3, |bench| async move {
-        let asked = bench.on_second_core(async |here| {
+        let outcome = bench.on_second_core(async |core| {
             let second = Duration::from_secs(1);
             let mut waiting = Vec::new();
-            let until = here.rt.now() + 60 * second;
+            let deadline = core.rt.now() + 60 * second;
             for _ in 0..3 * LANE_CREDITS {
-                let asked = here.ask(CoreId(0), Request::Follow(LogIndex(1_000), until));
+                let send = core.ask(CoreId(0), Request::Follow(LogIndex(1_000), deadline));
                 waiting.push(
-                    timeout(&here.rt, second, asked)
+                    timeout(&core.rt, second, send)
                         .await
-                        .expect("the lane has room"),
+                        .expect("the channel has a free credit"),
                 );
             }
-            let sizes = here.ask_within(CoreId(0), Request::Sizes, second).await;
+            let sizes = core.ask_within(CoreId(0), Request::Sizes, second).await;
             assert!(matches!(sizes, Ok(Reply::Sizes(_))));
-            let mut answered = 0;
+            let mut reply_count = 0;
             for receiver in waiting {
-                answered += u64::from(matches!(receiver.await, Some(Reply::Followed(false))));
+                reply_count += u64::from(matches!(receiver.await, Some(Reply::Followed(false))));
             }
-            (answered, here.lane_credits[0].free())
+            (reply_count, core.lane_credits[0].free())
         });
-        assert_eq!(asked.await, (3 * LANE_CREDITS, LANE_CREDITS));
+        assert_eq!(outcome.await, (3 * LANE_CREDITS, LANE_CREDITS));
     });
 }

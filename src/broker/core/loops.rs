@@ -1,4 +1,4 @@
-//! The loops of one core: log events, consensus, the clock, and upkeep.
+//! The background loops of one core: log events, consensus, ticks, and upkeep.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,111 +15,123 @@ use crate::replication::{Driver, REPORT_EVERY, transfer};
 use crate::shard::{self, timers};
 use crate::step::message::METADATA_CORE;
 
-/// How often replicas of more than one voter hear the clock.
-const TICK: Duration = Duration::from_millis(50);
-/// How often retention, expiry and the like are looked after.
-const UPKEEP: Duration = Duration::from_secs(1);
+/// The interval of the clock ticks for Raft groups with more than one voter.
+const TICK/*>TICK_INTERVAL*/: Duration = Duration::from_millis(50);
+/// The interval of periodic maintenance, such as retention and expiry.
+const UPKEEP/*>UPKEEP_INTERVAL*/: Duration = Duration::from_secs(1);
 
-pub(super) fn spawn(here: &Rc<Core>) {
-    let rt = &here.rt;
-    let core = || Rc::clone(here);
+/// Spawns the background loops of a core. The metadata core also runs those that a node needs only
+/// once.
+pub(super) fn spawn(core: &Rc<Core>) {
+    let rt = &core.rt;
+    let clone_core = || Rc::clone(core);
     if rt.core() == METADATA_CORE {
-        if here.view(|view| view.boot.has_peers()) {
-            let core = core();
-            rt.spawn(async move { controller::catch_up(&core).await });
+        if core.view(|view| view.boot.has_peers()) {
+            let task_core = clone_core();
+            rt.spawn(async move { controller::catch_up(&task_core).await });
         }
-        rt.spawn(warn_of_level(core()));
-        rt.spawn(clock_file::keep(core()));
-        rt.spawn(witness::run(core()));
-        rt.spawn(disk_report::run(core()));
+        rt.spawn(warn_of_level(clone_core()));
+        rt.spawn(clock_file::keep(clone_core()));
+        rt.spawn(witness::run(clone_core()));
+        rt.spawn(disk_report::run(clone_core()));
     }
-    rt.spawn(log_events(core()));
-    rt.spawn(flushes(core()));
-    rt.spawn(ticks(core()));
-    rt.spawn(scrub_and_sweep(core()));
-    rt.spawn(upkeep(core()));
+    rt.spawn(log_events(clone_core()));
+    rt.spawn(flushes(clone_core()));
+    rt.spawn(ticks(clone_core()));
+    rt.spawn(scrub_and_sweep(clone_core()));
+    rt.spawn(upkeep(clone_core()));
 }
 
-async fn log_events(here: Rc<Core>) {
+/// Passes the log's events, such as completed flushes, to the shard.
+async fn log_events/*>log_event_loop*/(core: Rc<Core>) {
     loop {
-        let events = here.log.events().await;
-        here.run(|shard, fx| shard::log_events(shard, events, fx));
+        let events = core.log.events().await;
+        core.run(|shard, effects| shard::log_events(shard, events, effects));
     }
 }
 
-/// Takes the outputs of consensus after every other task that was ready has had its turn.
-async fn flushes(here: Rc<Core>) {
+/// Collects the outputs of consensus after every other ready task has run, so that the proposals of
+/// one turn share their appends and messages. This does not flush the disk.
+async fn flushes/*>consensus_flush_loop*/(core: Rc<Core>) {
     loop {
-        let notified = here.proposals.notified();
-        match here.shard.with(|shard| shard.flush_due()) {
-            // Whether it was notified or the time is up: something is to be done.
-            Some(due) => drop(timeout(&here.rt, due.since(here.rt.now()), notified).await),
+        let notified = core.proposals.notified();
+        match core.shard.with(|shard| shard.flush_due()) {
+            // A notification and a timeout both mean that there is work.
+            Some(due) => drop(timeout(&core.rt, due.since(core.rt.now()), notified).await),
             None => notified.await,
         }
-        here.run(shard::flush);
-        here.replicate(|cx| cx.state.free_windows(&cx.view));
+        core.run(shard::flush);
+        core.replicate(|cx| cx.state.free_windows(&cx.view));
     }
 }
 
-async fn ticks(here: Rc<Core>) {
+/// Advances the timers of the shard and of replication on each tick. Also repeats missed
+/// announcements, and reports reassignments to the controller.
+async fn ticks/*>tick_loop*/(core: Rc<Core>) {
     loop {
-        here.rt.sleep(TICK).await;
-        here.run(timers::tick);
-        here.replicate(|cx| cx.state.tick(&cx.view, &here.log));
-        announce::tell_missed(&here);
-        for report in here.replicate(|cx| cx.state.reassignment_reports(&cx.view)) {
-            let core = Rc::clone(&here);
-            // A report that fails is made again.
-            here.rt
-                .spawn(async move { drop(controller::admin(&core, report, REPORT_EVERY).await) });
+        core.rt.sleep(TICK).await;
+        core.run(timers::tick);
+        core.replicate(|cx| cx.state.tick(&cx.view, &core.log));
+        announce::tell_missed(&core);
+        for report in core.replicate(|cx| cx.state.reassignment_reports(&cx.view)) {
+            let task_core = Rc::clone(&core);
+            // Ignore the result, because a later tick repeats a failed report.
+            core.rt
+                .spawn(async move { drop(controller::admin(&task_core, report, REPORT_EVERY).await) });
         }
     }
 }
 
-async fn upkeep(here: Rc<Core>) {
+/// Runs the periodic maintenance: retention, expiry, ISR announcements and preferred leader
+/// election.
+async fn upkeep/*>upkeep_loop*/(core: Rc<Core>) {
     let mut outages = Outages::default();
     loop {
-        here.rt.sleep(UPKEEP).await;
-        if here.rt.core() == METADATA_CORE {
-            here.view(|view| outages.log_changes(view));
+        core.rt.sleep(UPKEEP).await;
+        if core.rt.core() == METADATA_CORE {
+            core.view(|view| outages.log_changes(view));
         }
-        let due = here.run(timers::upkeep);
-        permit::renew(&here, due);
-        here.run(timers::look_after_cluster);
-        announce::tell_isr(&here);
-        elect_preferred(&here);
+        let due_deletions = core.run(timers::upkeep);
+        permit::renew(&core, due_deletions);
+        core.run(timers::look_after_cluster);
+        announce::tell_isr(&core);
+        elect_preferred(&core);
     }
 }
 
-fn elect_preferred(here: &Rc<Core>) {
-    let Some(pass) = here.gate.enter() else {
+/// Starts a task that transfers leaderships from this core to their preferred replicas, if any are
+/// due.
+fn elect_preferred/*>transfer_to_preferred_leaders*/(core: &Rc<Core>) {
+    let Some(gate_guard) = core.gate.enter() else {
         return;
     };
-    let given = here.replicate(|cx| cx.state.preferred_transfers(&cx.view));
-    if !given.is_empty() {
-        let core = Rc::clone(here);
-        here.rt.spawn(async move {
-            transfer::run(&core, given).await;
-            drop(pass);
+    let transfers = core.replicate(|cx| cx.state.preferred_transfers(&cx.view));
+    if !transfers.is_empty() {
+        let task_core = Rc::clone(core);
+        core.rt.spawn(async move {
+            transfer::run(&task_core, transfers).await;
+            drop(gate_guard);
         });
     }
 }
 
-async fn scrub_and_sweep(here: Rc<Core>) {
+/// Waits until the metadata is complete, starts the scrubber, and then sweeps the old logs that
+/// were set aside.
+async fn scrub_and_sweep(core: Rc<Core>) {
     // A group can't be repaired before its replica has started.
-    while !here.view(|view| view.boot.is_complete()) {
-        here.rt.sleep(UPKEEP).await;
+    while !core.view(|view| view.boot.is_complete()) {
+        core.rt.sleep(UPKEEP).await;
     }
-    here.log.start_scrubber();
-    kept::sweep(&here).await;
+    core.log.start_scrubber();
+    kept::sweep(&core).await;
 }
 
 /// Logs once that the feature level is not finalized.
-async fn warn_of_level(here: Rc<Core>) {
-    while here.view(|view| view.image.level()) < LEVEL_OF_SAFETY_RULES {
-        if let Some(warning) = here.view(level_warning) {
+async fn warn_of_level/*>warn_if_not_finalized*/(core: Rc<Core>) {
+    while core.view(|view| view.image.level()) < LEVEL_OF_SAFETY_RULES {
+        if let Some(warning) = core.view(level_warning) {
             return tracing::warn!("{warning}");
         }
-        here.rt.sleep(UPKEEP).await;
+        core.rt.sleep(UPKEEP).await;
     }
 }

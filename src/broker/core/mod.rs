@@ -1,16 +1,18 @@
-//! One core of the broker: its loops, the effects of its shard's steps, its jobs, and its ways to other cores and nodes.
+//! One core of the broker: its loops, the effects of its shard's steps, its jobs, and its messages
+//! to other cores and nodes.
 //!
-//! This folder waits, sends and spawns. What is to be done is decided below it: in `shard`, `replica`, `replication` and
-//! `repair`. Start with `loops.rs` and `inbox.rs`, where all events come in, and `effects.rs`, where all results go out.
+//! This module waits, sends and spawns. The decisions are made below it, in `shard`, `replica`,
+//! `replication` and `repair`. Start with `loops.rs` and `inbox.rs`, where all events come in, and
+//! `effects.rs`, where all results go out.
 
 mod announce;
 #[cfg(test)]
 mod announce_test;
-mod answer;
-pub(crate) mod bulletin;
+mod answer/*>peer_response*/;
+pub(crate) mod bulletin/*>status_exchange*/;
 mod clock_file;
 pub(crate) mod controller;
-// A core of the machine, as everywhere else.
+// "Core" means a CPU core, as everywhere else.
 #[allow(clippy::module_inception)]
 mod core;
 #[cfg(test)]
@@ -26,7 +28,7 @@ pub(crate) mod inbox;
 pub(crate) mod inspect;
 mod jobs;
 #[cfg(test)]
-mod lanes_test;
+mod lanes_test/*>mesh_test*/;
 mod loops;
 pub(crate) mod peers;
 mod pending;
@@ -34,7 +36,7 @@ mod permit;
 #[cfg(test)]
 mod reads_test;
 #[cfg(test)]
-mod replaced_test;
+mod replaced_test/*>stale_coordinator_test*/;
 pub(crate) mod sampling;
 #[cfg(test)]
 mod sampling_test;

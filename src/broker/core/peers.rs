@@ -1,6 +1,7 @@
 //! Sends Raft messages and requests to other nodes.
 //!
-//! Any frame may get lost. Raft repeats its messages, and a request ends with its time limit or with the connection.
+//! Any frame may be lost. Raft repeats its messages, and a request fails when it times out or its
+//! connection closes.
 
 use std::time::Duration;
 
@@ -15,62 +16,63 @@ use super::transport::Traffic;
 use crate::remote::{Call, Frame, PeerRequest, PeerResponse};
 use crate::step::message::Reply;
 
-/// A request that has no answer.
+/// The reason why a request to another node got no response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unanswered {
-    /// It was never sent.
-    Unsent,
-    /// It may have been heard, and done.
-    Lost,
+pub(crate) enum Unanswered/*>PeerCallError*/ {
+    /// The request was never sent, so it had no effect.
+    Unsent/*>NotSent*/,
+    /// No response arrived. The other node may still have executed the request.
+    Lost/*>NoResponse*/,
 }
 
-pub(crate) fn send_raft(here: &Core, to: NodeId, message: PeerMessage) {
-    let core = core_there(here, to, message.group());
+/// Sends a Raft message to the core that owns its group on the node `to`.
+pub(crate) fn send_raft(core: &Core, to: NodeId, message: PeerMessage) {
+    let remote_core = core_there(core, to, message.group());
     let traffic = if message.is_of_log() {
         Traffic::Bulk
     } else {
         Traffic::Urgent
     };
-    // Raft sends again what is lost.
-    here.peers
-        .send(to, core, traffic, Frame::Raft(message).encode());
+    // Ignore a failed send, because Raft repeats lost messages.
+    core.peers
+        .send(to, remote_core, traffic, Frame::Raft(message).encode());
 }
 
-/// The core that owns a group on another node. A node that is not registered has only the
-/// metadata's. A wrong answer costs a hop there, and no more.
-pub(crate) fn core_there(here: &Core, node: NodeId, group: GroupId) -> CoreId {
-    let cores = here.view(|view| view.image.node(node).map(|n| n.cores));
-    core_of(group, cores.unwrap_or(1))
+/// Returns the core that owns `group` on another node. Assumes the metadata core for a node that
+/// has not registered. A wrong result only costs one more hop on that node.
+pub(crate) fn core_there/*>remote_owner*/(core: &Core, node: NodeId, group: GroupId) -> CoreId {
+    let core_count = core.view(|view| view.image.node(node).map(|registered| registered.cores));
+    core_of(group, core_count.unwrap_or(1))
 }
 
 /// Returns whether `node` runs a version that can decode `call`. A node that has not registered is
 /// assumed to support only the lowest feature level.
-pub(crate) fn supports_call(here: &Core, node: NodeId, call: Call) -> bool {
+pub(crate) fn supports_call(core: &Core, node: NodeId, call: Call) -> bool {
     let level = call.feature_level();
-    let known = here.view(|view| {
+    let level_max = core.view(|view| {
         let node = view.image.node(node);
         node.map(|node| *node.versions.end())
     });
-    level <= *LEVELS.start() || known.is_some_and(|known| known >= level)
+    level <= *LEVELS.start() || level_max.is_some_and(|level_max| level_max >= level)
 }
 
 /// Returns whether the cluster has finalized the feature level that `call` needs.
-pub(super) fn cluster_supports_call(here: &Core, call: Call) -> bool {
-    here.view(|view| view.image.level()) >= call.feature_level()
+pub(super) fn cluster_supports_call(core: &Core, call: Call) -> bool {
+    core.view(|view| view.image.level()) >= call.feature_level()
 }
 
-/// Sends a request to a core of another broker, and waits at most `limit` for the response.
+/// Sends a request to a core of another broker, and waits at most `wait_max` for the response.
 pub(crate) async fn call_node(
-    here: &Core,
+    core: &Core,
     node: NodeId,
-    core: CoreId,
+    remote_core: CoreId,
     request: PeerRequest,
-    limit: Duration,
+    wait_max: Duration,
 ) -> Result<PeerResponse, Unanswered> {
-    let asked = send_request(here, node, core, request);
-    let (_open, receiver) = asked.ok_or(Unanswered::Unsent)?;
-    match timeout(&here.rt, limit, receiver).await {
-        Ok(Some(Reply::Remote(answer))) => Ok(answer),
+    let pending = send_request(core, node, remote_core, request);
+    let (_guard, receiver) = pending.ok_or(Unanswered::Unsent)?;
+    match timeout(&core.rt, wait_max, receiver).await {
+        Ok(Some(Reply::Remote(response))) => Ok(response),
         _ => Err(Unanswered::Lost),
     }
 }
@@ -80,36 +82,37 @@ pub(crate) async fn call_node(
 ///
 /// Returns `None` if the node doesn't support the call, or the request was certainly not sent.
 pub(super) fn send_request(
-    here: &Core,
+    core: &Core,
     node: NodeId,
-    core: CoreId,
+    remote_core: CoreId,
     request: PeerRequest,
 ) -> Option<(Closing<'_>, Receiver<Reply>)> {
-    if !supports_call(here, node, request.call()) {
+    if !supports_call(core, node, request.call()) {
         return None;
     }
-    send_supported_request(here, node, core, request)
+    send_supported_request(core, node, remote_core, request)
 }
 
 /// Sends a request like [`send_request`], for a caller that has checked the feature level itself.
 pub(super) fn send_supported_request(
-    here: &Core,
+    core: &Core,
     node: NodeId,
-    core: CoreId,
+    remote_core: CoreId,
     request: PeerRequest,
 ) -> Option<(Closing<'_>, Receiver<Reply>)> {
     let call = request.call();
-    let (slot, receiver) = here.pending.with(|pending| pending.open_to(node, call));
-    let open = here.closing(slot);
+    let (slot, receiver) = core.pending.with(|pending| pending.open_to(node, call));
+    let guard = core.closing(slot);
+    // A forwarded append carries records, which must not delay votes and heartbeats.
     let traffic = match call {
         Call::ForwardAppend => Traffic::Bulk,
         _ => Traffic::Urgent,
     };
     let frame = Frame::Request {
-        reply_core: here.rt.core(),
+        reply_core: core.rt.core(),
         slot,
         request,
     };
-    let is_sent = here.peers.send(node, core, traffic, frame.encode());
-    is_sent.then_some((open, receiver))
+    let is_sent = core.peers.send(node, remote_core, traffic, frame.encode());
+    is_sent.then_some((guard, receiver))
 }

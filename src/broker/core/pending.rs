@@ -1,4 +1,5 @@
-//! Requests of this core that wait for an answer, by slot.
+//! Tracks the requests of a core that wait for a reply. Each has a numbered *slot*, to which its
+//! reply is addressed.
 
 use corelog_base::{CoreId, NodeId};
 use corelog_rt::local::{Receiver, Sender};
@@ -8,26 +9,30 @@ use crate::remote::Call;
 use crate::step::message::Reply;
 use crate::util::numbered::Numbered;
 
-struct Waiting {
+/// A request that was sent and has no reply yet.
+struct Waiting/*>PendingRequest*/ {
+    /// Passes the reply to the requesting task.
     sender: Sender<Reply>,
-    /// The request's place in the lane to a core; none for the own core. Held until that core is known to have taken the
-    /// request, also when the asker has gone.
+    /// The destination core, and the credit of its mesh channel. `None` if the request does not
+    /// cross the mesh. Held until that core confirms receipt, even if the requester stops waiting.
     credit: Option<(CoreId, Credit)>,
     /// The broker that the request went to, and its call. `None` for a request within this node.
     peer_call: Option<(NodeId, Call)>,
 }
 
-/// Bounded by the requests that the listeners have in flight.
-pub(crate) struct Pending {
-    waiting: Numbered<Waiting>,
+/// The requests of one core that wait for a reply, by slot. Bounded by the requests that the
+/// listeners have in flight.
+pub(crate) struct Pending/*>PendingRequests*/ {
+    waiting/*>by_slot*/: Numbered<Waiting>,
 }
 
-/// Slots begin anywhere below this, and stay below 2^48 for as long as a process lives.
-const FIRST_MAX: u64 = 1 << 47;
+/// The upper bound of the random first slot number. It keeps all slots below 2^48 for the life of a
+/// process.
+const FIRST_MAX/*>FIRST_SLOT_MAX*/: u64 = 1 << 47;
 
 impl Pending {
-    /// Another broker may answer late, when this one has restarted. So each start begins with
-    /// other slots: `random` says where.
+    /// Creates an empty table whose first slot number is derived from `random`. So a late response
+    /// to a request from before a restart matches no new request.
     pub(crate) fn new(random: u64) -> Self {
         Self {
             waiting: Numbered::above(random % FIRST_MAX),
@@ -40,47 +45,51 @@ impl Pending {
         (peer == node).then_some(call)
     }
 
+    /// Opens a slot for a reply from this node, and returns its number and its receiver.
     pub(crate) fn open(&mut self, credit: Option<(CoreId, Credit)>) -> (u64, Receiver<Reply>) {
         self.insert(credit, None)
     }
 
-    /// For a question to another broker, whose answer may get lost: the asker closes the slot.
-    pub(crate) fn open_to(&mut self, node: NodeId, call: Call) -> (u64, Receiver<Reply>) {
+    /// Opens a slot for the response of another broker. The response may be lost, so the requester
+    /// must close the slot.
+    pub(crate) fn open_to/*>open_for_peer*/(&mut self, node: NodeId, call: Call) -> (u64, Receiver<Reply>) {
         self.insert(None, Some((node, call)))
     }
 
+    /// Adds a pending request, and returns its slot and the receiver of its reply.
     fn insert(
         &mut self,
         credit: Option<(CoreId, Credit)>,
         peer_call: Option<(NodeId, Call)>,
     ) -> (u64, Receiver<Reply>) {
         let (sender, receiver) = oneshot();
-        let waiting = Waiting {
+        let request = Waiting {
             sender,
             credit,
             peer_call,
         };
-        (self.waiting.insert(waiting), receiver)
+        (self.waiting.insert(request), receiver)
     }
 
-    /// The connection to a broker is lost: what it was asked may never be answered. The caller drops
-    /// the senders outside of any borrow.
-    pub(crate) fn lose(&mut self, lost: NodeId) -> Vec<Sender<Reply>> {
+    /// Removes all requests to `node`, whose connection is lost, and returns their senders. The
+    /// caller drops the senders outside of any borrow.
+    pub(crate) fn lose/*>close_for_node*/(&mut self, node: NodeId) -> Vec<Sender<Reply>> {
         let slots = self.waiting.iter();
         let slots =
-            slots.filter(|(_, waiting)| waiting.peer_call.is_some_and(|(peer, _)| peer == lost));
+            slots.filter(|(_, request)| request.peer_call.is_some_and(|(peer, _)| peer == node));
         let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
         slots.iter().filter_map(|slot| self.take(*slot)).collect()
     }
 
-    /// A core has taken all requests up to this slot. Gives their credits, which the caller drops outside of any borrow.
-    pub(crate) fn taken(&mut self, core: CoreId, upto: u64) -> Vec<Credit> {
-        let is_taken =
-            |waiting: &Waiting| waiting.credit.as_ref().is_some_and(|(to, _)| *to == core);
+    /// Removes and returns the credits of all requests to `core` through `last_slot`, which that
+    /// core has received. The caller drops the credits outside of any borrow.
+    pub(crate) fn taken/*>release_credits*/(&mut self, core: CoreId, last_slot: u64) -> Vec<Credit> {
+        let holds_credit =
+            |request: &Waiting| request.credit.as_ref().is_some_and(|(to, _)| *to == core);
         let slots = self
             .waiting
             .iter()
-            .filter(|(slot, waiting)| *slot <= upto && is_taken(waiting));
+            .filter(|(slot, request)| *slot <= last_slot && holds_credit(request));
         let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
         let credits = slots
             .into_iter()
@@ -88,16 +97,16 @@ impl Pending {
         credits.map(|(_, credit)| credit).collect()
     }
 
-    /// Takes the slot's sender; None if it was closed meanwhile. The caller sends outside of any
-    /// borrow.
+    /// Closes `slot` and returns its sender, or `None` if it was already closed. The caller sends
+    /// outside of any borrow.
     pub(crate) fn take(&mut self, slot: u64) -> Option<Sender<Reply>> {
-        self.waiting.remove(slot).map(|waiting| waiting.sender)
+        self.waiting.remove(slot).map(|request| request.sender)
     }
 
-    /// The asker has gone, or has been answered.
+    /// Returns whether the requester of `slot` has stopped waiting, or already has its reply.
     pub(crate) fn is_abandoned(&self, slot: u64) -> bool {
-        let waiting = self.waiting.get(slot);
-        waiting.is_none_or(|waiting| waiting.sender.is_abandoned())
+        let request = self.waiting.get(slot);
+        request.is_none_or(|request| request.sender.is_abandoned())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -122,16 +131,16 @@ mod tests {
     }
 
     #[test]
-    fn only_who_was_asked_since_this_start_answers() {
+    fn a_response_must_come_from_the_called_node_and_match_this_start() {
         let mut pending = Pending::new(u64::MAX);
         let (slot, _receiver) = pending.open_to(NodeId(2), Call::Health);
-        let (own, _receiver) = pending.open(None);
+        let (local_slot, _receiver) = pending.open(None);
         assert!(slot < 1 << 48);
         assert_eq!(pending.awaited_call(NodeId(2), slot), Some(Call::Health));
         assert_eq!(pending.awaited_call(NodeId(3), slot), None);
-        assert_eq!(pending.awaited_call(NodeId(2), own), None);
-        let mut anew = Pending::new(12);
-        let (other, _receiver) = anew.open_to(NodeId(2), Call::Health);
-        assert!(other != slot && anew.awaited_call(NodeId(2), slot).is_none());
+        assert_eq!(pending.awaited_call(NodeId(2), local_slot), None);
+        let mut restarted = Pending::new(12);
+        let (other, _receiver) = restarted.open_to(NodeId(2), Call::Health);
+        assert!(other != slot && restarted.awaited_call(NodeId(2), slot).is_none());
     }
 }

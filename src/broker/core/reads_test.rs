@@ -1,4 +1,4 @@
-//! What a node answers about a partition that it can't serve.
+//! Tests the errors that a node returns for a partition that it cannot serve.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::{Broker, Error, Result};
 
 const STEP: Duration = Duration::from_millis(1);
 
+/// Fetches from offset 0 of a partition, and returns the high watermark of the response.
 async fn high_watermark(broker: &Broker, key: PartitionKey, wait_max: Duration) -> Result<Offset> {
     let request = FetchRequest {
         source: Source::Leader,
@@ -48,11 +49,11 @@ fn a_node_without_a_replica_names_the_leader() {
             broker.list_offsets(vec![part]).await.remove(0).err(),
             broker.producers(vec![key]).await.remove(0).err(),
         ];
-        let elsewhere = Error::NotLeader {
+        let not_leader = Error::NotLeader {
             leader: Some(NodeId(2)),
             epoch: LeaderEpoch(1),
         };
-        assert_eq!(errors, [(); 3].map(|()| Some(elsewhere.clone())));
+        assert_eq!(errors, [(); 3].map(|()| Some(not_leader.clone())));
     });
 }
 
@@ -69,18 +70,18 @@ fn a_new_leader_names_no_high_watermark_until_it_knows_it() {
             bench.answer_as(&mut peer);
             rt.sleep(STEP).await;
         }
-        // Its opening entry has not committed.
-        let found = high_watermark(&broker, key, STEP).await;
+        // The new leader's opening entry has not committed yet.
+        let outcome = high_watermark(&broker, key, STEP).await;
         assert!(
-            matches!(found, Err(Error::NotLeader { leader: None, .. })),
-            "{found:?}"
+            matches!(outcome, Err(Error::NotLeader { leader: None, .. })),
+            "{outcome:?}"
         );
         // A fetch that waits gets no error if the leader is ready in time.
         let waited = Shared::new(None);
-        let found = waited.clone();
+        let outcome = waited.clone();
         rt.spawn(async move {
             let end = high_watermark(&broker, key, 200 * STEP).await;
-            found.with(|found| *found = Some(end));
+            outcome.with(|outcome| *outcome = Some(end));
         });
         for _ in 0..300 {
             rt.sleep(STEP).await;

@@ -1,4 +1,4 @@
-//! A coordinator whose place another node may have taken.
+//! Tests a coordinator that another node may have replaced.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use corelog_base::{NodeId, ProducerId};
 use corelog_consensus::{Consensus, In, Restored};
 use corelog_coordinator::groups::{self, Abilities, Join};
 use corelog_coordinator::transactions::{End, Init, Protocol, Reply, Request};
-use corelog_coordinator::{Error, Kind, Reply as PeerResponse, Request as Asked};
+use corelog_coordinator::{Error, Kind, Reply as CoordinatorReply, Request as CoordinatorRequest};
 use corelog_rt::oneshot;
 
 use super::testing::check;
@@ -29,24 +29,24 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
                 rt.sleep(STEP).await;
             }
         };
-        let ask = |request| {
+        let send = |request| {
             let broker = Broker(bench.here.clone());
             let (tx, rx) = oneshot();
             rt.spawn(async move {
-                let asked = broker.coordinate_at(key, Asked::Transaction(request), 200 * STEP);
-                assert!(tx.send(asked.await).is_ok());
+                let call = broker.coordinate_at(key, CoordinatorRequest::Transaction(request), 200 * STEP);
+                assert!(tx.send(call.await).is_ok());
             });
             rx
         };
         follow(1_000).await;
-        let told = ask(Request::Init(Init {
+        let reply = send(Request::Init(Init {
             id: "t".into(),
             timeout_ms: 1_000,
             current: None,
             fresh: ProducerId(1),
         }));
         follow(20).await;
-        let Some(Ok(PeerResponse::Transaction(Reply::Producer(mut producer)))) = told.await else {
+        let Some(Ok(CoordinatorReply::Transaction(Reply::Producer(mut producer)))) = reply.await else {
             panic!("a coordinator that is followed gives out the id");
         };
         producer.epoch.0 += 1;
@@ -57,11 +57,11 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
             committed: true,
             fresh: None,
         });
-        assert_eq!(ask(end.clone()).await, Some(Err(Error::ProducerFenced)));
+        assert_eq!(send(end.clone()).await, Some(Err(Error::ProducerFenced)));
         rt.sleep(Duration::from_millis(450)).await;
         let leader = Broker(bench.here.clone()).leadership(key).leader;
         assert_eq!(leader, Some(NodeId(1)));
-        assert_eq!(ask(end).await, Some(Err(Error::NotCoordinator)));
+        assert_eq!(send(end).await, Some(Err(Error::NotCoordinator)));
     });
 }
 
@@ -99,19 +99,19 @@ fn a_join_while_the_followers_stand_still_is_answered_once_they_go_on() {
         let broker = Broker(bench.here.clone());
         let (tx, rx) = oneshot();
         rt.spawn(async move {
-            let told = broker
-                .coordinate_at(key, Asked::Group(join), 200 * STEP)
+            let reply = broker
+                .coordinate_at(key, CoordinatorRequest::Group(join), 200 * STEP)
                 .await;
-            assert!(tx.send((told, broker.runtime().now())).is_ok());
+            assert!(tx.send((reply, broker.runtime().now())).is_ok());
         });
         rt.sleep(2 * STEP).await;
         let resumed = rt.now();
         follow(50).await;
-        let (told, at) = rx.await.unwrap();
+        let (reply, replied_at) = rx.await.unwrap();
         assert!(
-            matches!(told, Ok(PeerResponse::Group(groups::Reply::JoinAs(_)))),
-            "{told:?}"
+            matches!(reply, Ok(CoordinatorReply::Group(groups::Reply::JoinAs(_)))),
+            "{reply:?}"
         );
-        assert!(at >= resumed);
+        assert!(replied_at >= resumed);
     });
 }

@@ -1,4 +1,5 @@
-//! Takes the samples of a core, slice by slice. A partition that comes or goes meanwhile is in the next sample.
+//! Takes the metrics samples of a core in short slices. A partition that is added or removed
+//! meanwhile shows in the next sample.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,95 +16,104 @@ use crate::remote::{Forwarded, PeerRequest, PeerResponse};
 use crate::sample::{ClusterSample, CoreSample, GroupsSample, Slices, survey};
 use crate::step::message::{METADATA_CORE, Reply};
 
-/// So many leaders' answers are awaited at a time.
-const QUESTIONS_MAX: usize = 32;
-/// A node that takes longer is asked no more for this sample.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The maximum number of offset requests to remote leaders that a sample has in flight.
+const QUESTIONS_MAX/*>CONCURRENT_REQUESTS_MAX*/: usize = 32;
+/// How long a sample waits for a remote leader's offsets. A slower node is skipped for the rest of
+/// the sample.
+const ANSWER_MAX/*>RESPONSE_WAIT_MAX*/: Duration = Duration::from_secs(1);
 
-pub(crate) async fn core(here: &Core) -> CoreSample {
-    let (mut sample, groups) = here.shard.with(|shard| shard.begin_sample());
-    sample.flushes = here.log.take_flush_times();
-    sample.background = here.log.take_work_samples();
+/// Takes the sample of a core's replicas and log, and resets its counts. The metadata core adds the
+/// state of the cluster.
+pub(crate) async fn core/*>sample_core*/(core: &Core) -> CoreSample {
+    let (mut sample, groups) = core.shard.with(|shard| shard.begin_sample());
+    sample.flushes = core.log.take_flush_times();
+    sample.background = core.log.take_work_samples();
     sample.replicas.reserve(groups.len());
     let mut slices = Slices::default();
     for group in groups {
-        let steps = here.shard.with(|shard| shard.sample(group, &mut sample));
-        slices.step(&here.rt, steps).await;
+        let steps = core.shard.with(|shard| shard.sample(group, &mut sample));
+        slices.step(&core.rt, steps).await;
     }
-    if here.rt.core() == METADATA_CORE {
-        sample.cluster = Some(cluster(here, &mut slices).await);
+    if core.rt.core() == METADATA_CORE {
+        sample.cluster = Some(cluster(core, &mut slices).await);
     }
     sample
 }
 
-async fn cluster(here: &Core, slices: &mut Slices) -> ClusterSample {
-    let image = here.shard.with(|shard| Arc::clone(shard.image()));
-    let mut sample = here.view(|view| survey::nodes(view, Arc::clone(&image)));
+/// Samples the state of all nodes and partitions, as this node sees them.
+async fn cluster/*>sample_cluster*/(core: &Core, slices: &mut Slices) -> ClusterSample {
+    let image = core.shard.with(|shard| Arc::clone(shard.image()));
+    let mut sample = core.view(|view| survey::nodes(view, Arc::clone(&image)));
     for topic in image.topics() {
         for partition in topic.partitions() {
-            here.view(|view| survey::partition(view, topic, partition, &mut sample));
-            slices.step(&here.rt, 1).await;
+            core.view(|view| survey::partition(view, topic, partition, &mut sample));
+            slices.step(&core.rt, 1).await;
         }
     }
     sample
 }
 
-pub(crate) async fn groups(here: &Core) -> GroupsSample {
+/// Samples the offsets of the consumer and share groups that this core coordinates. For partitions
+/// without a local in-sync replica, it requests the log start and end from their leaders.
+pub(crate) async fn groups/*>sample_groups*/(core: &Core) -> GroupsSample {
     let mut sample = GroupsSample::default();
     let mut slices = Slices::default();
-    let mut elsewhere = BTreeSet::new();
-    let hosts: Vec<GroupId> = here.shard.with(|shard| shard.coordinators_mut().hosts());
+    let mut remote_partitions = BTreeSet::new();
+    let hosts: Vec<GroupId> = core.shard.with(|shard| shard.coordinators_mut().hosts());
     for host in hosts {
         let mut next = Some(Bookmark::default());
-        while let Some(from) = next {
-            let page = here.shard.with(|shard| shard.progress(host, &from));
+        while let Some(bookmark) = next {
+            let page = core.shard.with(|shard| shard.progress(host, &bookmark));
             let keys = page.rows.iter().map(|row| PartitionKey {
                 topic: row.topic,
                 partition: row.partition,
             });
-            here.view(|view| elsewhere.extend(keys.filter(|k| survey::ends_elsewhere(view, *k))));
+            core.view(|view| remote_partitions.extend(keys.filter(|key| survey::ends_elsewhere(view, *key))));
             next = page.next;
             sample.pages.push(page.rows);
-            slices.step(&here.rt, PAGE_STEPS).await;
+            slices.step(&core.rt, PAGE_STEPS).await;
         }
     }
-    let mut silent = BTreeSet::new();
-    while !elsewhere.is_empty() {
-        let keys = std::iter::from_fn(|| elsewhere.pop_first()).take(QUESTIONS_MAX);
+    let mut silent_nodes = BTreeSet::new();
+    while !remote_partitions.is_empty() {
+        let keys = std::iter::from_fn(|| remote_partitions.pop_first()).take(QUESTIONS_MAX);
         let keys: Vec<PartitionKey> = keys.collect();
-        let start = |group| PeerRequest::Forwarded(Forwarded::Offset(group, OffsetQuery::Earliest));
+        let log_start_request = |group| PeerRequest::Forwarded(Forwarded::Offset(group, OffsetQuery::Earliest));
         ask_offsets(
-            here,
+            core,
             &keys,
             PeerRequest::EndOffset,
-            &mut silent,
+            &mut silent_nodes,
             &mut sample.ends,
         )
         .await;
-        ask_offsets(here, &keys, start, &mut silent, &mut sample.starts).await;
-        slices.step(&here.rt, QUESTIONS_MAX).await;
+        ask_offsets(core, &keys, log_start_request, &mut silent_nodes, &mut sample.starts).await;
+        slices.step(&core.rt, QUESTIONS_MAX).await;
     }
     sample
 }
 
-async fn ask_offsets(
-    here: &Core,
+/// Requests one offset per partition from its remote leader, and adds the results to `offsets`.
+/// Skips `silent_nodes`, and adds to them each node that does not respond.
+async fn ask_offsets/*>fetch_remote_offsets*/(
+    core: &Core,
     keys: &[PartitionKey],
-    question: fn(GroupId) -> PeerRequest,
-    silent: &mut BTreeSet<NodeId>,
-    found: &mut BTreeMap<PartitionKey, Offset>,
+    make_request: fn(GroupId) -> PeerRequest,
+    silent_nodes: &mut BTreeSet<NodeId>,
+    offsets: &mut BTreeMap<PartitionKey, Offset>,
 ) {
-    let until = here.rt.now() + ANSWER_MAX;
-    let asked = keys.iter().filter_map(|&key| {
-        let leader = led_elsewhere(here, key);
-        let leader = leader.filter(|at| here.can_reach(at.node) && !silent.contains(&at.node))?;
-        let asked = send_request(here, leader.node, leader.core, question(leader.group))?;
-        Some((key, leader.node, asked))
+    let deadline = core.rt.now() + ANSWER_MAX;
+    let requests = keys.iter().filter_map(|&key| {
+        let leader = led_elsewhere(core, key);
+        let leader = leader.filter(|leader| core.can_reach(leader.node) && !silent_nodes.contains(&leader.node))?;
+        let pending = send_request(core, leader.node, leader.core, make_request(leader.group))?;
+        Some((key, leader.node, pending))
     });
-    for (key, node, (_open, receiver)) in asked.collect::<Vec<_>>() {
-        match here.answer(receiver, until.since(here.rt.now())).await {
-            Ok(Reply::Remote(PeerResponse::Offset(at))) => found.extend(at.map(|at| (key, at))),
-            _ => drop(silent.insert(node)),
+    // Collecting sends all requests before the first response is awaited.
+    for (key, node, (_guard, receiver)) in requests.collect::<Vec<_>>() {
+        match core.answer(receiver, deadline.since(core.rt.now())).await {
+            Ok(Reply::Remote(PeerResponse::Offset(offset))) => offsets.extend(offset.map(|offset| (key, offset))),
+            _ => drop(silent_nodes.insert(node)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a core's samples say, and how long they hold it.
+//! Tests the contents of a core's samples, and how long sampling blocks the core.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -17,8 +17,8 @@ use crate::sample::{Degraded, SLICE_STEPS, Timed};
 
 const STEP: Duration = Duration::from_millis(1);
 
-/// All of them vote on the metadata.
-fn register_three(bench: &Bench) {
+/// Registers nodes 1, 2 and 3 as the controller quorum.
+fn register_three/*>register_three_voters*/(bench: &Bench) {
     let nodes = (1..=3).map(|id| {
         Record::Node(Node {
             id: NodeId(id),
@@ -27,20 +27,20 @@ fn register_three(bench: &Bench) {
         })
     });
     for record in nodes.chain([Record::Voters((1..=3).map(member).collect())]) {
-        let _ = bench.here.shard.with(|s| s.image_mut().apply(&record));
+        let _ = bench.here.shard.with(|shard| shard.image_mut().apply(&record));
     }
 }
 
-/// Node 2 answers for so many milliseconds.
-async fn run(bench: &Bench, peer: &mut Consensus, millis: u32) {
+/// Lets node 2 respond to Raft messages for `millis` milliseconds.
+async fn run/*>run_follower*/(bench: &Bench, peer: &mut Consensus, millis: u32) {
     for _ in 0..millis {
         bench.here.rt.sleep(STEP).await;
         bench.answer_as(peer);
     }
 }
 
-/// Gives the size of the batch, which has two records.
-async fn submit(bench: &Bench, key: PartitionKey) -> u64 {
+/// Submits a timed batch of two records, and returns its size in bytes.
+async fn submit/*>submit_timed_batch*/(bench: &Bench, key: PartitionKey) -> u64 {
     let mut builder = BatchBuilder::new(Codec::None);
     for _ in 0..2 {
         let value = Some(&[7; 500][..]);
@@ -73,7 +73,7 @@ async fn submit(bench: &Bench, key: PartitionKey) -> u64 {
 }
 
 #[test]
-fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_asking_anybody() {
+fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_any_request() {
     check(3, |bench| async move {
         let (key, spec) = bench.create_replicated("t");
         let broker = Broker(bench.here.clone());
@@ -92,7 +92,7 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_asking_anybody
         let mut bytes = 0;
         for _ in 0..100 {
             bytes += submit(&bench, key).await;
-            // The follower answers well after the leader's flush.
+            // The follower responds well after the leader's flush.
             rt.sleep(20 * STEP).await;
             run(&bench, &mut peer, 3).await;
         }
@@ -102,9 +102,9 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_asking_anybody
         assert_eq!((traffic.in_batches, traffic.in_records), (100, 200));
         assert_eq!(sample.commits.len(), 100);
         for commit in &sample.commits {
-            let whole = commit.flush + commit.replication;
+            let total = commit.flush + commit.replication;
             assert!(!commit.flush.is_zero() && commit.replication > commit.flush);
-            assert!((20 * STEP..25 * STEP).contains(&whole), "{commit:?}");
+            assert!((20 * STEP..25 * STEP).contains(&total), "{commit:?}");
         }
         assert!(sample.flushes.ended.len() >= 100);
         assert_eq!(sample.lags.keys().collect::<Vec<_>>(), [&NodeId(3)]);
@@ -119,7 +119,7 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_asking_anybody
         let sample = broker.sample().await;
         assert_eq!(sample.replicas[0].traffic.in_bytes, 0);
         let cluster = sample.cluster.unwrap();
-        // The topic asks for all replicas.
+        // The topic's `min.insync.replicas` requires all replicas.
         let mut degraded = Degraded {
             offline: 0,
             under_replicated: 1,
@@ -160,7 +160,7 @@ fn a_sample_of_ten_thousand_partitions_holds_the_core_for_short_slices_only() {
         bench.hear([Fresh::Complete, Fresh::Records(vec![created])]);
         let broker = Broker(bench.here.clone());
         let mut sampling = pin!(broker.sample());
-        let mut all = 0;
+        let mut total_lookups = 0;
         let sample = loop {
             let before = corelog_base::lookups();
             let polled = sampling
@@ -168,12 +168,12 @@ fn a_sample_of_ten_thousand_partitions_holds_the_core_for_short_slices_only() {
                 .poll(&mut Context::from_waker(Waker::noop()));
             let lookups = corelog_base::lookups() - before;
             assert!(lookups <= 3 * SLICE_STEPS as u64, "{lookups} in one slice");
-            all += lookups;
+            total_lookups += lookups;
             if let Poll::Ready(sample) = polled {
                 break sample;
             }
         };
         assert_eq!(sample.replicas.len(), PARTITIONS as usize);
-        assert!(all >= 2 * PARTITIONS as u64, "{all}");
+        assert!(total_lookups >= 2 * PARTITIONS as u64, "{total_lookups}");
     });
 }

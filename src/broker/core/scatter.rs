@@ -1,4 +1,5 @@
-//! Asks every core that owns some of the partitions once, and puts the answers in their order.
+//! Scatter-gather: sends one request to each core that owns some of the partitions, and returns the
+//! outcomes in the order of the partitions.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,29 +17,35 @@ use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{Reply, Request};
 use crate::{Error, Outcomes, Result};
 
-/// How long an owning core may take for these operations; they read at most a few blocks.
-pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(30);
+/// How long a partition's core may take to reply to a small request, such as an offset lookup.
+/// These requests read at most a few blocks.
+pub(crate) const ANSWER_MAX/*>SCATTER_WAIT_MAX*/: Duration = Duration::from_secs(30);
 /// How long a partition's leader may take to write a marker. The next leader gets the marker again.
-const MARKERS_MAX: Duration = Duration::from_secs(5);
+const MARKERS_MAX/*>MARKER_WAIT_MAX*/: Duration = Duration::from_secs(5);
 
-/// A core of this node, or of another one.
+/// The destination of a request: a core of this node or of another one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct Place/*>CoreAddress*/ {
+    /// The remote node, or `None` for this node.
     node: Option<NodeId>,
     core: CoreId,
 }
 
-/// The group of a partition and the core that owns it.
-pub(crate) fn route(here: &Core, key: PartitionKey) -> Result<(GroupId, CoreId)> {
-    if here.stopping() {
+/// Returns a partition's Raft group, and the core that owns it on this node.
+///
+/// # Errors
+/// If the node is stopping, or the partition does not exist.
+pub(crate) fn route(core: &Core, key: PartitionKey) -> Result<(GroupId, CoreId)> {
+    if core.stopping() {
         return Err(Error::Stopping);
     }
-    let group = here.view(|view| view.group_of(key))?;
-    Ok((group, here.owner(group)))
+    let group = core.view(|view| view.group_of(key))?;
+    Ok((group, core.owner(group)))
 }
 
-/// Ends transactions; see [`crate::Broker::write_markers`].
-pub(crate) async fn write_markers(here: &Rc<Core>, parts: Vec<MarkerPart>) -> Outcomes<()> {
+/// Writes transaction markers at the partitions' leaders, on whichever nodes they are. See
+/// [`crate::Broker::write_markers`].
+pub(crate) async fn write_markers(core: &Rc<Core>, parts: Vec<MarkerPart>) -> Outcomes<()> {
     let keyed = parts.into_iter().map(|part| {
         (part.key, move |group| MarkerItem {
             group,
@@ -48,137 +55,146 @@ pub(crate) async fn write_markers(here: &Rc<Core>, parts: Vec<MarkerPart>) -> Ou
             rule: part.rule,
         })
     });
-    let place = |key| match led_elsewhere(here, key) {
-        Some(Elsewhere { group, node, core }) => {
+    let locate = |key| match led_elsewhere(core, key) {
+        Some(Elsewhere { group, node, core: owner }) => {
             let node = Some(node);
-            Ok((group, Place { node, core }))
+            Ok((group, Place { node, core: owner }))
         }
-        None => near(here, key),
+        None => near(core, key),
     };
-    let replied = |reply| match reply {
+    let unpack_reply = |reply| match reply {
         Reply::Produce(written) | Reply::Remote(PeerResponse::Produced(written)) => {
-            written.into_iter().map(|o| o.map(|_| ())).collect()
+            written.into_iter().map(|outcome| outcome.map(|_| ())).collect()
         }
-        // Another node may answer anything: this is no outcome of any part.
+        // Another node may send any response. Without outcomes, all its parts count as timed out.
         _ => Vec::new(),
     };
-    let asked = (MARKERS_MAX, Request::Markers);
-    ask_all(here, keyed.collect(), place, asked, replied).await
+    ask_all(core, keyed.collect(), locate, MARKERS_MAX, Request::Markers, unpack_reply).await
 }
 
-/// Who leads a partition on another node.
-pub(crate) struct Elsewhere {
+/// The location of a partition's leader on another node.
+pub(crate) struct Elsewhere/*>RemoteLeader*/ {
     pub(crate) group: GroupId,
     pub(crate) node: NodeId,
+    /// The core that owns the partition on the leader's node.
     pub(crate) core: CoreId,
 }
 
-/// None if this node leads the partition, or has not heard who does.
-pub(crate) fn led_elsewhere(here: &Core, key: PartitionKey) -> Option<Elsewhere> {
-    let (group, leadership) = here.view(|view| {
+/// Returns the location of a partition's leader on another node. Returns `None` if this node leads,
+/// or the leader is unknown.
+pub(crate) fn led_elsewhere/*>remote_leader*/(core: &Core, key: PartitionKey) -> Option<Elsewhere> {
+    let (group, leadership) = core.view(|view| {
         let group = view.group_of(key).ok()?;
         Some((group, view.leadership(group)))
     })?;
-    let node = leadership.leader.filter(|leader| *leader != here.node)?;
-    let core = peers::core_there(here, node, group);
-    Some(Elsewhere { group, node, core })
+    let node = leadership.leader.filter(|leader| *leader != core.node)?;
+    let owner = peers::core_there(core, node, group);
+    Some(Elsewhere { group, node, core: owner })
 }
 
-/// Asks each owning core once for its parts. `make` turns a part's group into the item asked.
+/// Sends one request to each local core that owns some of `parts`, and returns the outcomes in the
+/// order of `parts`. Each part's closure builds its item of the request from its Raft group.
 pub(crate) async fn scatter<I, T>(
-    here: &Rc<Core>,
+    core: &Rc<Core>,
     parts: Vec<(PartitionKey, impl FnOnce(GroupId) -> I)>,
-    request: impl Fn(Vec<I>) -> Request,
-    replied: impl Fn(Reply) -> Outcomes<T>,
+    make_request: impl Fn(Vec<I>) -> Request,
+    unpack_reply: impl Fn(Reply) -> Outcomes<T>,
 ) -> Outcomes<T> {
-    let place = |key| near(here, key);
-    ask_all(here, parts, place, (ANSWER_MAX, request), replied).await
+    let locate = |key| near(core, key);
+    ask_all(core, parts, locate, ANSWER_MAX, make_request, unpack_reply).await
 }
 
-fn near(here: &Core, key: PartitionKey) -> Result<(GroupId, Place)> {
-    let (group, core) = route(here, key)?;
-    Ok((group, Place { node: None, core }))
+/// Returns a partition's Raft group, and the address of the local core that owns it.
+fn near/*>locate_on_this_node*/(core: &Core, key: PartitionKey) -> Result<(GroupId, Place)> {
+    let (group, owner) = route(core, key)?;
+    Ok((group, Place { node: None, core: owner }))
 }
 
-/// Asks each place once for its parts, all of them before the first answer is awaited.
-async fn ask_all<I, T>(
-    here: &Rc<Core>,
+/// Groups `parts` by the core that `locate` returns, sends one request to each core, and returns
+/// the outcomes in the order of `parts`. All requests are sent before the first reply is awaited.
+async fn ask_all/*>scatter_gather*/<I, T>(
+    core: &Rc<Core>,
     parts: Vec<(PartitionKey, impl FnOnce(GroupId) -> I)>,
-    place: impl Fn(PartitionKey) -> Result<(GroupId, Place)>,
-    (limit, request): (Duration, impl Fn(Vec<I>) -> Request),
-    replied: impl Fn(Reply) -> Outcomes<T>,
+    locate: impl Fn(PartitionKey) -> Result<(GroupId, Place)>,
+    wait_max: Duration,
+    make_request: impl Fn(Vec<I>) -> Request,
+    unpack_reply: impl Fn(Reply) -> Outcomes<T>,
 ) -> Outcomes<T> {
     let mut outcomes: Vec<Option<Result<T>>> = Vec::new();
-    let mut planned: BTreeMap<Place, (Vec<usize>, Vec<I>)> = BTreeMap::new();
-    for (index, (key, make)) in parts.into_iter().enumerate() {
-        let placed = place(key);
-        outcomes.push(placed.as_ref().err().cloned().map(Err));
-        if let Ok((group, place)) = placed {
-            let (indexes, items) = planned.entry(place).or_default();
+    let mut by_address: BTreeMap<Place, (Vec<usize>, Vec<I>)> = BTreeMap::new();
+    for (index, (key, make_item)) in parts.into_iter().enumerate() {
+        let located = locate(key);
+        outcomes.push(located.as_ref().err().cloned().map(Err));
+        if let Ok((group, address)) = located {
+            let (indexes, items) = by_address.entry(address).or_default();
             indexes.push(index);
-            items.push(make(group));
+            items.push(make_item(group));
         }
     }
-    let until = here.rt.now() + limit;
-    let left = || until.since(here.rt.now());
-    let mut asked = Vec::new();
-    for (place, (indexes, items)) in planned {
-        let answer = timeout(&here.rt, left(), ask(here, place, request(items))).await;
-        asked.push((place, indexes, answer));
+    let deadline = core.rt.now() + wait_max;
+    let time_left = || deadline.since(core.rt.now());
+    let mut pending = Vec::new();
+    for (address, (indexes, items)) in by_address {
+        let sent = timeout(&core.rt, time_left(), ask(core, address, make_request(items))).await;
+        pending.push((address, indexes, sent));
     }
-    for (place, indexes, answer) in asked {
-        let reply = match answer {
-            Ok(Some((_open, receiver))) => here.answer(receiver, left()).await.map(&replied),
+    for (address, indexes, sent) in pending {
+        let reply = match sent {
+            Ok(Some((_guard, receiver))) => core.answer(receiver, time_left()).await.map(&unpack_reply),
             _ => Err(Error::TimedOut),
         };
-        // Whatever another node says or leaves out, its parts may be done.
-        let is_answer = reply.as_ref().is_ok_and(|r| r.len() == indexes.len());
-        let reply = if place.node.is_some() && !is_answer {
+        // After a missing or malformed response, the other node may still have executed the parts.
+        // `TimedOut` reports that their outcome is unknown.
+        let is_complete = reply.as_ref().is_ok_and(|r| r.len() == indexes.len());
+        let reply = if address.node.is_some() && !is_complete {
             Err(Error::TimedOut)
         } else {
             reply
         };
         spread(&mut outcomes, &indexes, reply);
     }
-    let all = outcomes.into_iter();
-    all.map(|outcome| outcome.expect("every part was refused or asked for"))
+    outcomes
+        .into_iter()
+        .map(|outcome| outcome.expect("every part was refused or sent"))
         .collect()
 }
 
-/// Where the answer comes, and the slot that is to be closed if another node's answer gets lost. None
-/// if that node was surely not asked.
-async fn ask(
-    here: &Rc<Core>,
-    place: Place,
+/// Sends a request to a local or remote core, and returns the receiver of the reply. A remote
+/// response may be lost, so it comes with a guard that closes its slot. Returns `None` if the
+/// request was certainly not sent.
+async fn ask/*>send_to_core*/(
+    core: &Rc<Core>,
+    address: Place,
     request: Request,
 ) -> Option<(Option<Closing<'_>>, Receiver<Reply>)> {
-    let Some(node) = place.node else {
-        return Some((None, here.ask(place.core, request).await));
+    let Some(node) = address.node else {
+        return Some((None, core.ask(address.core, request).await));
     };
     let Request::Markers(items) = request else {
-        unreachable!("only markers are asked of other nodes")
+        unreachable!("only markers are sent to other nodes")
     };
-    let (open, receiver) =
-        peers::send_request(here, node, place.core, PeerRequest::Markers(items))?;
-    Some((Some(open), receiver))
+    let (guard, receiver) =
+        peers::send_request(core, node, address.core, PeerRequest::Markers(items))?;
+    Some((Some(guard), receiver))
 }
 
-/// Puts a visit's outcomes where its parts are; one error goes to all of them.
-pub(crate) fn spread<T>(
+/// Stores the outcomes of one core's reply at `indexes`. If the whole reply is an error, stores
+/// that error at each index.
+pub(crate) fn spread/*>store_outcomes*/<T>(
     outcomes: &mut [Option<Result<T>>],
-    parts: &[usize],
+    indexes: &[usize],
     reply: Result<Outcomes<T>>,
 ) {
     match reply {
-        Ok(found) => {
-            assert_eq!(found.len(), parts.len());
-            for (part, outcome) in parts.iter().zip(found) {
-                outcomes[*part] = Some(outcome);
+        Ok(received) => {
+            assert_eq!(received.len(), indexes.len());
+            for (index, outcome) in indexes.iter().zip(received) {
+                outcomes[*index] = Some(outcome);
             }
         }
         Err(error) => {
-            for part in parts {
-                outcomes[*part] = Some(Err(error.clone()));
+            for index in indexes {
+                outcomes[*index] = Some(Err(error.clone()));
             }
         }
     }

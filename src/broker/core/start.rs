@@ -1,5 +1,5 @@
-//! Opening a core's broker, in two steps: its log is opened (after which a changed placement may
-//! be committed), then its groups are brought up and it serves.
+//! Starts the broker on one core, in two phases. The first opens the log, after which the node may
+//! commit a changed placement. The second starts the Raft groups and begins to serve.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -26,73 +26,83 @@ use crate::shard::{CheckpointSource, Shard};
 use crate::step::message::{METADATA_CORE, Message};
 use crate::util::turns::Turns;
 
+/// The error message for a single node that has served before and finds no metadata.
 const METADATA_LOST: &str = "the metadata is lost: nothing of it is left in the journals or in \
-    segments; restore the data directory from a backup, or take what is sound out of it with \
+    segments; restore the data directory from a backup, or extract its intact records with \
     `corelog log salvage`";
 
-/// How much of the metadata's log is read at a time when it is replayed.
+/// The maximum size of one read while the metadata log is replayed.
 const REPLAY_BYTES_MAX: u32 = 4 << 20;
 
-/// A core's ends of the lanes to all others, before it has started.
-pub struct Lanes(MeshEnd<Message>);
+/// One core's ends of the mesh channels to all other cores, before the core has started.
+pub struct Lanes/*>MeshEndpoint*/(MeshEnd<Message>);
 
-/// The lanes between `cores` cores, one end a core; each lane holds at most `parcels_max` parcels.
+/// Creates the mesh channels between all cores, and returns one endpoint per core. Each channel
+/// holds at most `parcels_max` batches of messages.
 ///
 /// # Panics
-/// If either is 0.
-pub fn lanes(cores: u16, parcels_max: usize) -> Vec<Lanes> {
-    let ends = corelog_rt::mesh::build(cores, parcels_max);
+/// If either argument is 0.
+pub fn lanes/*>build_mesh*/(core_count: u16, parcels_max: usize) -> Vec<Lanes> {
+    let ends = corelog_rt::mesh::build(core_count, parcels_max);
     ends.into_iter().map(Lanes).collect()
 }
 
-/// What a core's broker is made of.
-pub struct Setup {
+/// The configuration and the resources that are needed to open the broker on one core.
+pub struct Setup/*>BrokerSetup*/ {
+    /// The id of the local node.
     pub node: NodeId,
+    /// The number of cores of this node.
     pub cores: u16,
-    /// Of the replicas' randomness.
+    /// The seed of the replicas' random numbers.
     pub seed: u64,
     pub log: Options,
+    /// This core's share of the logs that the scan of the data directory has found.
     pub share: Share,
     pub mesh: Lanes,
+    /// The transport to other nodes.
     pub peers: Box<dyn Peers>,
     /// This node's own configuration: a layer of every topic's settings.
     pub local: Arc<Local>,
-    /// The replicas of the metadata group, in a new cluster.
+    /// The voters of the metadata group in a new cluster.
     pub metadata_voters: Vec<corelog_base::Member>,
-    /// All other replicas of it. This node has one in either list.
+    /// The non-voting replicas of the metadata group. This node is among either these or the
+    /// voters.
     pub metadata_learners: Vec<corelog_base::Member>,
-    /// `Scan::is_incomplete`: groups may be missing from the shares.
+    /// Whether the scan of the data directory was incomplete, so that groups may be missing from
+    /// the shares.
     pub scan_incomplete: bool,
-    /// This node has served before: there is metadata, and a start without it must stop.
+    /// Whether this node has served before. If so, a start without metadata and without peers must
+    /// fail.
     pub metadata_expected: bool,
-    /// This data directory took the place of one that was lost, and has not served yet: any replica that its log does
-    /// not have may have voted and acknowledged before.
+    /// Whether this data directory replaces a lost one, and has not served yet. If so, any replica
+    /// that is missing from its log may have voted and acknowledged before.
     pub is_replaced: bool,
-    /// The machine may have lost power since all replicas here were whole: those of topics that acknowledge
-    /// before a flush may lack records that they have acknowledged.
+    /// Whether the machine may have lost power since all local replicas were last complete. If so,
+    /// replicas of topics that acknowledge before a flush may lack acknowledged records.
     pub lost_power: bool,
 }
 
-/// A core whose log is open and that does not serve yet.
-pub struct Opened {
-    here: Rc<Core>,
+/// The broker of one core after its log is opened, and before it serves.
+pub struct Opened/*>OpenedBroker*/ {
+    here/*>core*/: Rc<Core>,
     mesh: MeshEnd<Message>,
-    /// What the log has of the metadata's group.
+    /// The metadata log as the scan has found it, if it is in this core's share.
     metadata: Option<Box<RestoredGroup>>,
+    /// Whether this node has served before, and so must have metadata.
     metadata_expected: bool,
 }
 
 impl Opened {
-    /// See [`crate::Broker::open`].
+    /// Opens the core's log, and builds its shard. See [`crate::Broker::open`].
     pub(crate) async fn open(rt: Runtime, setup: Setup) -> Result<Self, corelog_log::Error> {
         let restored = setup.share.groups().to_vec();
         let metadata = setup.share.group(GroupId::METADATA);
-        let metadata = metadata.map(|found| Box::new(found.clone()));
+        let metadata = metadata.map(|group| Box::new(group.clone()));
         let dir = setup.log.dir.clone();
         let disk_reserve_bytes = setup.log.disk_reserve_bytes;
         let clock = clock_file::load(&rt, &dir).await;
-        let source = CheckpointSource::default();
-        let checkpoints = Box::new(source.clone());
+        let checkpoint_source = CheckpointSource::default();
+        let checkpoints = Box::new(checkpoint_source.clone());
         let log = Log::open(rt.clone(), setup.log, setup.share, checkpoints).await?;
         // Nothing may be awaited from here to `attach`, because the log starts to settle at the first await.
         let site = Site {
@@ -113,13 +123,13 @@ impl Opened {
         };
         let members = (setup.metadata_voters, setup.metadata_learners);
         let mut boot = Boot::new(members, lost);
-        // The log settles from now on, and asks for the producers of these groups.
+        // The log settles from now on, and needs the producer state of these groups for that.
         boot.stash(restored);
         let shard = Shard::new(site, setup.seed, image, boot, setup.peers.redial_interval());
         let shard = Shared::new(shard);
-        source.attach(&shard);
+        checkpoint_source.attach(&shard);
         let pending = Pending::new(rt.random());
-        let here = Rc::new(Core {
+        let core = Rc::new(Core {
             rt,
             node: setup.node,
             local: setup.local,
@@ -143,31 +153,34 @@ impl Opened {
             effects: Default::default(),
         });
         Ok(Opened {
-            here,
+            here: core,
             mesh: setup.mesh.0,
             metadata,
             metadata_expected: setup.metadata_expected,
         })
     }
 
-    /// The data directory is a restored backup: all of its replicas start as ones that have lost their state. Their logs
-    /// remember that once [`crate::Broker::ready`] and then [`crate::Broker::flush`] have returned.
-    pub fn lose_state(&self) {
+    /// Makes all replicas start as having lost their state, because the data directory is a
+    /// restored backup. The mark is durable once [`crate::Broker::ready`] and then
+    /// [`crate::Broker::flush`] have returned.
+    pub fn lose_state/*>mark_state_lost*/(&self) {
         self.here.shard.with(|shard| shard.boot_mut().lose_state());
     }
 
-    /// On core 0: the last members that the metadata's log names. None if they have never changed, or the log can't say.
+    /// Returns the latest Raft configuration in the metadata log, which only core 0 has. Returns
+    /// `None` if the members have never changed, or the log is missing or corrupt.
     pub fn members_in_log(&self) -> Option<Configuration> {
-        let found = self
+        let metadata = self
             .metadata
             .as_deref()
-            .filter(|found| found.corruption.is_empty())?;
-        configuration_in_log(found, found.last().index)
+            .filter(|metadata| metadata.corruption.is_empty())?;
+        configuration_in_log(metadata, metadata.last().index)
     }
 
-    /// On core 0: whether this directory decides on the metadata without any other.
-    pub fn is_own_quorum(&self) -> bool {
-        let is_founded_alone = self.here.view(|view| {
+    /// Returns whether this node is the only voter of the controller quorum, according to its data
+    /// directory. Call it on core 0.
+    pub fn is_own_quorum/*>is_only_metadata_voter*/(&self) -> bool {
+        let is_bootstrapped_alone = self.here.view(|view| {
             view.boot
                 .metadata_voters
                 .iter()
@@ -175,30 +188,35 @@ impl Opened {
         });
         self.metadata
             .as_deref()
-            .is_some_and(|found| self.is_only_voter(found).unwrap_or(is_founded_alone))
+            .is_some_and(|metadata| self.is_only_voter(metadata).unwrap_or(is_bootstrapped_alone))
     }
 
-    /// None if the log names no members.
-    fn is_only_voter(&self, found: &RestoredGroup) -> Option<bool> {
-        Some(configuration_in_log(found, found.hard_state.commit)?.is_only_voter(self.here.node))
+    /// Returns whether this node is the only voter in a log's committed configuration. Returns
+    /// `None` if the log has no configuration.
+    fn is_only_voter(&self, restored: &RestoredGroup) -> Option<bool> {
+        Some(configuration_in_log(restored, restored.hard_state.commit)?.is_only_voter(self.here.node))
     }
 
-    /// The directory is a restored copy: marks the logs that it may have continued alone before it knew that. All cores
-    /// must have done so before any starts, because the metadata that shows it is replaced then.
+    /// Marks as forked each log of which this node is the only voter. The data directory is a
+    /// restored backup, and may have continued these logs alone before that was detected.
+    ///
+    /// All cores must finish this before any core starts, because the start replaces the metadata
+    /// that shows the restore.
     ///
     /// # Errors
-    /// A mark could not be written. It can be tried again.
-    pub async fn mark_forks(&self, is_own_quorum: bool) -> Result<(), corelog_log::Error> {
+    /// If a mark could not be written. The call can be repeated.
+    pub async fn mark_forks/*>mark_forked_logs*/(&self, is_only_metadata_voter: bool) -> Result<(), corelog_log::Error> {
         for (_, topic, partition) in
-            self.logs_that(|_, found| self.is_only_voter(found).unwrap_or(is_own_quorum))
+            self.logs_that(|_, restored| self.is_only_voter(restored).unwrap_or(is_only_metadata_voter))
         {
             self.here.log.mark_forked(topic, partition).await?;
         }
         Ok(())
     }
 
-    /// Tells the start which logs are forked, and whether the metadata's log knows of other nodes.
-    async fn read_history(&self) -> Result<(), corelog_log::Error> {
+    /// Records in the boot state which logs are marked as forked, and whether the metadata log
+    /// names other nodes.
+    async fn read_history/*>load_forks_and_peers*/(&self) -> Result<(), corelog_log::Error> {
         let mut forked = BTreeSet::new();
         for (group, topic, partition) in self.logs_that(Boot::has_lost_state) {
             forked.extend(
@@ -209,103 +227,109 @@ impl Opened {
                     .then_some(group),
             );
         }
-        let names_others = self
+        let has_other_members = self
             .members_in_log()
-            .is_some_and(|said| said.members().len() > 1);
+            .is_some_and(|configuration| configuration.members().len() > 1);
         self.here.shard.with(|shard| {
             let boot = shard.boot_mut();
-            boot.has_peers_by_log = names_others || forked.contains(&GroupId::METADATA);
+            boot.has_peers_by_log = has_other_members || forked.contains(&GroupId::METADATA);
             boot.forked = forked;
         });
         Ok(())
     }
 
-    fn logs_that(
+    /// Returns the ids of this core's restored logs that satisfy `matches`, including the metadata
+    /// log.
+    fn logs_that/*>restored_logs_where*/(
         &self,
         matches: impl Fn(&Boot, &RestoredGroup) -> bool,
     ) -> Vec<(GroupId, TopicId, PartitionIndex)> {
         self.here.view(|view| {
-            let all = view.boot.stashed().chain(self.metadata.as_deref());
-            all.filter(|found| matches(view.boot, found))
-                .map(|found| (found.group, found.topic, found.partition))
+            let logs = view.boot.stashed().chain(self.metadata.as_deref());
+            logs.filter(|restored| matches(view.boot, restored))
+                .map(|restored| (restored.group, restored.topic, restored.partition))
                 .collect()
         })
     }
 
-    /// See [`Opened::start`].
+    /// Replays the metadata on core 0, attaches the mesh, and spawns the core's loops. See
+    /// [`Opened::start`].
     pub(crate) async fn serve(self) -> Result<Rc<Core>, String> {
-        self.read_history().await.map_err(|e| e.to_string())?;
+        self.read_history().await.map_err(|error| error.to_string())?;
         let Opened {
-            here,
+            here: core,
             mesh,
             metadata,
             metadata_expected,
         } = self;
-        let replay = if here.rt.core() == METADATA_CORE {
-            let found = metadata.as_deref();
-            let has_peers = here.view(|view| view.boot.has_peers());
-            if found.is_none() && metadata_expected && !has_peers {
-                // Taken for a new cluster, every topic of the old one would be gone.
+        let replay = if core.rt.core() == METADATA_CORE {
+            let restored = metadata.as_deref();
+            let has_peers = core.view(|view| view.boot.has_peers());
+            if restored.is_none() && metadata_expected && !has_peers {
+                // Starting as a new cluster would lose every topic of the old one.
                 return Err(METADATA_LOST.into());
             }
-            Some(match found {
-                // The other nodes have it.
-                Some(found) if has_peers && !found.corruption.is_empty() => {
-                    Replay::nothing_of(found)
+            Some(match restored {
+                // Corrupt or forked metadata is rebuilt from the other nodes.
+                Some(restored) if has_peers && !restored.corruption.is_empty() => {
+                    Replay::nothing_of(restored)
                 }
-                Some(found) if here.view(|view| view.boot.forked.contains(&found.group)) => {
-                    Replay::nothing_of(&all_corrupt(found))
+                Some(restored) if core.view(|view| view.boot.forked.contains(&restored.group)) => {
+                    Replay::nothing_of(&all_corrupt(restored))
                 }
-                _ => match (replay(&here, found).await, found) {
-                    (Err(Unread::Corrupt(why)), Some(found)) if has_peers => {
-                        tracing::error!("the metadata is rebuilt from the other nodes: {why}");
-                        Replay::nothing_of(&all_corrupt(found))
+                _ => match (replay(&core, restored).await, restored) {
+                    (Err(Unread::Corrupt(reason)), Some(restored)) if has_peers => {
+                        tracing::error!("the metadata is rebuilt from the other nodes: {reason}");
+                        Replay::nothing_of(&all_corrupt(restored))
                     }
-                    (Err(Unread::Corrupt(why) | Unread::Refused(why)), _) => return Err(why),
+                    (Err(Unread::Corrupt(reason) | Unread::Refused(reason)), _) => return Err(reason),
                     (Ok(replay), _) => replay,
                 },
             })
         } else {
             None
         };
-        let receiver = Rc::clone(&here);
-        let mesh = mesh.attach(&here.rt, move |from, parcel| {
-            inbox::receive(&receiver, from, parcel)
+        let receiver = Rc::clone(&core);
+        let mesh = mesh.attach(&core.rt, move |from, messages| {
+            inbox::receive(&receiver, from, messages)
         });
-        here.mesh.with(|slot| *slot = Some(mesh));
-        loops::spawn(&here);
+        core.mesh.with(|slot| *slot = Some(mesh));
+        loops::spawn(&core);
         if let Some(replay) = replay {
-            here.run(|shard, fx| start_controller(shard, &replay, fx));
+            core.run(|shard, effects| start_controller(shard, &replay, effects));
         }
-        Ok(here)
+        Ok(core)
     }
 }
 
-/// Why a start has no metadata.
-enum Unread {
-    /// Some of it can't be read from the disk.
+/// The reason why the metadata log could not be replayed at the start.
+enum Unread/*>MetadataReplayError*/ {
+    /// A part of the log cannot be read from the disk. Other nodes can replace it.
     Corrupt(String),
-    /// It can, and this version can't go on with it.
-    Refused(String),
+    /// The start must fail: this version cannot apply an entry, or the only replica is known to be
+    /// corrupt.
+    Refused/*>Fatal*/(String),
 }
 
-/// Nobody looks at the segments of a log before they are read.
-fn all_corrupt(found: &RestoredGroup) -> RestoredGroup {
-    let all = CorruptRange {
-        first: found.start.index,
+/// Returns a copy of `restored` in which the whole log is marked as corrupt. The scan does not
+/// verify segments, so their corruption shows only when they are read.
+fn all_corrupt/*>as_fully_corrupt*/(restored: &RestoredGroup) -> RestoredGroup {
+    let whole_log = CorruptRange {
+        first: restored.start.index,
         last: LogIndex(u64::MAX),
-        base_offset: found.start.offset,
+        base_offset: restored.start.offset,
         next_offset: Offset(i64::MAX),
     };
     RestoredGroup {
-        corruption: vec![all],
-        ..found.clone()
+        corruption: vec![whole_log],
+        ..restored.clone()
     }
 }
 
-/// Reads the settled part of the metadata's log; what follows comes again as committed entries.
-async fn replay(here: &Rc<Core>, restored: Option<&RestoredGroup>) -> Result<Replay, Unread> {
-    let mut image = Image::new(here.local.clone());
+/// Builds the image from the settled part of the metadata log. Consensus delivers the later entries
+/// again as committed entries.
+async fn replay/*>replay_metadata*/(core: &Rc<Core>, restored: Option<&RestoredGroup>) -> Result<Replay, Unread> {
+    let mut image = Image::new(core.local.clone());
     let mut deleted = Deleted::default();
     let Some(group) = restored else {
         return Ok(Replay {
@@ -324,16 +348,16 @@ async fn replay(here: &Rc<Core>, restored: Option<&RestoredGroup>) -> Result<Rep
     let end = group.settled.index.next();
     let mut next = group.start.index;
     while next < end {
-        let found = here
+        let read = core
             .log
             .entries(GroupId::METADATA, next, end, REPLAY_BYTES_MAX);
-        let entries = match found.map_err(|e| Unread::Corrupt(e.to_string()))? {
+        let entries = match read.map_err(|error| Unread::Corrupt(error.to_string()))? {
             Entries::Ready(entries) => entries,
-            Entries::Disk(plan) => run(plan, &here.log).await?,
+            Entries::Disk(plan) => run(plan, &core.log).await?,
         };
         let Some(last) = entries.last() else {
-            let why = format!("the metadata's log ends before index {end}");
-            return Err(Unread::Corrupt(why));
+            let reason = format!("the metadata's log ends before index {end}");
+            return Err(Unread::Corrupt(reason));
         };
         next = last.index.next();
         for entry in &entries {
@@ -348,7 +372,8 @@ async fn replay(here: &Rc<Core>, restored: Option<&RestoredGroup>) -> Result<Rep
     })
 }
 
-async fn run(plan: EntriesPlan, log: &Log) -> Result<Vec<corelog_base::Entry>, Unread> {
+/// Reads metadata entries from the disk, and reports any failure as corruption.
+async fn run/*>read_entries*/(plan: EntriesPlan, log: &Log) -> Result<Vec<corelog_base::Entry>, Unread> {
     let read = plan.run(log).await;
     read.map_err(|error| Unread::Corrupt(error.to_string()))
 }

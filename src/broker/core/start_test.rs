@@ -1,4 +1,4 @@
-//! The log settles while its core starts.
+//! Tests a log that settles while its core is still starting.
 
 use std::sync::Arc;
 
@@ -41,11 +41,11 @@ async fn write_open_transaction(log: Log) {
         vote: 0,
         commit: entry.index,
     };
-    let made = log.create_group(GROUP, TOPIC, PartitionIndex(0), GroupConfig::default());
-    made.unwrap();
+    let created = log.create_group(GROUP, TOPIC, PartitionIndex(0), GroupConfig::default());
+    created.unwrap();
     log.append(GROUP, vec![entry], Some(hard_state)).unwrap();
     assert!(log.flush().await);
-    // A record names no commit beyond what was written before it.
+    // A journal record only stores a commit index for entries written before it. So write another.
     let voted = HardState {
         vote: 1,
         ..hard_state
@@ -102,9 +102,9 @@ fn a_transaction_that_is_settled_during_a_start_stays_open() {
         opened.here.log.close().await.unwrap();
 
         let after = share(&journals, 3).await;
-        let found = after.group(GROUP).unwrap();
-        assert_eq!(found.settled.index, LogIndex(1));
-        let checkpoint = found.checkpoint.as_ref().unwrap();
+        let restored = after.group(GROUP).unwrap();
+        assert_eq!(restored.settled.index, LogIndex(1));
+        let checkpoint = restored.checkpoint.as_ref().unwrap();
         let producers = Producers::restore(&checkpoint.data, NOW).unwrap();
         assert_eq!(producers.first_unstable(), Some(Offset(0)));
     });

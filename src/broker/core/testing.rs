@@ -1,4 +1,5 @@
-//! The first core of node 1 on a simulated machine. Its second core and all other nodes are silent.
+//! A test fixture that runs the first core of node 1 on a simulated machine. The second core and
+//! all other nodes are silent, unless a test acts for them.
 
 use std::future::Future;
 use std::path::Path;
@@ -24,17 +25,19 @@ const CORES: u16 = 2;
 pub(crate) const NODE: NodeId = NodeId(1);
 pub(crate) const TOPIC: TopicId = TopicId([3; 16]);
 
-/// What was sent to other nodes.
-type Sent = Shared<Vec<(NodeId, Frame)>>;
+/// The frames that were sent to other nodes, each with its destination.
+type Sent/*>SentFrames*/ = Shared<Vec<(NodeId, Frame)>>;
 
-pub(crate) struct Bench {
-    pub(crate) here: Rc<Core>,
+/// A running core under test, with the frames that it has sent.
+pub(crate) struct Bench/*>CoreFixture*/ {
+    pub(crate) here/*>core*/: Rc<Core>,
     sent: Sent,
-    /// Of the second core, until it is started.
-    second: Shared<Option<Setup>>,
+    /// The setup of the second core, until that core is started.
+    second/*>second_core_setup*/: Shared<Option<Setup>>,
 }
 
-struct Silent(Sent);
+/// A transport that records each frame and delivers none.
+struct Silent/*>RecordingPeers*/(Sent);
 
 impl Peers for Silent {
     fn send(&self, to: NodeId, _core: CoreId, _traffic: Traffic, frame: Gathered) -> bool {
@@ -46,26 +49,27 @@ impl Peers for Silent {
     fn know(&self, _node: &Node) {}
 }
 
-/// Runs a test in a cluster of so many nodes.
-pub(crate) fn check<Fut>(nodes: i32, test: impl FnOnce(Bench) -> Fut + 'static)
+/// Runs `test` on the first core of node 1, in a cluster of `node_count` nodes.
+pub(crate) fn check<Fut>(node_count: i32, test: impl FnOnce(Bench) -> Fut + 'static)
 where
     Fut: Future<Output = ()> + 'static,
 {
     let sim = Sim::new(7, SimOptions::default());
     let host = sim.add_host();
     let rt = host.runtime(CoreId(0));
-    sim.block_on(&host, async move { test(open(rt, nodes).await).await });
+    sim.block_on(&host, async move { test(open(rt, node_count).await).await });
     sim.shut_down();
 }
 
-async fn open(rt: Runtime, nodes: i32) -> Bench {
+/// Opens and starts the first core, on an empty data directory.
+async fn open(rt: Runtime, node_count: i32) -> Bench {
     let dir = Path::new("/data");
     rt.create_dir_all(dir).await.unwrap();
-    let found = scan(&rt, dir, &[]).await.unwrap();
+    let scanned = scan(&rt, dir, &[]).await.unwrap();
     let journals = [JournalId(1), JournalId(2)];
-    let mut shares = found.share_out(&journals, 1, |group| core_of(group.group, CORES));
+    let mut shares = scanned.share_out(&journals, 1, |group| core_of(group.group, CORES));
     let sent = Sent::new(Vec::new());
-    let mut lanes = lanes(CORES, 1);
+    let mut endpoints = lanes(CORES, 1);
     let mut setup = || Setup {
         node: NODE,
         cores: CORES,
@@ -73,15 +77,15 @@ async fn open(rt: Runtime, nodes: i32) -> Bench {
         log: Options {
             dir: dir.into(),
             disk_reserve_bytes: 0,
-            // What is settled is read from the disk.
+            // Make every read of settled records go to the disk.
             tail_cache_bytes_max: 0,
             ..Options::default()
         },
         share: shares.remove(0),
-        mesh: lanes.remove(0),
+        mesh: endpoints.remove(0),
         peers: Box::new(Silent(sent.clone())),
         local: Arc::new(Local::new(NODE)),
-        metadata_voters: (1..=nodes).map(member).collect(),
+        metadata_voters: (1..=node_count).map(member).collect(),
         metadata_learners: Vec::new(),
         is_replaced: false,
         lost_power: false,
@@ -89,16 +93,17 @@ async fn open(rt: Runtime, nodes: i32) -> Bench {
         metadata_expected: false,
     };
     let opened = Opened::open(rt, setup()).await.unwrap();
-    let here = opened.serve().await.unwrap();
+    let core = opened.serve().await.unwrap();
     let second = Shared::new(Some(setup()));
-    Bench { here, sent, second }
+    Bench { here: core, sent, second }
 }
 
-/// A topic with one partition, whose only replica is on node 1.
-pub(crate) fn lone_topic(name: &str) -> Record {
+/// Returns the record that creates a topic with one partition, whose only replica is on node 1.
+pub(crate) fn lone_topic/*>single_replica_topic*/(name: &str) -> Record {
     topic(name, vec![member(1)])
 }
 
+/// Returns the record that creates the test topic, with one partition on `replicas`.
 fn topic(name: &str, replicas: Vec<Member>) -> Record {
     let group = GroupId(100);
     let partition = PartitionIndex(0);
@@ -111,11 +116,12 @@ fn topic(name: &str, replicas: Vec<Member>) -> Record {
             replicas,
             moving: None,
         }],
-        // More than there are: all are enough.
+        // This exceeds the number of replicas, so it requires all of them.
         configs: [("min.insync.replicas".into(), "4".into())].into(),
     })
 }
 
+/// Returns the replica on `node` whose replica id equals the node id.
 pub(crate) fn member(node: i32) -> Member {
     Member {
         node: NodeId(node),
@@ -123,8 +129,8 @@ pub(crate) fn member(node: i32) -> Member {
     }
 }
 
-/// That partition's only replica shall be one of three.
-pub(crate) fn grows() -> Record {
+/// Returns the record that starts to reassign the test partition to nodes 1, 2 and 3.
+pub(crate) fn grows/*>grow_to_three_replicas*/() -> Record {
     Record::Moving {
         topic: TOPIC,
         partition: PartitionIndex(0),
@@ -137,8 +143,9 @@ pub(crate) fn grows() -> Record {
     }
 }
 
-/// That partition has these replicas now. The last digit of each is its node.
-pub(crate) fn moved(replicas: [u64; 3]) -> Record {
+/// Returns the record that completes a reassignment of the test partition to these replica ids. The
+/// last digit of each id is its node.
+pub(crate) fn moved/*>moved_to*/(replicas: [u64; 3]) -> Record {
     let member = |id: u64| Member {
         node: NodeId(i32::try_from(id % 10).expect("a digit")),
         id,
@@ -166,8 +173,9 @@ impl Bench {
         outcome.await.expect("the task ends")
     }
 
-    /// This core hears of a topic whose partitions are led by these nodes.
-    pub(crate) fn learn(&self, leaders: &[i32]) -> Vec<PartitionKey> {
+    /// Adds a topic to this core's image, with one partition led by each of `leaders`. Starts no
+    /// replica.
+    pub(crate) fn learn/*>add_topic_led_by*/(&self, leaders: &[i32]) -> Vec<PartitionKey> {
         let partitions = (0i32..).zip(leaders).map(|(index, leader)| Partition {
             index: PartitionIndex(index),
             group: GroupId(100 + index.unsigned_abs() as u64),
@@ -198,16 +206,18 @@ impl Bench {
         keys.collect()
     }
 
-    /// This core hears of a topic with one partition, of which nodes 1, 2 and 3 have a replica.
+    /// Creates a topic with one partition on nodes 1, 2 and 3. Returns the partition, and its Raft
+    /// group as node 2 would create it.
     pub(crate) fn create_replicated(&self, name: &str) -> (PartitionKey, Spec) {
         self.create(name, (1..=3).map(member).collect())
     }
 
-    /// The same, but only node 1 has a replica.
-    pub(crate) fn create_lone(&self, name: &str) -> (PartitionKey, Spec) {
+    /// Creates a topic with one partition, whose only replica is on node 1.
+    pub(crate) fn create_lone/*>create_single_replica*/(&self, name: &str) -> (PartitionKey, Spec) {
         self.create(name, vec![member(1)])
     }
 
+    /// Completes the metadata, and creates a topic with one partition on `replicas`.
     fn create(&self, name: &str, replicas: Vec<Member>) -> (PartitionKey, Spec) {
         let group = GroupId(100);
         let partition = PartitionIndex(0);
@@ -224,41 +234,43 @@ impl Bench {
         (PartitionKey { topic, partition }, spec)
     }
 
-    /// The metadata goes on.
-    pub(crate) fn hear(&self, news: impl IntoIterator<Item = Fresh>) {
-        for (version, fresh) in (1_000..).zip(news) {
-            let published = vec![Published { version, fresh }];
-            self.here.run(|shard, fx| publish(shard, published, fx));
+    /// Applies metadata updates to this core, as if the controller had committed them.
+    pub(crate) fn hear/*>publish_metadata*/(&self, updates: impl IntoIterator<Item = Fresh>) {
+        for (version, update) in (1_000..).zip(updates) {
+            let published = vec![Published { version, fresh: update }];
+            self.here.run(|shard, effects| publish(shard, published, effects));
         }
     }
 
-    /// Node 2 hears what it was sent, stores everything at once, and answers.
-    pub(crate) fn answer_as(&self, peer: &mut Consensus) {
+    /// Acts as node 2: passes the Raft messages for it to `peer`, persists everything at once, and
+    /// delivers the responses.
+    pub(crate) fn answer_as/*>step_peer*/(&self, peer: &mut Consensus) {
         self.answer_as_all([(NodeId(2), peer)]);
     }
 
-    /// The same for several nodes. The others hear nothing.
-    pub(crate) fn answer_as_all<const N: usize>(&self, peers: [(NodeId, &mut Consensus); N]) {
+    /// Acts as each of `peers`, like [`Bench::answer_as`]. Frames to other nodes are dropped.
+    pub(crate) fn answer_as_all/*>step_peers*/<const N: usize>(&self, peers: [(NodeId, &mut Consensus); N]) {
         let sent = self.sent.with(std::mem::take);
         for (node, peer) in peers {
-            let heard = sent.iter().filter_map(|(to, frame)| match frame {
+            let messages = sent.iter().filter_map(|(to, frame)| match frame {
                 Frame::Raft(message) if *to == node => Some(message.clone()),
                 _ => None,
             });
-            self.answer_to(peer, heard.collect());
+            self.answer_to(peer, messages.collect());
         }
     }
 
-    fn answer_to(&self, peer: &mut Consensus, heard: Vec<PeerMessage>) {
+    /// Steps `peer` with `messages`, and executes its outputs until there are no more.
+    fn answer_to/*>deliver_to_peer*/(&self, peer: &mut Consensus, messages: Vec<PeerMessage>) {
         let now = self.here.rt.now();
-        let mut out = Vec::new();
-        for message in heard {
-            peer.step(now, In::Peer(message), &mut out);
+        let mut outputs = Vec::new();
+        for message in messages {
+            peer.step(now, In::Peer(message), &mut outputs);
         }
-        peer.flush(now, &mut out);
-        while !out.is_empty() {
-            for done in std::mem::take(&mut out) {
-                match done {
+        peer.flush(now, &mut outputs);
+        while !outputs.is_empty() {
+            for output in std::mem::take(&mut outputs) {
+                match output {
                     Out::Send {
                         to: NODE, message, ..
                     } => inbox::raft_message(&self.here, message),
@@ -269,34 +281,36 @@ impl Bench {
                     } => {
                         if let Some(hard_state) = hard_state {
                             let stored = In::HardStatePersisted { group, hard_state };
-                            peer.step(now, stored, &mut out);
+                            peer.step(now, stored, &mut outputs);
                         }
                         if let Some(last) = entries.last() {
                             let index = last.index;
                             let term = last.term;
-                            peer.step(now, In::Persisted { group, index, term }, &mut out);
+                            peer.step(now, In::Persisted { group, index, term }, &mut outputs);
                         }
                     }
                     _ => {}
                 }
             }
-            peer.flush(now, &mut out);
+            peer.flush(now, &mut outputs);
         }
     }
 
-    /// Other nodes answer what they were asked. Some say nothing.
-    pub(crate) fn answer(&self, answer: impl Fn(NodeId) -> Option<PeerResponse>) {
-        self.answer_each(|node, _| answer(node));
+    /// Responds to each sent request with the result of `respond` for its node. `None` drops the
+    /// request.
+    pub(crate) fn answer/*>respond_by_node*/(&self, respond: impl Fn(NodeId) -> Option<PeerResponse>) {
+        self.answer_each(|node, _| respond(node));
     }
 
-    /// The same, by what they were asked.
-    pub(crate) fn answer_each(
+    /// Responds to each sent request with the result of `respond` for its node and content. `None`
+    /// drops the request.
+    pub(crate) fn answer_each/*>respond_by_request*/(
         &self,
-        answer: impl Fn(NodeId, &PeerRequest) -> Option<PeerResponse>,
+        respond: impl Fn(NodeId, &PeerRequest) -> Option<PeerResponse>,
     ) {
         for (node, frame) in self.sent.with(std::mem::take) {
             if let Frame::Request { slot, request, .. } = frame
-                && let Some(response) = answer(node, &request)
+                && let Some(response) = respond(node, &request)
             {
                 let frame = Frame::Response { slot, response }.encode();
                 inbox::peer_frame(&self.here, node, frame.concat().into());
@@ -304,17 +318,17 @@ impl Bench {
         }
     }
 
-    /// The frames that were sent to other nodes since the last call.
+    /// Removes and returns the frames that were sent to other nodes.
     pub(crate) fn take_sent(&self) -> Vec<(NodeId, Frame)> {
         self.sent.with(std::mem::take)
     }
 
-    /// The nodes that were asked something, in this order.
-    pub(crate) fn asked(&self) -> Vec<NodeId> {
-        let is_question = |frame: &Frame| matches!(frame, Frame::Request { .. });
+    /// Returns the destination of each recorded request, in the order of sending.
+    pub(crate) fn asked/*>called_nodes*/(&self) -> Vec<NodeId> {
+        let is_request = |frame: &Frame| matches!(frame, Frame::Request { .. });
         self.sent.with(|sent| {
-            let asked = sent.iter().filter(|(_, frame)| is_question(frame));
-            asked.map(|(node, _)| *node).collect()
+            let requests = sent.iter().filter(|(_, frame)| is_request(frame));
+            requests.map(|(node, _)| *node).collect()
         })
     }
 }

@@ -1,34 +1,35 @@
-//! What the broker needs of the connections between nodes.
+//! The interface between the broker and the connections to other nodes.
 
 use std::time::Duration;
 
 use corelog_base::{CoreId, Gathered, NodeId};
 use corelog_cluster::Node;
 
-/// Whether a frame may wait behind records.
+/// The traffic class of a frame to another node, which decides whether it may queue behind records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Traffic {
-    /// Votes, heartbeats, questions and answers.
+pub enum Traffic/*>FramePriority*/ {
+    /// Small frames that must not wait: votes, heartbeats, and most requests and responses.
     Urgent,
-    /// Appends, and pieces of segments.
+    /// Large frames: appends, and pieces of segments.
     Bulk,
 }
 
-/// The way to other brokers. Nothing here blocks.
-pub trait Peers: 'static {
-    /// Sends a frame to a core of another broker. False if it was surely not sent.
+/// The transport over which a core sends frames to other brokers. No method blocks.
+pub trait Peers/*>BrokerTransport*/: 'static {
+    /// Sends a frame to a core of another broker. Returns `false` if it was certainly not sent.
     fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Gathered) -> bool;
 
-    /// The metadata says where a node is.
-    fn know(&self, node: &Node);
+    /// Passes a node's new or changed address from the metadata to the transport.
+    fn know/*>update_node*/(&self, node: &Node);
 
-    /// A node that takes this one for its peer dials it within this time. Zero if no node can.
+    /// Returns the time within which any node that considers this node its peer connects to it.
+    /// Zero if no node can connect.
     fn redial_interval(&self) -> Duration {
         Duration::ZERO
     }
 }
 
-/// A cluster of one has nobody to send to.
+/// The transport of a single-node cluster. It panics on any attempt to send.
 pub struct NoPeers;
 
 impl Peers for NoPeers {

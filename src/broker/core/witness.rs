@@ -1,4 +1,5 @@
-//! Asks the other nodes about the nodes that this one can't reach. `view/routing.rs` says what their answers are used for.
+//! Queries the reachable nodes, the *witnesses*, about the nodes that this one cannot reach.
+//! `view/routing.rs` describes how their reports are used.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,109 +16,117 @@ use crate::status::witness::{Testimony, Witnessed};
 use crate::step::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
 use crate::view::routing::testify;
 
-/// The pause between two rounds. A node must also be lost for so long before a round asks about it: if it has died, the
-/// witnesses need a moment to notice that too.
-const ROUND_EVERY: Duration = Duration::from_millis(500);
-/// A witness answers from memory.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The pause between two rounds of witness requests. A node must also be unreachable for this long
+/// before a round includes it: if it has died, the witnesses need a moment to notice.
+const ROUND_EVERY/*>ROUND_INTERVAL*/: Duration = Duration::from_millis(500);
+/// How long to wait for the witnesses' reports. A witness responds from memory.
+const ANSWER_MAX/*>RESPONSE_WAIT_MAX*/: Duration = Duration::from_secs(1);
 
-/// Runs on the metadata's core. It sends nothing while all nodes can be reached.
-pub(super) async fn run(here: Rc<Core>) {
-    let mut controller = ControllerMove::default();
+/// Periodically queries the witnesses about unreachable nodes, and publishes the result to all
+/// cores. Runs on the metadata core, and sends nothing while all nodes are reachable.
+pub(super) async fn run(core: Rc<Core>) {
+    let mut controller_move = ControllerMove::default();
     loop {
-        here.rt.sleep(ROUND_EVERY).await;
-        let lost: Vec<NodeId> = here.view(|view| {
-            let lost = view.status.lost();
-            let lost = lost.filter(|(_, at)| view.now().since(*at) >= ROUND_EVERY);
-            lost.map(|(node, _)| node).collect()
+        core.rt.sleep(ROUND_EVERY).await;
+        let unreachable_nodes: Vec<NodeId> = core.view(|view| {
+            let unreachable_nodes = view.status.lost();
+            let unreachable_nodes = unreachable_nodes.filter(|(_, lost_at)| view.now().since(*lost_at) >= ROUND_EVERY);
+            unreachable_nodes.map(|(node, _)| node).collect()
         });
-        let answers = if lost.is_empty() {
+        let reports = if unreachable_nodes.is_empty() {
             Vec::new()
         } else {
-            ask_all(&here, &lost).await
+            ask_all(&core, &unreachable_nodes).await
         };
-        move_controller(&here, &mut controller, &answers);
+        move_controller(&core, &mut controller_move, &reports);
         let mut witnessed = Witnessed::default();
-        for (_, testimony) in answers {
-            witnessed.add(testimony);
+        for (_, report) in reports {
+            witnessed.add(report);
         }
-        if here.view(|view| *view.leaders.witnessed() != witnessed) {
+        if core.view(|view| *view.leaders.witnessed() != witnessed) {
             let witnessed = Arc::new(witnessed);
-            here.post_to_others(|| Message::Witnessed(Arc::clone(&witnessed)));
-            here.shard
+            core.post_to_others(|| Message::Witnessed(Arc::clone(&witnessed)));
+            core.shard
                 .with(|shard| shard.leaders_mut().hear_witnesses(witnessed));
         }
     }
 }
 
-/// Consensus transfers only to a voter that is close behind. So a wrong answer costs an election at most.
-fn move_controller(
-    here: &Rc<Core>,
-    controller: &mut ControllerMove,
-    answers: &[(NodeId, Testimony)],
+/// Transfers the controller role from this node to a voter that reaches nodes which this one
+/// cannot.
+///
+/// Consensus transfers only to a voter that is nearly caught up. So a wrong report costs at most an
+/// election.
+fn move_controller/*>move_controller_if_needed*/(
+    core: &Rc<Core>,
+    controller_move: &mut ControllerMove,
+    reports: &[(NodeId, Testimony)],
 ) {
-    let better = here.view(|view| {
+    let successor = core.view(|view| {
         let voters = if view.leads_metadata() {
             view.image.voters()
         } else {
             &[]
         };
-        controller.look(view.now(), voters, answers)
+        controller_move.look(view.now(), voters, reports)
     });
-    if let Some(better) = better {
+    if let Some(successor) = successor {
         let group = GroupId::METADATA;
-        let node = better.node;
+        let node = successor.node;
         tracing::info!(
             "asking node {node} to become the controller: it reaches nodes that this one can't"
         );
-        here.run(|_, fx| {
-            fx.inputs.push(In::Transfer {
+        core.run(|_, effects| {
+            effects.inputs.push(In::Transfer {
                 group,
-                to: better.id,
+                to: successor.id,
             })
         });
     }
 }
 
-/// Whether all nodes know the question.
-pub(crate) fn can_ask(here: &Core) -> bool {
-    peers::cluster_supports_call(here, Call::Witness)
+/// Returns whether the cluster's feature level supports witness requests.
+pub(crate) fn can_ask/*>is_supported*/(core: &Core) -> bool {
+    peers::cluster_supports_call(core, Call::Witness)
 }
 
-/// The answers of all other nodes that answer in time. None do below feature level 5.
-pub(crate) async fn ask_all(here: &Core, lost: &[NodeId]) -> Vec<(NodeId, Testimony)> {
-    if !can_ask(here) {
+/// Requests a report on `unreachable_nodes` from every reachable node, and returns those that
+/// arrive in time. Returns none below feature level 5.
+pub(crate) async fn ask_all/*>query_witnesses*/(core: &Core, unreachable_nodes: &[NodeId]) -> Vec<(NodeId, Testimony)> {
+    if !can_ask(core) {
         return Vec::new();
     }
-    let until = here.rt.now() + ANSWER_MAX;
-    let witnesses = here.other_nodes().into_iter();
-    let witnesses = witnesses.filter(|node| here.can_reach(*node));
-    let asked = witnesses.filter_map(|node| {
-        let request = PeerRequest::Witness(lost.to_vec());
-        let pending = peers::send_supported_request(here, node, METADATA_CORE, request)?;
+    let deadline = core.rt.now() + ANSWER_MAX;
+    let witnesses = core.other_nodes().into_iter();
+    let witnesses = witnesses.filter(|node| core.can_reach(*node));
+    let requests = witnesses.filter_map(|node| {
+        let request = PeerRequest::Witness(unreachable_nodes.to_vec());
+        let pending = peers::send_supported_request(core, node, METADATA_CORE, request)?;
         Some((node, pending))
     });
-    let mut answers = Vec::new();
-    for (node, (_open, receiver)) in asked.collect::<Vec<_>>() {
-        let reply = here.answer(receiver, until.since(here.rt.now())).await;
-        if let Ok(Reply::Remote(PeerResponse::Witness(testimony))) = reply {
-            answers.push((node, testimony));
+    let mut reports = Vec::new();
+    // Collecting sends all requests before the first response is awaited.
+    for (node, (_guard, receiver)) in requests.collect::<Vec<_>>() {
+        let reply = core.answer(receiver, deadline.since(core.rt.now())).await;
+        if let Ok(Reply::Remote(PeerResponse::Witness(report))) = reply {
+            reports.push((node, report));
         }
     }
-    answers
+    reports
 }
 
 /// Responds to another node with this node's view of the nodes that the other can't reach.
-pub(super) fn handle_witness_request(here: &Core, to: ReplyTo, unreachable_nodes: &[NodeId]) {
-    let report = here.view(|view| testify(view, unreachable_nodes));
-    here.respond_to_peer(to, PeerResponse::Witness(report));
+pub(super) fn handle_witness_request(core: &Core, reply_to: ReplyTo, unreachable_nodes: &[NodeId]) {
+    let report = core.view(|view| testify(view, unreachable_nodes));
+    core.respond_to_peer(reply_to, PeerResponse::Witness(report));
 }
 
-/// This node's own answer, from the metadata's core.
-pub(crate) async fn ask_self(here: &Rc<Core>) -> Option<Testimony> {
+/// Requests this node's own witness report from the metadata core. Returns `None` if no reply
+/// arrives.
+pub(crate) async fn ask_self/*>local_report*/(core: &Rc<Core>) -> Option<Testimony> {
     let request = Request::Witness(Vec::new());
-    match here.ask_within(METADATA_CORE, request, ANSWER_MAX).await {
-        Ok(Reply::Testimony(testimony)) => Some(testimony),
+    match core.ask_within(METADATA_CORE, request, ANSWER_MAX).await {
+        Ok(Reply::Testimony(report)) => Some(report),
         _ => None,
     }
 }

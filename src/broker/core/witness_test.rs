@@ -1,3 +1,5 @@
+//! Tests how the reports of witnesses affect routing while a link is cut.
+
 use corelog_base::{CoreId, GroupId, LeaderEpoch};
 use corelog_cluster::{LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, Node, Record};
 
@@ -12,8 +14,9 @@ use crate::status::witness::LedThere;
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 
-/// Nodes 1, 2 and 3 are the controller quorum. Node 2 leads the partition, and node 1 has no replica of it.
-fn cluster(bench: &Bench, level: u16) -> (Broker, PartitionKey) {
+/// Registers nodes 1, 2 and 3 as the controller quorum, at feature level `level`. Node 2 leads the
+/// returned partition, and node 1 has no replica of it.
+fn cluster/*>set_up_cluster*/(bench: &Bench, level: u16) -> (Broker, PartitionKey) {
     let node = |id| Node {
         id: NodeId(id),
         cores: 1,
@@ -25,21 +28,22 @@ fn cluster(bench: &Bench, level: u16) -> (Broker, PartitionKey) {
     records.push(Record::Voters((1..=3).map(member).collect()));
     records.push(Record::Feature { name, level });
     for record in records {
-        let _ = bench.here.shard.with(|s| s.image_mut().apply(&record));
+        let _ = bench.here.shard.with(|shard| shard.image_mut().apply(&record));
     }
     (Broker(bench.here.clone()), bench.learn(&[2])[0])
 }
 
-/// For three seconds, node 3 says that node 2 leads these groups, or that it doesn't reach node 2 either.
-async fn listen(bench: &Bench, led: Option<&[GroupId]>) {
-    let led_there = |group: &GroupId| LedThere {
+/// Lets node 3 report for three seconds that node 2 leads the groups `led`. With `None`, it reports
+/// that it cannot reach node 2 either.
+async fn listen/*>act_as_witness*/(bench: &Bench, led: Option<&[GroupId]>) {
+    let remote_leadership = |group: &GroupId| LedThere {
         group: *group,
         leadership: led_by_two(),
         out_of_sync: Vec::new(),
     };
-    let testimony = Testimony {
+    let report = Testimony {
         reached: led.map(|_| TWO).into_iter().collect(),
-        led: led.unwrap_or_default().iter().map(led_there).collect(),
+        led: led.unwrap_or_default().iter().map(remote_leadership).collect(),
         metadata_end: 0,
     };
     for _ in 0..30 {
@@ -49,7 +53,7 @@ async fn listen(bench: &Bench, led: Option<&[GroupId]>) {
                 && let PeerRequest::Witness(lost) = request
             {
                 assert!(lost.contains(&TWO));
-                let response = PeerResponse::Witness(testimony.clone());
+                let response = PeerResponse::Witness(report.clone());
                 let frame = Frame::Response { slot, response }.encode();
                 inbox::peer_frame(&bench.here, THREE, frame.concat().into());
             }
@@ -75,10 +79,10 @@ fn a_leader_behind_a_cut_link_is_named_for_as_long_as_a_witness_reaches_it() {
         assert_eq!(route.leadership, led_by_two());
         assert!(route.offline.is_empty() && !route.out_of_sync.contains(&TWO));
         assert!(broker.is_up(TWO) && !broker.can_reach(TWO) && !broker.is_cut_off());
-        // It has resigned.
+        // Node 2 has resigned.
         listen(&bench, Some(&[])).await;
         assert_eq!(broker.route(key).leadership.leader, None);
-        // It has died.
+        // Node 2 has died.
         listen(&bench, None).await;
         let route = broker.route(key);
         assert_eq!((route.leadership.leader, route.offline), (None, vec![TWO]));
@@ -103,7 +107,7 @@ fn a_node_is_cut_off_without_the_controller_or_its_quorum() {
 }
 
 #[test]
-fn no_witness_is_asked_before_the_upgrade_is_finalized() {
+fn no_witness_is_queried_before_the_upgrade_is_finalized() {
     check(3, |bench| async move {
         let (broker, key) = cluster(&bench, LEVEL_OF_SAFETY_RULES - 1);
         let group = bench.here.view(|view| view.group_of(key)).unwrap();
@@ -114,10 +118,10 @@ fn no_witness_is_asked_before_the_upgrade_is_finalized() {
 }
 
 #[test]
-fn a_witness_tells_only_of_nodes_that_it_reaches() {
+fn a_witness_reports_only_on_nodes_that_it_reaches() {
     check(3, |bench| async move {
         let (broker, _) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
-        let ask = || {
+        let query = || {
             let frame = Frame::Request {
                 reply_core: CoreId(0),
                 slot: 7,
@@ -129,17 +133,17 @@ fn a_witness_tells_only_of_nodes_that_it_reaches() {
                     THREE,
                     Frame::Response {
                         slot: 7,
-                        response: PeerResponse::Witness(testimony),
+                        response: PeerResponse::Witness(report),
                     },
-                )) => testimony,
+                )) => report,
                 other => panic!("{other:?}"),
             }
         };
-        let testimony = ask();
-        let led: Vec<_> = testimony.led.iter().map(|led| led.leadership).collect();
-        assert_eq!((testimony.reached, led), (vec![TWO], vec![led_by_two()]));
+        let report = query();
+        let led: Vec<_> = report.led.iter().map(|led| led.leadership).collect();
+        assert_eq!((report.reached, led), (vec![TWO], vec![led_by_two()]));
         broker.peer_changed(TWO, false);
-        let testimony = ask();
-        assert!(testimony.reached.is_empty() && testimony.led.is_empty());
+        let report = query();
+        assert!(report.reached.is_empty() && report.led.is_empty());
     });
 }

@@ -1,4 +1,4 @@
-//! Changes of the metadata, sent to the core that owns it.
+//! Changes and confirms the metadata through the controller, and assigns producer ids.
 
 use std::time::Duration;
 
@@ -14,40 +14,44 @@ use crate::core::{controller, hold_lease, wait_for_permit};
 use crate::{Broker, Error, Outcomes, Result};
 
 /// How long a block of producer ids may take to commit.
-const IDS_WAIT_MAX: Duration = Duration::from_secs(10);
+const IDS_WAIT_MAX/*>PRODUCER_IDS_WAIT_MAX*/: Duration = Duration::from_secs(10);
 
 impl Broker {
-    /// Asks the metadata's leader, whichever node has it, and waits at most `limit` until the change
-    /// is committed and served by every core of this node. After a timeout it may still happen.
+    /// Sends a metadata change to the controller, on whichever node it runs. Waits at most
+    /// `wait_max` until the change is committed and every core of this node has applied it. After a
+    /// timeout, the change may still take effect.
     ///
-    /// A node that registers itself also reports what its configuration file says.
-    pub async fn admin(&self, request: AdminRequest, limit: Duration) -> Result<AdminReply> {
-        let own = match &request {
+    /// A node that registers itself also reports the cluster-wide settings in its configuration
+    /// file.
+    pub async fn admin(&self, request: AdminRequest, wait_max: Duration) -> Result<AdminReply> {
+        let local_incarnation = match &request {
             AdminRequest::RegisterNode { node, .. } if node.id == self.0.node => {
                 Some(node.incarnation)
             }
             _ => None,
         };
         self.check_level(request.content()).await?;
-        let reply = controller::admin(&self.0, request, limit).await?;
-        if let Some(incarnation) = own {
+        let reply = controller::admin(&self.0, request, wait_max).await?;
+        if let Some(incarnation) = local_incarnation {
             file::report(&self.0, incarnation).await;
         }
         Ok(reply)
     }
 
-    /// [`Broker::admin`] for users, ACLs and quotas. It gives one outcome per part of the request.
-    pub async fn change_policy(&self, request: PolicyRequest, limit: Duration) -> Outcomes<()> {
-        let count = request.part_count();
-        match self.admin(AdminRequest::Policy(request), limit).await {
+    /// Changes users, ACLs or quotas through [`Broker::admin`]. Returns one outcome per part of the
+    /// request.
+    pub async fn change_policy(&self, request: PolicyRequest, wait_max: Duration) -> Outcomes<()> {
+        let part_count = request.part_count();
+        match self.admin(AdminRequest::Policy(request), wait_max).await {
             Ok(AdminReply::Done(outcomes)) => outcomes,
-            Ok(_) => unreachable!("changes are answered as done"),
-            Err(error) => vec![Err(error); count],
+            Ok(_) => unreachable!("a policy request gets one outcome per part"),
+            Err(error) => vec![Err(error); part_count],
         }
     }
 
-    /// The controller may run a version that can't read the request, so this node refuses it.
-    async fn check_level(&self, request: &AdminRequest) -> Result<()> {
+    /// Refuses a request that needs a higher feature level than the cluster has. This node checks
+    /// that, because an older controller could not decode the request.
+    async fn check_level/*>check_feature_level*/(&self, request: &AdminRequest) -> Result<()> {
         let check = match request {
             AdminRequest::Policy(_) => check_policy_level,
             AdminRequest::Mirror(parts) if parts.iter().any(MirrorRequest::is_about_pair) => {
@@ -63,35 +67,41 @@ impl Broker {
         self.image(check).map_err(Error::Cluster)
     }
 
-    /// The metadata's replicas, as their leader sees them.
-    pub async fn quorum(&self) -> Result<Quorum> {
+    /// Requests the state of the controller quorum from the controller.
+    pub async fn quorum/*>describe_quorum*/(&self) -> Result<Quorum> {
         controller::quorum(&self.0).await
     }
 
-    /// Waits two seconds at most until this node has the metadata that its controller has committed. False if there is
-    /// no controller, or this node doesn't get there in time.
+    /// Waits at most two seconds until this node has applied the metadata that its controller has
+    /// committed. Returns `false` if there is no controller, or on a timeout.
     pub async fn catch_up_metadata(&self) -> bool {
         controller::knows_all_topics(&self.0).await
     }
 
-    /// The same, and a quorum confirms that no other controller knows more. It is for callers that are about to store a
-    /// default for good. Without a controller it fails at once.
+    /// Catches up with the metadata, and confirms by a quorum read that no newer controller has
+    /// more. Returns `false` if that fails, and at once without a controller.
+    ///
+    /// Use it before an irreversible decision, such as storing a default.
     pub async fn confirm_metadata(&self) -> bool {
         self.catch_up_metadata().await && wait_for_permit(&self.0).await.is_ok()
     }
 
-    /// For callers that store or compare the id of a topic that a client has named. True if no name in this core's image
-    /// had gone to a newer topic at the call. It asks nobody while the core has a lease, and is false without a
-    /// controller quorum.
-    pub async fn confirm_names(&self) -> bool {
+    /// Confirms that no topic name in this core's image belonged to a newer topic at the time of
+    /// the call. Returns `false` without a controller quorum. Sends no request while the core holds
+    /// the lease on names.
+    ///
+    /// Use it before storing or comparing the id of a topic that a client has named.
+    pub async fn confirm_names/*>confirm_topic_names*/(&self) -> bool {
         hold_lease(&self.0).await
     }
 
-    /// An id for an idempotent producer, with epoch 0. Ids come from blocks that this core
-    /// reserves, so most calls wait for nothing; an id is given once, ever.
-    pub async fn producer_id(&self) -> Result<(ProducerId, ProducerEpoch)> {
-        // The client may take its id to the other cluster, which drops the batches of a known id as repeated ones. So it
-        // gets one that no block reaches. A refusal here could not tell it why, as that of its first batch does.
+    /// Returns a new id for an idempotent producer, with epoch 0. No id is ever assigned twice. Ids
+    /// come from blocks that this core reserves, so most calls do not wait.
+    pub async fn producer_id/*>allocate_producer_id*/(&self) -> Result<(ProducerId, ProducerEpoch)> {
+        // This node refuses writes, and the client may take its id to the other cluster. That
+        // cluster would drop the batches of a known id as duplicates. So return a random id from
+        // 2^62 up, which no block reaches. An error here could not carry the reason, but the
+        // refusal of the first batch does.
         if super::produce::write_refusal(&self.0).is_some() {
             let id = i64::MAX - (self.0.rt.random() >> 2).cast_signed();
             return Ok((ProducerId(id), ProducerEpoch(0)));

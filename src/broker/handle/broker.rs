@@ -1,5 +1,5 @@
-//! The broker as the listeners of one core see it: a handle that plans, asks the owning cores, and
-//! gathers. It lives on one core, like everything that it reaches.
+//! The handle through which the listeners of one core use the broker, with its start and shutdown.
+//! The handle never leaves its core.
 
 use std::ops::RangeInclusive;
 use std::pin::pin;
@@ -18,13 +18,14 @@ use crate::replication::transfer::hand_over;
 use crate::status::cluster::{Behind, ClusterHealth};
 
 /// How often a task that waits for readiness checks it.
-const READY_LOOK: Duration = Duration::from_millis(20);
-/// The same for a task that waits until a leader resigns.
-const LEADER_LOOK: Duration = Duration::from_millis(50);
-/// How long a stop waits for work on a disk that takes nothing.
-const SPACE_WAIT_MAX: Duration = Duration::from_secs(5);
+const READY_LOOK/*>READY_POLL_INTERVAL*/: Duration = Duration::from_millis(20);
+/// How often a waiting task checks whether a partition still has its leader.
+const LEADER_LOOK/*>LEADER_POLL_INTERVAL*/: Duration = Duration::from_millis(50);
+/// How long a shutdown waits for work in flight while the disk is completely full.
+const SPACE_WAIT_MAX/*>FULL_DISK_WAIT_MAX*/: Duration = Duration::from_secs(5);
 
-/// A core's broker. Clones share it.
+/// The handle to the broker on one core. It splits each operation among the cores that own the
+/// partitions, and gathers their replies. Clones share the same core.
 pub struct Broker(pub(crate) Rc<Core>);
 
 impl Clone for Broker {
@@ -34,21 +35,22 @@ impl Clone for Broker {
 }
 
 impl Opened {
-    /// Starts the core's tasks and brings up its groups. Core 0 replays the metadata first and
-    /// tells the others; [`Broker::ready`] says when all is up.
+    /// Starts the core's tasks and Raft groups. Core 0 first replays the metadata, and publishes it
+    /// to the other cores. [`Broker::ready`] waits for the end of the start.
     ///
     /// # Errors
-    /// Corrupt or lost metadata, on core 0: the boot must stop.
+    /// On core 0, if the metadata is corrupt or lost. The node must not start then.
     pub fn start(self) -> BoxFuture<'static, Result<Broker, String>> {
         Box::pin(async move { self.serve().await.map(Broker) })
     }
 }
 
 impl Broker {
-    /// Opens the core's log. Nothing new is promised before [`Opened::start`].
+    /// Opens the core's log. The core casts no vote and acknowledges nothing before
+    /// [`Opened::start`].
     ///
     /// # Errors
-    /// What the log says.
+    /// If the log cannot be opened.
     pub fn open(
         rt: Runtime,
         setup: Setup,
@@ -56,14 +58,17 @@ impl Broker {
         Box::pin(async move { Opened::open(rt, setup).await })
     }
 
+    /// Returns the id of the core that this handle belongs to.
     pub fn core(&self) -> CoreId {
         self.0.rt.core()
     }
 
-    pub fn cores(&self) -> u16 {
+    /// Returns the number of cores of this node.
+    pub fn cores/*>core_count*/(&self) -> u16 {
         self.0.cores
     }
 
+    /// Returns the id of the local node.
     pub fn node(&self) -> NodeId {
         self.0.node
     }
@@ -72,12 +77,13 @@ impl Broker {
         &self.0.rt
     }
 
-    /// What ages are judged by: the wall clock without its jumps ahead.
+    /// Returns the time by which ages are measured: the wall clock without its forward jumps.
     pub fn steady_time(&self) -> TimestampMs {
         self.0.shard.with(|shard| shard.clock())
     }
 
-    /// What time it may be: from [`Broker::steady_time`] to what this node stamps with.
+    /// Returns the bounds of the current time: from [`Broker::steady_time`] to the time that this
+    /// node uses for new timestamps.
     pub fn time_range(&self) -> RangeInclusive<TimestampMs> {
         let now = self.0.rt.now();
         let wall = self.0.rt.wall();
@@ -87,12 +93,12 @@ impl Broker {
         })
     }
 
-    /// Looks at this core's image of the metadata.
-    pub fn image<O>(&self, look: impl FnOnce(&Image) -> O) -> O {
-        self.0.view(|view| look(view.image))
+    /// Calls `read` with this core's image of the metadata.
+    pub fn image<O>(&self, read: impl FnOnce(&Image) -> O) -> O {
+        self.0.view(|view| read(view.image))
     }
 
-    /// Who leads a partition, as far as this core has heard.
+    /// Returns the last known leader and leader epoch of a partition.
     pub fn leadership(&self, key: PartitionKey) -> Leadership {
         self.0.view(|view| {
             let group = view.group_of(key).ok();
@@ -100,18 +106,21 @@ impl Broker {
         })
     }
 
-    /// Who leads a partition, if it can be reached together with a majority of the replicas. A leader that has lost
-    /// its majority doesn't notice at once.
-    pub fn led_by(&self, key: PartitionKey) -> Option<NodeId> {
+    /// Returns a partition's leader, if the leader and a majority of the replicas are reachable. A
+    /// leader that has lost its majority does not notice at once.
+    pub fn led_by/*>available_leader*/(&self, key: PartitionKey) -> Option<NodeId> {
         self.0.view(|view| view.led_by(key))
     }
 
-    /// Whether a partition still has a leader then that can be reached. One that has lost its majority notices that after a
-    /// second or two, and tells all nodes.
-    pub async fn stays_led(&self, key: PartitionKey, until: Monotonic) -> bool {
-        let is_there = |leader: NodeId| self.can_reach(leader);
-        while self.leadership(key).leader.is_some_and(is_there) {
-            if self.runtime().now() >= until {
+    /// Waits until `deadline`, and returns `true` if the partition has a reachable leader all that
+    /// time. Returns `false` as soon as it has none.
+    ///
+    /// A leader that has lost its majority notices after a second or two, and then announces that
+    /// to all nodes.
+    pub async fn stays_led/*>keeps_leader_until*/(&self, key: PartitionKey, deadline: Monotonic) -> bool {
+        let is_reachable = |leader: NodeId| self.can_reach(leader);
+        while self.leadership(key).leader.is_some_and(is_reachable) {
+            if self.runtime().now() >= deadline {
                 return true;
             }
             self.runtime().sleep(LEADER_LOOK).await;
@@ -119,44 +128,44 @@ impl Broker {
         false
     }
 
-    /// How the cluster is, as far as this core has heard.
-    pub fn health(&self) -> ClusterHealth {
+    /// Returns the cluster's health from this core's latest information, without sending any
+    /// request.
+    pub fn health/*>cached_health*/(&self) -> ClusterHealth {
         self.0.view(|view| view.cluster_health())
     }
 
-    /// The replicas of a partition that lack records or cannot be reached.
-    pub fn missing(&self, key: PartitionKey) -> Vec<Behind> {
+    /// Returns the replicas of a partition that lag or are unreachable.
+    pub fn missing/*>out_of_sync_replicas*/(&self, key: PartitionKey) -> Vec<Behind> {
         self.0.view(|view| view.missing(key))
     }
 
-    /// Whether a node can be reached, as far as this core has heard.
+    /// Returns whether `node` is reachable, by this core's latest information.
     pub fn can_reach(&self, node: NodeId) -> bool {
         self.0.can_reach(node)
     }
 
-    /// A frame that another broker has sent with [`crate::Peers::send`].
-    pub fn peer_frame(&self, from: NodeId, frame: Bytes) {
+    /// Handles a frame that another broker has sent with [`crate::Peers::send`].
+    pub fn peer_frame/*>handle_peer_frame*/(&self, from: NodeId, frame: Bytes) {
         inbox::peer_frame(&self.0, from, frame);
     }
 
-    /// A connection of this core to another broker came up, or the last one went down.
-    pub fn peer_changed(&self, node: NodeId, is_reachable: bool) {
+    /// Notifies this core that a connection to `node` has opened, or that the last one has closed.
+    pub fn peer_changed/*>set_peer_reachable*/(&self, node: NodeId, is_reachable: bool) {
         inbox::peer_changed(&self.0, node, is_reachable);
     }
 
-    /// What was sent to another broker may not have arrived.
-    pub fn peer_lost(&self, node: NodeId) {
+    /// Notifies this core that frames sent to `node` may not have arrived.
+    pub fn peer_lost/*>handle_lost_frames*/(&self, node: NodeId) {
         inbox::peer_lost(&self.0, node);
     }
 
-    /// Requests that wait for an answer from any core; for metrics.
-    pub fn pending(&self) -> usize {
+    /// Returns the number of this core's requests that wait for a reply, for metrics.
+    pub fn pending/*>pending_request_count*/(&self) -> usize {
         self.0.pending.with(|pending| pending.len())
     }
 
-    /// Waits until this core's groups have leaders that know what is committed, as far as this
-    /// node can tell: every lone replica is elected, and the metadata has been applied. One task waits
-    /// at a time.
+    /// Waits until this core is ready to serve: the metadata is applied, and each partition with a
+    /// single replica has elected it and has a high watermark.
     pub async fn ready(&self) {
         loop {
             let notify = self.0.view(|view| {
@@ -168,26 +177,29 @@ impl Broker {
             });
             match notify {
                 None => return,
-                // If several wait, only one is told.
+                // A notification wakes only one of several waiting tasks, so poll as well.
                 Some(notify) => drop(timeout(&self.0.rt, READY_LOOK, notify.notified()).await),
             }
         }
     }
 
-    /// Asks the other nodes for their time, for a second at most. To be called before this core's listeners open.
+    /// Compares this core's clock with those of the other nodes, for at most a second. Call it
+    /// before this core's listeners open.
     pub async fn compare_clocks(&self) {
         compare_clocks(&self.0).await;
     }
 
-    /// Before a planned stop: other nodes take over what this core leads. Requests are still taken, and say where to go.
-    pub async fn hand_over(&self) {
+    /// Transfers this core's leaderships to other nodes, before a planned stop. The core still
+    /// accepts requests, and its responses name the new leaders.
+    pub async fn hand_over/*>transfer_leaderships*/(&self) {
         hand_over(&self.0).await;
     }
 
-    /// Refuses new requests, and waits for those in flight. Some of them need the other nodes. After
-    /// [`Broker::hand_over`].
+    /// Refuses new requests, and waits for those in flight. Call it after [`Broker::hand_over`],
+    /// and keep the connections to other nodes open: some requests need them.
     pub async fn drain(&self) {
-        // Work that waits for space ends when the log closes.
+        // Stop waiting on an exhausted disk. Work that waits for space only ends when the log
+        // closes.
         let mut closed = pin!(self.0.gate.close());
         while timeout(&self.0.rt, SPACE_WAIT_MAX, &mut closed)
             .await
@@ -196,7 +208,8 @@ impl Broker {
         {}
     }
 
-    /// Waits until all that this core's log has taken is flushed. False if it takes nothing any more.
+    /// Waits until all entries that this core's log has accepted are flushed. Returns `false` if
+    /// the log no longer accepts writes.
     pub async fn flush(&self) -> bool {
         self.0.log.flush().await
     }
@@ -211,11 +224,14 @@ impl Broker {
         }
     }
 
-    /// Flushes the log and closes it, after [`Broker::drain`]. No other node may be heard any more: it would
-    /// have more to write. What was acknowledged is safe without this; it makes the next start quick.
+    /// Flushes and closes the log. Acknowledged records are safe without this, but it makes the
+    /// next start fast.
+    ///
+    /// Call it after [`Broker::drain`], once no more frames from other nodes arrive, because they
+    /// would cause further writes.
     ///
     /// # Errors
-    /// What the log says.
+    /// If the log cannot be closed. A full disk is only logged.
     pub async fn close(&self) -> Result<(), corelog_log::Error> {
         match self.0.log.close().await {
             Err(error) if error.kind == Kind::DiskFull => {
@@ -226,7 +242,7 @@ impl Broker {
         }
     }
 
-    /// What this core's log and shard have done.
+    /// Returns the current counters of this core's log and shard.
     pub fn stats(&self) -> Stats {
         let log = self.0.log.core_stats();
         let shard = self.0.shard.with(|shard| *shard.counters_mut());
@@ -239,13 +255,15 @@ impl Broker {
     }
 }
 
-/// Figures of one core, for metrics.
+/// The counters of the broker on one core, for metrics.
 #[derive(Clone, Copy, Debug)]
-pub struct Stats {
+pub struct Stats/*>BrokerStats*/ {
     pub log: corelog_log::CoreStats,
+    /// The shard's totals since the start, such as produced and fetched bytes.
     pub shard: crate::Counters,
-    /// Replicas on this core.
-    pub groups: u64,
-    /// Those that may lack what they have acknowledged, until their leaders have sent it again.
-    pub forgetful: u64,
+    /// The number of replicas on this core.
+    pub groups/*>replica_count*/: u64,
+    /// The number of replicas that have lost state. They may lack acknowledged records until their
+    /// leaders have sent them again.
+    pub forgetful/*>recovering_replicas*/: u64,
 }

@@ -1,11 +1,12 @@
-//! Requests for coordinators: to the core that leads the partition of the internal topic.
+//! Routes requests to the group, transaction and share coordinators. A coordinator runs on the core
+//! that leads its partition of an internal topic.
 
 use std::time::Duration;
 
 use corelog_base::{GroupId, PartitionIndex};
 use corelog_cluster::TopicSpec;
 use corelog_coordinator::groups::{self, TransactionalCommit};
-use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked, Result};
+use corelog_coordinator::{Error, Kind, Reply as CoordinatorReply, Request as CoordinatorRequest, Result};
 use corelog_rt::Credit;
 
 use crate::api::admin::{AdminReply, AdminRequest};
@@ -15,147 +16,159 @@ use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{CoordinateVisit, Reply, Request};
 use crate::{Broker, Error as BrokerError};
 
-/// How long the making of an internal topic may take; clients ask again.
+/// How long to wait for the creation of an internal topic. Clients retry after a timeout.
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long another node may take for an answer for which it stores nothing. Later than that, the question or its
-/// answer got lost. Much shorter than a share group's locks: others wait for the same answer.
+/// How long to wait for a read-only request to a coordinator on another node. After this time, the
+/// request or its response counts as lost. It is much shorter than a share group's locks, because
+/// other requests wait for the same response.
 const READ_WAIT_MAX: Duration = Duration::from_secs(3);
 
 impl Broker {
-    /// Asks the coordinator of `key`, and waits at most `limit`. It lives on this node, but for what leaders of
-    /// partitions ask. Makes the internal topic if it is not there. Dropping the future abandons the answer, not the request.
+    /// Sends a request to the coordinator of `key`, and waits at most `wait_max` for the reply.
+    /// Creates the internal topic if it does not exist.
+    ///
+    /// The coordinator must be on this node, except for the requests that partition leaders send.
+    /// Dropping the future discards the reply, but does not cancel the request.
     ///
     /// # Errors
-    /// What the coordinator says, and `Loading`, `NotCoordinator`, `Unavailable` and `TimedOut`.
-    pub async fn coordinate(
+    /// The coordinator's error, or `Loading`, `NotCoordinator`, `Unavailable` or `TimedOut`.
+    pub async fn coordinate/*>call_coordinator*/(
         &self,
         kind: Kind,
         key: &str,
-        request: Asked,
-        limit: Duration,
-    ) -> Result<Answer> {
-        self.coordinate_with(kind, key, request, limit, Vec::new())
+        request: CoordinatorRequest,
+        wait_max: Duration,
+    ) -> Result<CoordinatorReply> {
+        self.coordinate_with(kind, key, request, wait_max, Vec::new())
             .await
     }
 
-    /// As [`Broker::coordinate`], for an answer that may take long. `credits` go back as soon as the coordinator has the
-    /// request, so a request that waits for one of them comes after it.
+    /// Calls a coordinator like [`Broker::coordinate`], for a reply that may take long. Releases
+    /// `credits` as soon as the coordinator has accepted the request, so a request that waits for
+    /// one of them is ordered after this one.
     ///
     /// # Errors
     /// As [`Broker::coordinate`].
-    pub async fn coordinate_with(
+    pub async fn coordinate_with/*>call_coordinator_with_credits*/(
         &self,
         kind: Kind,
         key: &str,
-        request: Asked,
-        limit: Duration,
+        request: CoordinatorRequest,
+        wait_max: Duration,
         credits: Vec<Credit>,
-    ) -> Result<Answer> {
+    ) -> Result<CoordinatorReply> {
         let partition = self.coordinator_partition(kind, key).await?;
-        self.visit(partition, request, Verified::ByEpoch, limit, credits)
+        self.visit(partition, request, Verified::ByEpoch, wait_max, credits)
             .await
     }
 
-    /// Asks the coordinator that lives in a partition of an internal topic. Offsets in a transaction are guarded by
-    /// their producer's epoch alone: see [`Broker::commit_offsets`].
+    /// Sends a request to the coordinator of this partition of an internal topic, and waits for the
+    /// reply. Transactional offsets are checked only by their producer's epoch: see
+    /// [`Broker::commit_offsets`].
     ///
     /// # Errors
     /// As [`Broker::coordinate`].
-    pub async fn coordinate_at(
+    pub async fn coordinate_at/*>call_coordinator_at*/(
         &self,
         partition: PartitionKey,
-        request: Asked,
-        limit: Duration,
-    ) -> Result<Answer> {
-        self.visit(partition, request, Verified::ByEpoch, limit, Vec::new())
+        request: CoordinatorRequest,
+        wait_max: Duration,
+    ) -> Result<CoordinatorReply> {
+        self.visit(partition, request, Verified::ByEpoch, wait_max, Vec::new())
             .await
     }
 
-    /// Gives a group's offsets in a transaction to the coordinator that lives in `partition`. `verified` is what the
-    /// transaction's coordinator has said, as for a produced batch.
+    /// Sends a group's transactional offset commit to the coordinator of `partition`. `verified` is
+    /// the transaction coordinator's verification, as for a produced batch.
     ///
     /// # Errors
     /// `NotInTransaction` if the transaction has ended in the partition since; those of [`Broker::coordinate`].
-    pub async fn commit_offsets(
+    pub async fn commit_offsets/*>commit_transactional_offsets*/(
         &self,
         partition: PartitionKey,
         commit: TransactionalCommit,
         verified: Verified,
-        limit: Duration,
+        wait_max: Duration,
     ) -> Result<groups::Reply> {
-        let request = Asked::Group(groups::Request::TransactionalCommit(commit));
+        let request = CoordinatorRequest::Group(groups::Request::TransactionalCommit(commit));
         match self
-            .visit(partition, request, verified, limit, Vec::new())
+            .visit(partition, request, verified, wait_max, Vec::new())
             .await?
         {
-            Answer::Group(reply) => Ok(reply),
-            _ => unreachable!("a coordinator of groups answers about groups"),
+            CoordinatorReply::Group(reply) => Ok(reply),
+            _ => unreachable!("a group request gets a group reply"),
         }
     }
 
-    async fn visit(
+    /// Routes a request to the coordinator of `partition`, and waits for the reply. Releases
+    /// `credits` once a local coordinator has accepted the request.
+    async fn visit/*>send_to_coordinator*/(
         &self,
         partition: PartitionKey,
-        request: Asked,
+        request: CoordinatorRequest,
         verified: Verified,
-        limit: Duration,
+        wait_max: Duration,
         credits: Vec<Credit>,
-    ) -> Result<Answer> {
-        let here = &self.0;
-        // Groups still form, so that consumers can copy records from here.
-        let promises = match &request {
-            Asked::Group(asked) => matches!(
-                asked,
+    ) -> Result<CoordinatorReply> {
+        let core = &self.0;
+        // A node that refuses writes still lets groups form, so that consumers can copy its
+        // records.
+        let is_write = match &request {
+            CoordinatorRequest::Group(group_request) => matches!(
+                group_request,
                 groups::Request::Commit(_) | groups::Request::TransactionalCommit(_)
             ),
-            Asked::Transaction(_) => !request.only_reads(),
-            Asked::Share(_) => false,
+            CoordinatorRequest::Transaction(_) => !request.only_reads(),
+            CoordinatorRequest::Share(_) => false,
         };
-        if promises && super::produce::write_refusal(here).is_some() {
+        if is_write && super::produce::write_refusal(core).is_some() {
             return Err(Error::Unavailable);
         }
-        let (group, core) = route(here, partition).map_err(|error| refusal(&error))?;
-        if let Some(question) = from_leader(group, &request)
-            && let Some(leader) = led_elsewhere(here, partition)
+        let (group, owner) = route(core, partition).map_err(|error| refusal(&error))?;
+        if let Some(peer_request) = from_leader(group, &request)
+            && let Some(leader) = led_elsewhere(core, partition)
         {
-            let limit = if request.only_reads() {
-                limit.min(READ_WAIT_MAX)
+            let wait_max = if request.only_reads() {
+                wait_max.min(READ_WAIT_MAX)
             } else {
-                limit
+                wait_max
             };
-            let asked = peers::call_node(here, leader.node, leader.core, question, limit);
-            return match asked.await {
-                Ok(PeerResponse::Transaction(answer)) => answer.map(Answer::Transaction),
-                Ok(PeerResponse::Share(answer)) => Ok(Answer::Share(answer)),
+            let call = peers::call_node(core, leader.node, leader.core, peer_request, wait_max);
+            return match call.await {
+                Ok(PeerResponse::Transaction(reply)) => reply.map(CoordinatorReply::Transaction),
+                Ok(PeerResponse::Share(reply)) => Ok(CoordinatorReply::Share(reply)),
                 _ => Err(Error::NotCoordinator),
             };
         }
-        let (answer, receiver) = here.open_slot();
-        let slot = here.closing(answer.slot);
+        // A reply may take minutes, as in a rebalance. It gets its own slot, so that the
+        // coordinator can confirm the request at once and free the mesh credit.
+        let (reply_to, receiver) = core.open_slot();
+        let guard = core.closing(reply_to.slot);
         let visit = CoordinateVisit {
             group,
-            answer,
+            answer: reply_to,
             request,
             verified,
         };
-        let taken = here.ask(core, Request::Coordinate(visit)).await;
-        match taken.await {
+        let accepted = core.ask(owner, Request::Coordinate(visit)).await;
+        match accepted.await {
             Some(Reply::Coordinating) => {}
-            Some(_) => unreachable!("a coordinator takes a request before it answers"),
+            Some(_) => unreachable!("a coordinator accepts a request before it replies"),
             None => return Err(Error::NotCoordinator),
         }
         drop(credits);
-        let answered = corelog_rt::timeout(&here.rt, limit, receiver).await;
-        drop(slot);
-        match answered {
-            Ok(Some(Reply::Coordinated(answer))) => answer,
-            Ok(Some(_)) => unreachable!("a coordinator's answer comes to its slot"),
+        let outcome = corelog_rt::timeout(&core.rt, wait_max, receiver).await;
+        drop(guard);
+        match outcome {
+            Ok(Some(Reply::Coordinated(reply))) => reply,
+            Ok(Some(_)) => unreachable!("only the coordinator replies to this slot"),
             Ok(None) => Err(Error::NotCoordinator),
             Err(_) => Err(Error::TimedOut),
         }
     }
 
-    /// The partitions of an internal topic; none if it is not there yet.
+    /// Returns the partitions of the internal topic for `kind`. The list is empty if the topic does
+    /// not exist yet.
     pub fn coordinator_partitions(&self, kind: Kind) -> Vec<PartitionKey> {
         self.image(|image| {
             let topic = image.topic_named(kind.topic());
@@ -171,30 +184,32 @@ impl Broker {
         })
     }
 
-    /// Who leads the partition that coordinates `key`. Makes the internal topic if it is not there.
+    /// Returns the leader of the partition that coordinates `key`. Creates the internal topic if it
+    /// does not exist.
     ///
     /// # Errors
-    /// `Unavailable` if it cannot be made.
-    pub async fn coordinator(&self, kind: Kind, key: &str) -> Result<Leadership> {
+    /// `Unavailable` if the topic cannot be created.
+    pub async fn coordinator/*>find_coordinator*/(&self, kind: Kind, key: &str) -> Result<Leadership> {
         let partition = self.coordinator_partition(kind, key).await?;
         Ok(self.leadership(partition))
     }
 
-    /// The partition of the internal topic that coordinates `key`. Makes the topic if it is not
-    /// there.
+    /// Returns the partition of the internal topic that coordinates `key`. Creates the topic if it
+    /// does not exist.
     ///
     /// # Errors
-    /// `Unavailable` if it cannot be made.
+    /// `Unavailable` if the topic cannot be created.
     pub async fn coordinator_partition(&self, kind: Kind, key: &str) -> Result<PartitionKey> {
-        if let Some(found) = self.find_coordinator_partition(kind, key) {
-            return Ok(found);
+        if let Some(partition) = self.find_coordinator_partition(kind, key) {
+            return Ok(partition);
         }
         self.make_internal_topic(kind).await?;
         self.find_coordinator_partition(kind, key)
             .ok_or(Error::Unavailable)
     }
 
-    /// As [`Broker::coordinator_partition`], but None if the topic is not there.
+    /// Returns the partition of the internal topic that coordinates `key`, or `None` if the topic
+    /// does not exist.
     pub fn find_coordinator_partition(&self, kind: Kind, key: &str) -> Option<PartitionKey> {
         self.image(|image| {
             let topic = image.topic_named(kind.topic())?;
@@ -207,33 +222,38 @@ impl Broker {
         })
     }
 
-    /// Another connection may be quicker: then the topic is there, or about to be.
-    async fn make_internal_topic(&self, kind: Kind) -> Result<()> {
+    /// Requests the creation of the internal topic for `kind`, with default settings.
+    async fn make_internal_topic/*>create_internal_topic*/(&self, kind: Kind) -> Result<()> {
         let topic = self.image(|image| TopicSpec::by_default(image, kind.topic()));
         let request = AdminRequest::CreateTopics {
             topics: vec![topic],
             validate_only: false,
         };
         match self.admin(request, CREATE_WAIT_MAX).await {
+            // Ignore the topic's outcome. If another connection was faster, the topic exists or
+            // soon will.
             Ok(AdminReply::Created(_)) => Ok(()),
-            Ok(_) => unreachable!("created topics answer their creation"),
+            Ok(_) => unreachable!("a request to create topics gets the created topics as its reply"),
             Err(_) => Err(Error::Unavailable),
         }
     }
 }
 
-/// Clients find their coordinator themselves. But what concerns a partition, its leader asks for them.
-fn from_leader(group: GroupId, request: &Asked) -> Option<PeerRequest> {
+/// Converts a request for forwarding to a coordinator on another node. Only the requests that a
+/// partition's leader makes for a client are forwarded. Returns `None` for all others, because
+/// clients find their coordinator themselves.
+fn from_leader/*>to_peer_request*/(group: GroupId, request: &CoordinatorRequest) -> Option<PeerRequest> {
     match request {
-        Asked::Transaction(request) if request.comes_from_leaders() => {
+        CoordinatorRequest::Transaction(request) if request.comes_from_leaders() => {
             Some(PeerRequest::Transaction(group, request.clone()))
         }
-        Asked::Share(request) => Some(PeerRequest::Share(group, request.clone())),
+        CoordinatorRequest::Share(request) => Some(PeerRequest::Share(group, request.clone())),
         _ => None,
     }
 }
 
-fn refusal(error: &BrokerError) -> Error {
+/// Converts a routing error to the error that a coordinator's client expects.
+fn refusal/*>to_coordinator_error*/(error: &BrokerError) -> Error {
     match error {
         BrokerError::Stopping | BrokerError::NotLeader { .. } => Error::NotCoordinator,
         _ => Error::Unavailable,

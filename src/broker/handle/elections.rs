@@ -1,4 +1,5 @@
-//! What a listener asks before it tells a client that a partition has no leader, or names one that may have just died.
+//! The checks that a listener makes before it reports a partition as leaderless, or names a leader
+//! that may have just died.
 
 use std::time::Duration;
 
@@ -10,15 +11,16 @@ use crate::api::PartitionKey;
 use crate::core::witness;
 use crate::view::routing;
 
-/// How long one change of a partition's leader may hold up answers on one core. The elections after the loss of a node
-/// that led a thousand partitions end within this time.
+/// How long one change of a partition's leader may delay responses on one core. The elections after
+/// the loss of a node that led a thousand partitions end within this time.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Between two checks whether a node that has not answered is lost.
-const LOST_LOOK: Duration = Duration::from_millis(1);
+/// How often a roll call checks whether a node that did not respond has been marked as unreachable.
+const LOST_LOOK/*>REACHABILITY_POLL_INTERVAL*/: Duration = Duration::from_millis(1);
 
 impl Broker {
-    /// For a partition that has no leader, or one that is not ready: whether that is likely to pass in a moment. It is if
-    /// a quorum of several replicas can be reached, for [`LEADER_WAIT_MAX`] from the first call after each change.
+    /// Returns whether a partition without a ready leader is likely to have one in a moment. That
+    /// requires several replicas, of which a quorum is reachable. It holds for [`LEADER_WAIT_MAX`]
+    /// from the first call after each change of leader.
     pub fn expects_leader(&self, key: PartitionKey) -> bool {
         let Some(group) = self.0.view(|view| routing::electable(view, key)) else {
             return false;
@@ -29,32 +31,34 @@ impl Broker {
         now.since(since) < LEADER_WAIT_MAX
     }
 
-    /// The nodes that this one has lost within so long a time.
-    pub fn lost_within(&self, time: Duration) -> Vec<NodeId> {
+    /// Returns the nodes that have become unreachable within the last `window`.
+    pub fn lost_within/*>recently_lost_nodes*/(&self, window: Duration) -> Vec<NodeId> {
         self.0.view(|view| {
             let lost = view.status.lost();
-            let lately = lost.filter(|(_, at)| view.now().since(*at) < time);
-            lately.map(|(node, _)| node).collect()
+            let recent = lost.filter(|(_, lost_at)| view.now().since(*lost_at) < window);
+            recent.map(|(node, _)| node).collect()
         })
     }
 
-    /// Waits until each other node has answered a question, or this core knows that it is lost. False if that takes
-    /// longer than `limit`. Nobody is asked below feature level 5.
-    pub async fn call_roll(&self, limit: Duration) -> bool {
-        let here = &self.0;
-        if !witness::can_ask(here) {
+    /// Pings all other nodes, and waits until each has responded or is marked as unreachable.
+    /// Returns `false` if that takes longer than `wait_max`. Below feature level 5, returns `true`
+    /// at once.
+    pub async fn call_roll/*>roll_call*/(&self, wait_max: Duration) -> bool {
+        let core = &self.0;
+        if !witness::can_ask(core) {
             return true;
         }
-        let called = async {
-            let mut silent = here.other_nodes();
-            silent.retain(|node| here.can_reach(*node));
-            let answers = witness::ask_all(here, &[]).await;
-            silent.retain(|node| answers.iter().all(|(answered, _)| answered != node));
-            // This core's connections may end before those of the core that tells which nodes are lost.
-            while silent.iter().any(|node| here.can_reach(*node)) {
-                here.rt.sleep(LOST_LOOK).await;
+        let all_accounted_for = async {
+            let mut silent_nodes = core.other_nodes();
+            silent_nodes.retain(|node| core.can_reach(*node));
+            let reports = witness::ask_all(core, &[]).await;
+            silent_nodes.retain(|node| reports.iter().all(|(responder, _)| responder != node));
+            // This core's connections may close before those of the metadata core, which decides
+            // which nodes are unreachable.
+            while silent_nodes.iter().any(|node| core.can_reach(*node)) {
+                core.rt.sleep(LOST_LOOK).await;
             }
         };
-        timeout(&here.rt, limit, called).await.is_ok()
+        timeout(&core.rt, wait_max, all_accounted_for).await.is_ok()
     }
 }

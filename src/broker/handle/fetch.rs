@@ -1,4 +1,8 @@
-//! Fetch: read or arm at each owning core, sum here, wait for the first that has more.
+//! Fetches from the partitions of several cores.
+//!
+//! Each owning core reads its partitions. If it has too few bytes, it *arms* a wait in the same
+//! step, and sends a wake-up once more records arrive. The requesting core adds up the bytes, and
+//! decides when the fetch is complete.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -15,8 +19,10 @@ use crate::step::message::{Arm, FetchVisit, Message, Reply, ReplyTo, Request};
 use crate::{Broker, Error, Outcomes, Result};
 
 impl Broker {
-    /// Reads what is there; if that is less than `bytes_min`, waits for more, for an error, or
-    /// for `wait_max`, and reads what is there then. Cancel-safe: a drop disarms what waits.
+    /// Reads records from the requested partitions. If fewer than `bytes_min` are available, first
+    /// waits for more records, an error, or the end of `wait_max`.
+    ///
+    /// Cancel-safe: dropping the future cancels the waits on all cores.
     pub async fn fetch(&self, request: FetchRequest) -> Outcomes<Fetched> {
         let mut fetch = Fetch::plan(Rc::clone(&self.0), request);
         fetch.wait().await;
@@ -24,62 +30,74 @@ impl Broker {
         fetch.finish()
     }
 
-    /// Waits as [`Broker::fetch`] does and gives nothing: for who has the memory for an answer only
-    /// once there is one.
+    /// Waits like [`Broker::fetch`], but returns no records. It lets a caller reserve the memory
+    /// for a response only once there are records.
     pub async fn wait_for_bytes(&self, request: FetchRequest) {
         Fetch::plan(Rc::clone(&self.0), request).wait().await;
     }
 }
 
-/// One core's share of a fetch.
-struct Visit {
+/// The part of a fetch that one core serves.
+struct Visit/*>CoreFetch*/ {
     core: CoreId,
-    parts: Few<usize>,
+    /// The index in the request of each partition that this core owns.
+    parts/*>part_indexes*/: Few<usize>,
+    /// The reads to send to the core, one per partition.
     items: Few<FetchItem>,
-    /// Where the core says that there is more, while it waits.
-    armed: Option<(ReplyTo, Receiver<Reply>)>,
-    /// It says so once this much has come.
-    armed_bytes: u64,
-    /// What the last read found. A waiting fetch keeps this number only.
-    bytes: u64,
-    /// The batches of that read were let go.
-    is_let_go: bool,
+    /// The slot at which the core signals new records, and its receiver. `None` if no wait is
+    /// armed.
+    armed/*>wakeup*/: Option<(ReplyTo, Receiver<Reply>)>,
+    /// The number of new bytes after which the core sends its wake-up.
+    armed_bytes/*>wakeup_bytes*/: u64,
+    /// The size of the batches that the last read returned. A waiting fetch keeps only this number.
+    bytes/*>available_bytes*/: u64,
+    /// Whether the batches of the last read were released, and must be read again.
+    is_let_go/*>needs_reread*/: bool,
 }
 
-struct Fetch {
-    here: Rc<Core>,
+/// A fetch in progress across the cores of this node. Dropping it cancels its waits.
+struct Fetch/*>FetchOperation*/ {
+    here/*>core*/: Rc<Core>,
     request: FetchRequest,
+    /// The latest result for each partition, in the order of the request. `None` before its first
+    /// read.
     outcomes: Vec<Option<Result<Fetched>>>,
-    visits: Few<Visit>,
+    /// The state of the fetch on each owning core, sorted by core.
+    visits/*>core_fetches*/: Few<Visit>,
 }
 
-/// How much must come to one of so many cores before it says so. What all of them keep to themselves
-/// is less than what is missing, and none is asked for each batch: a core that speaks has brought a
-/// fair part of it.
-fn share(missing: u64, cores: usize) -> u64 {
-    match cores {
-        ..=1 => missing,
-        _ => (missing / (2 * cores as u64)).max(1),
+/// Returns how many new bytes must arrive at one of `core_count` cores before it wakes a fetch that
+/// lacks `missing_bytes`.
+///
+/// The threshold is so low that the unreported bytes of all cores together cannot complete the
+/// fetch. It is still a fair part of the missing bytes, so a core does not send a wake-up for every
+/// batch.
+fn share/*>wakeup_threshold*/(missing_bytes: u64, core_count: usize) -> u64 {
+    match core_count {
+        ..=1 => missing_bytes,
+        _ => (missing_bytes / (2 * core_count as u64)).max(1),
     }
 }
 
 impl Fetch {
-    fn plan(here: Rc<Core>, request: FetchRequest) -> Self {
+    /// Groups the partitions of `request` by their owning cores. A partition that cannot be routed
+    /// gets its error at once.
+    fn plan(core: Rc<Core>, request: FetchRequest) -> Self {
         let mut outcomes = Vec::with_capacity(request.parts.len());
-        let mut visits: Few<Visit> = Few::new();
+        let mut core_fetches: Few<Visit> = Few::new();
         for (index, part) in request.parts.iter().enumerate() {
-            match route(&here, part.key) {
-                Ok((group, core)) => {
+            match route(&core, part.key) {
+                Ok((group, owner)) => {
                     outcomes.push(None);
-                    let at = visits
-                        .binary_search_by_key(&core.0, |visit| visit.core.0)
-                        .unwrap_or_else(|at| {
-                            visits.insert(at, Visit::new(core));
-                            at
+                    let position = core_fetches
+                        .binary_search_by_key(&owner.0, |core_fetch| core_fetch.core.0)
+                        .unwrap_or_else(|position| {
+                            core_fetches.insert(position, Visit::new(owner));
+                            position
                         });
-                    let visit = &mut visits[at];
-                    visit.parts.push(index);
-                    visit.items.push(FetchItem {
+                    let core_fetch = &mut core_fetches[position];
+                    core_fetch.parts.push(index);
+                    core_fetch.items.push(FetchItem {
                         group,
                         offset: part.offset,
                         leader_epoch: part.leader_epoch,
@@ -91,21 +109,21 @@ impl Fetch {
         }
 
         Self {
-            here,
+            here: core,
             request,
             outcomes,
-            visits,
+            visits: core_fetches,
         }
     }
 
-    /// Until there is enough, or waiting for it makes no sense, or the time is up.
+    /// Reads and waits until the fetch has enough bytes, cannot gain from waiting, or times out.
     async fn wait(&mut self) {
-        let here = Rc::clone(&self.here);
-        let mut deadline = pin!(here.rt.sleep(self.request.wait_max));
+        let core = Rc::clone(&self.here);
+        let mut deadline = pin!(core.rt.sleep(self.request.wait_max));
         let mut due: Few<usize> = (0..self.visits.len()).collect();
         loop {
-            let waits = !self.request.wait_max.is_zero() && !self.is_final();
-            let arm_bytes = waits.then(|| share(self.missing(), self.visits.len()));
+            let may_wait = !self.request.wait_max.is_zero() && !self.is_final();
+            let arm_bytes = may_wait.then(|| share(self.missing(), self.visits.len()));
             self.visit(&due, arm_bytes).await;
             if self.is_done() {
                 return;
@@ -114,110 +132,117 @@ impl Fetch {
             due = self.too_patient();
             if due.is_empty() {
                 match self.fired(deadline.as_mut()).await {
-                    Some(visit) => due.push(visit),
+                    Some(index) => due.push(index),
                     None => return,
                 }
             }
         }
     }
 
-    /// What was let go, and what came to cores that did not say so.
+    /// Does the final read on each core whose batches were released, or that may have new records
+    /// below its wake-up threshold.
     async fn read_again(&mut self) {
-        let visits = self.visits.iter().enumerate();
-        let due = visits.filter(|(_, v)| v.is_let_go || v.armed.is_some() && v.armed_bytes > 1);
+        let core_fetches = self.visits.iter().enumerate();
+        let due = core_fetches.filter(|(_, fetch)| fetch.is_let_go || fetch.armed.is_some() && fetch.armed_bytes > 1);
         let due: Few<usize> = due.map(|(index, _)| index).collect();
         if !due.is_empty() {
             self.visit(&due, None).await;
         }
     }
 
-    /// Asks the cores of these visits, all of them before the first answer is awaited.
-    async fn visit(&mut self, due: &[usize], arm_bytes: Option<u64>) {
-        let mut asked = Few::new();
+    /// Reads from the cores at the indexes `due`, and stores their outcomes. With `arm_bytes`, a
+    /// core that has too few records also arms a wait for that many more bytes. All requests are
+    /// sent before the first reply is awaited.
+    async fn visit/*>read_from_cores*/(&mut self, due: &[usize], arm_bytes: Option<u64>) {
+        let mut pending = Few::new();
         for index in due {
             self.disarm(*index);
-            let armed = arm_bytes.map(|_| self.here.open_slot());
-            let fire = armed.as_ref().map(|(reply_to, _)| *reply_to);
-            let visit = &mut self.visits[*index];
+            let wakeup = arm_bytes.map(|_| self.here.open_slot());
+            let wakeup_to = wakeup.as_ref().map(|(reply_to, _)| *reply_to);
+            let core_fetch = &mut self.visits[*index];
             let request = FetchVisit {
                 source: self.request.source,
                 isolation: self.request.isolation,
                 bytes_min: self.request.bytes_min,
                 bytes_max: self.request.bytes_max,
-                items: visit.items.clone(),
-                arm: fire.zip(arm_bytes).map(|(fire, bytes)| Arm { fire, bytes }),
+                items: core_fetch.items.clone(),
+                arm: wakeup_to.zip(arm_bytes).map(|(wakeup_to, bytes)| Arm { fire: wakeup_to, bytes }),
             };
-            visit.armed = armed;
-            visit.armed_bytes = arm_bytes.unwrap_or(0);
-            let core = visit.core;
-            let receiver = self.here.ask(core, Request::Fetch(request)).await;
-            asked.push((*index, receiver));
+            core_fetch.armed = wakeup;
+            core_fetch.armed_bytes = arm_bytes.unwrap_or(0);
+            let owner = core_fetch.core;
+            let receiver = self.here.ask(owner, Request::Fetch(request)).await;
+            pending.push((*index, receiver));
         }
-        for (index, receiver) in asked {
-            let (reply, armed) = match receiver.await {
+        for (index, receiver) in pending {
+            let (reply, is_armed) = match receiver.await {
                 Some(Reply::Fetch(reply)) => (Ok(reply.outcomes), reply.armed),
-                Some(_) => unreachable!("a fetch visit is answered by what was fetched"),
+                Some(_) => unreachable!("a fetch request gets a fetch reply"),
                 None => (Err(Error::Stopping), false),
             };
-            if !armed {
+            if !is_armed {
                 self.disarm(index);
             }
-            let visit = &mut self.visits[index];
-            let found = reply.iter().flatten().flatten();
-            visit.bytes = found.map(Fetched::bytes).sum();
-            visit.is_let_go = false;
-            spread(&mut self.outcomes, &visit.parts, reply);
+            let core_fetch = &mut self.visits[index];
+            let fetched = reply.iter().flatten().flatten();
+            core_fetch.bytes = fetched.map(Fetched::bytes).sum();
+            core_fetch.is_let_go = false;
+            spread(&mut self.outcomes, &core_fetch.parts, reply);
         }
     }
 
-    /// An error answers at once.
-    fn is_final(&self) -> bool {
-        self.outcomes.iter().any(|o| matches!(o, Some(Err(_))))
+    /// Returns whether any partition has failed, which completes the fetch at once.
+    fn is_final/*>has_error*/(&self) -> bool {
+        self.outcomes.iter().any(|outcome| matches!(outcome, Some(Err(_))))
     }
 
-    /// How much is still to come.
-    fn missing(&self) -> u64 {
-        let found = self.visits.iter().map(|visit| visit.bytes).sum();
-        self.request.bytes_min.saturating_sub(found)
+    /// Returns how many bytes the fetch still lacks to reach `bytes_min`.
+    fn missing/*>missing_bytes*/(&self) -> u64 {
+        let available_bytes = self.visits.iter().map(|core_fetch| core_fetch.bytes).sum();
+        self.request.bytes_min.saturating_sub(available_bytes)
     }
 
+    /// Returns whether the fetch should respond now, without further waiting.
     fn is_done(&self) -> bool {
-        let mut found = self.outcomes.iter().flatten().flatten();
-        // What was left out for its size will not fit later either.
-        let is_cut = found.any(|fetched| fetched.is_cut);
+        let mut partitions = self.outcomes.iter().flatten().flatten();
+        // A batch that was left out for its size will not fit later either.
+        let is_cut = partitions.any(|fetched| fetched.is_cut);
         is_cut || self.is_final() || self.missing() == 0 || self.request.wait_max.is_zero()
     }
 
-    /// A waiting fetch holds no records: they are read again at the end.
-    fn let_go(&mut self) {
+    /// Drops the batches read so far, so that a waiting fetch holds no records. They are read again
+    /// at the end.
+    fn let_go/*>release_batches*/(&mut self) {
         for fetched in self.outcomes.iter_mut().flatten().flatten() {
             fetched.batches = Vec::new();
         }
-        for visit in &mut self.visits {
-            visit.is_let_go = visit.bytes > 0;
+        for core_fetch in &mut self.visits {
+            core_fetch.is_let_go = core_fetch.bytes > 0;
         }
     }
 
-    /// The visits whose cores wait for more than their share of what is missing now, if what they all
-    /// keep to themselves could be enough.
-    fn too_patient(&self) -> Few<usize> {
-        let missing = self.missing();
-        let kept = self.visits.iter().map(|v| v.armed_bytes.saturating_sub(1));
-        if kept.sum::<u64>() < missing {
+    /// Returns the indexes of the cores whose wake-up threshold is too high for the bytes that are
+    /// still missing. Returns none as long as the unreported bytes of all cores cannot complete the
+    /// fetch.
+    fn too_patient/*>cores_to_rearm*/(&self) -> Few<usize> {
+        let missing_bytes = self.missing();
+        let unreported_max = self.visits.iter().map(|fetch| fetch.armed_bytes.saturating_sub(1));
+        if unreported_max.sum::<u64>() < missing_bytes {
             return Few::new();
         }
-        let share = share(missing, self.visits.len());
-        let visits = self.visits.iter().enumerate();
-        let due = visits.filter(|(_, visit)| visit.armed_bytes > share);
+        let threshold = share(missing_bytes, self.visits.len());
+        let core_fetches = self.visits.iter().enumerate();
+        let due = core_fetches.filter(|(_, core_fetch)| core_fetch.armed_bytes > threshold);
         due.map(|(index, _)| index).collect()
     }
 
-    /// The visit whose core has more, or None when the time is up.
-    async fn fired(&mut self, mut deadline: Pin<&mut impl Future<Output = ()>>) -> Option<usize> {
-        let visits = &mut self.visits;
-        let fired = poll_fn(|cx| {
-            for (index, visit) in visits.iter_mut().enumerate() {
-                if let Some((_, receiver)) = &mut visit.armed
+    /// Waits until a core signals new records, and returns its index. Returns `None` if `deadline`
+    /// completes first.
+    async fn fired/*>wait_for_wakeup*/(&mut self, mut deadline: Pin<&mut impl Future<Output = ()>>) -> Option<usize> {
+        let core_fetches = &mut self.visits;
+        let woken = poll_fn(|cx| {
+            for (index, core_fetch) in core_fetches.iter_mut().enumerate() {
+                if let Some((_, receiver)) = &mut core_fetch.armed
                     && Pin::new(receiver).poll(cx).is_ready()
                 {
                     return Poll::Ready(Some(index));
@@ -226,31 +251,33 @@ impl Fetch {
             deadline.as_mut().poll(cx).map(|()| None)
         })
         .await;
-        if let Some(index) = fired {
+        if let Some(index) = woken {
             self.visits[index].armed = None;
         }
-        fired
+        woken
     }
 
+    /// Cancels the wait that is armed on the core at `index`, if any.
     fn disarm(&mut self, index: usize) {
-        let visit = &mut self.visits[index];
-        let Some((reply_to, _)) = visit.armed.take() else {
+        let core_fetch = &mut self.visits[index];
+        let Some((reply_to, _)) = core_fetch.armed.take() else {
             return;
         };
         self.here.close_slot(reply_to.slot);
         let wait = reply_to.wait_id();
-        if visit.core == self.here.rt.core() {
+        if core_fetch.core == self.here.rt.core() {
             self.here.disarm(wait);
         } else {
-            self.here.post(visit.core, Message::Disarm { wait });
+            self.here.post(core_fetch.core, Message::Disarm { wait });
         }
     }
 
-    /// Cuts the answer to the request's `bytes_max`: what does not fit is left for the next
-    /// request, but the first batch of all is given whatever its size.
+    /// Returns the outcomes, truncated to the request's `bytes_max`. The first batch of the
+    /// response is returned whatever its size. Batches that do not fit are left for the next
+    /// request.
     fn finish(mut self) -> Outcomes<Fetched> {
-        let mut left = self.request.bytes_max;
-        let mut given = false;
+        let mut bytes_left = self.request.bytes_max;
+        let mut has_batch = false;
         let outcomes = std::mem::take(&mut self.outcomes).into_iter();
         outcomes
             .map(|outcome| {
@@ -258,10 +285,11 @@ impl Fetch {
                     .unwrap_or(Err(Error::Stopping))
                     .and_then(Fetched::known);
                 if let Ok(fetched) = &mut outcome {
-                    let whole = fetched.batches.len();
-                    cut(&mut fetched.batches, &mut left, &mut given);
-                    if fetched.batches.len() < whole {
+                    let batch_count = fetched.batches.len();
+                    cut(&mut fetched.batches, &mut bytes_left, &mut has_batch);
+                    if fetched.batches.len() < batch_count {
                         fetched.is_cut = true;
+                        // List only the aborted transactions that overlap the remaining batches.
                         let end = fetched.end().unwrap_or(Offset(0));
                         fetched.aborted.retain(|aborted| aborted.first < end);
                     }
@@ -272,25 +300,27 @@ impl Fetch {
     }
 }
 
-fn cut(batches: &mut Vec<bytes::Bytes>, left: &mut u64, given: &mut bool) {
-    let mut keep = 0;
+/// Truncates `batches` to those that fit into `bytes_left`, and deducts their size. `has_batch`
+/// tracks whether the response has a batch yet: the first one is kept even if it is too large.
+fn cut/*>truncate_to_fit*/(batches: &mut Vec<bytes::Bytes>, bytes_left: &mut u64, has_batch: &mut bool) {
+    let mut keep_count = 0;
     for batch in batches.iter() {
         let bytes = batch.len() as u64;
-        if bytes > *left && *given {
-            *left = 0;
+        if bytes > *bytes_left && *has_batch {
+            *bytes_left = 0;
             break;
         }
-        *left = left.saturating_sub(bytes);
-        *given = true;
-        keep += 1;
+        *bytes_left = bytes_left.saturating_sub(bytes);
+        *has_batch = true;
+        keep_count += 1;
     }
-    batches.truncate(keep);
+    batches.truncate(keep_count);
 }
 
 impl Visit {
-    fn new(core: CoreId) -> Self {
+    fn new(owner: CoreId) -> Self {
         Self {
-            core,
+            core: owner,
             parts: Few::new(),
             items: Few::new(),
             armed: None,
@@ -315,29 +345,29 @@ mod tests {
     use bytes::Bytes;
     use corelog_base::Random;
 
-    fn check(sizes: &[usize], left: u64, given: bool, expected: usize) {
+    fn check(sizes: &[usize], bytes_left: u64, has_batch: bool, expected: usize) {
         let mut batches: Vec<Bytes> = sizes.iter().map(|n| Bytes::from(vec![0; *n])).collect();
-        cut(&mut batches, &mut left.clone(), &mut given.clone());
+        cut(&mut batches, &mut bytes_left.clone(), &mut has_batch.clone());
         assert_eq!(batches.len(), expected);
     }
 
     #[test]
-    fn cut_gives_one_batch_at_least_and_no_more_than_fits() {
+    fn truncation_keeps_one_batch_at_least_and_no_more_than_fits() {
         check(&[10, 10], 5, false, 1);
         check(&[10, 10], 5, true, 0);
         check(&[10, 10], 20, true, 2);
         check(&[10, 10], 19, false, 1);
     }
-    /// Whatever comes to which core: once it is enough, one of them has said so.
+    /// However new records spread over the cores, one core sends a wake-up once there are enough.
     #[test]
-    fn cores_keep_less_to_themselves_than_is_missing() {
+    fn unreported_bytes_never_complete_a_fetch() {
         let mut random = Random::new(7);
         for _ in 0..10_000 {
             let cores = 1 + random.below(64) as usize;
             let bound = 1 << random.below(24);
             let missing = 1 + random.below(bound);
-            let kept = (share(missing, cores) - 1) * cores as u64;
-            assert!(kept < missing, "{missing} from {cores}");
+            let unreported_max = (share(missing, cores) - 1) * cores as u64;
+            assert!(unreported_max < missing, "{missing} from {cores}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! MirrorAppend, which takes a produce's way with many batches per partition, and what leaders know of mirrors.
+//! Appends mirrored batches, and reads the mirror status of partitions. MirrorAppend takes the same
+//! path as a produce request, but with many batches per partition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,23 +12,28 @@ use crate::core::{route, scatter};
 use crate::step::message::{MirrorVisit, Reply, Request};
 use crate::{Broker, Error, Outcomes};
 
-/// What is left of a part whose batches are on their way.
-struct Sent {
+/// The data that is needed to finish one partition of a MirrorAppend, after its batches are sent.
+struct Sent/*>SubmittedMirrorPart*/ {
     key: PartitionKey,
+    /// The number of outcomes that belong to this partition: one per batch, and at least one.
     outcome_count: usize,
-    /// After its last batch.
+    /// The offset after the last batch, or `None` without batches.
     end: Option<Offset>,
+    /// The offset up to which the log is trimmed after the append, if any.
     log_start: Option<Offset>,
 }
 
-/// A MirrorAppend request whose batches are on their way.
+/// A MirrorAppend request whose batches have been sent to their cores. [`Broker::finish_mirror`]
+/// waits for the outcomes.
 pub struct SubmittedMirror {
+    /// The pending outcomes of all batches, in the order of the request.
     batches: SubmittedProduce,
     parts: Vec<Sent>,
 }
 
 impl Broker {
-    /// Keeps the order of calls, as [`Broker::submit_produce`] does. Not cancel-safe either.
+    /// Sends the batches of a MirrorAppend to the cores that own their partitions. Like
+    /// [`Broker::submit_produce`], it keeps the order of calls and is not cancel-safe.
     pub async fn submit_mirror(
         &self,
         holder: MirrorHolder,
@@ -35,42 +41,42 @@ impl Broker {
         timeout: Duration,
     ) -> SubmittedMirror {
         let now = self.0.rt.now();
-        let count = parts.iter().map(MirrorPart::outcome_count).sum();
-        let mut batches = SubmittedProduce::new(&self.0, now + timeout, count);
+        let outcome_count = parts.iter().map(MirrorPart::outcome_count).sum();
+        let mut batches = SubmittedProduce::new(&self.0, now + timeout, outcome_count);
         let refusal = write_refusal(&self.0);
-        let mut planned: BTreeMap<CoreId, (Places, Vec<_>)> = BTreeMap::new();
+        let mut by_core: BTreeMap<CoreId, (Places, Vec<_>)> = BTreeMap::new();
         let mut sent = Vec::new();
-        let mut next = 0_usize;
+        let mut next_index = 0_usize;
         for part in parts {
-            let own = next..next + part.outcome_count();
-            next = own.end;
+            let part_indexes = next_index..next_index + part.outcome_count();
+            next_index = part_indexes.end;
             sent.push(Sent {
                 key: part.key,
-                outcome_count: own.len(),
+                outcome_count: part_indexes.len(),
                 end: part.batches.last().map(|(last, _)| last.next_offset()),
                 log_start: part.log_start,
             });
             let routed = match &refusal {
-                Some(why) => Err(Error::ReadOnly(why.clone())),
+                Some(reason) => Err(Error::ReadOnly(reason.clone())),
                 None => route(&self.0, part.key),
             };
             match routed {
-                Ok((group, core)) => {
-                    let (places, items) = planned.entry(core).or_default();
-                    places.extend(own);
+                Ok((group, owner)) => {
+                    let (indexes, items) = by_core.entry(owner).or_default();
+                    indexes.extend(part_indexes);
                     items.push((group, part));
                 }
-                Err(error) => batches.refused.extend(own.map(|at| (at, error.clone()))),
+                Err(error) => batches.refused.extend(part_indexes.map(|index| (index, error.clone()))),
             }
         }
-        for (core, (places, items)) in planned {
-            let visit = MirrorVisit {
+        for (owner, (indexes, items)) in by_core {
+            let request = MirrorVisit {
                 holder: holder.clone(),
                 wait: now..now + timeout,
                 items,
             };
-            let reply = self.0.ask(core, Request::Mirror(visit)).await;
-            batches.visits.push((places, reply));
+            let receiver = self.0.ask(owner, Request::Mirror(request)).await;
+            batches.visits.push((indexes, receiver));
         }
         SubmittedMirror {
             batches,
@@ -78,16 +84,18 @@ impl Broker {
         }
     }
 
-    /// Waits for the commits, and then moves the log starts. A part that fails may have appended its first batches.
+    /// Waits until the batches of a MirrorAppend are committed, advances the log start offsets, and
+    /// returns each partition's offsets. A partition that fails may have appended its first
+    /// batches.
     pub async fn finish_mirror(&self, submitted: SubmittedMirror) -> Outcomes<MirrorEnds> {
-        let all = submitted.batches.outcomes().await;
-        let mut all = all.into_iter();
+        let batch_outcomes = submitted.batches.outcomes().await;
+        let mut batch_outcomes = batch_outcomes.into_iter();
         let mut outcomes = Vec::new();
-        let mut places = Vec::new();
+        let mut trimmed_parts = Vec::new();
         let mut trims = Vec::new();
-        for (place, part) in submitted.parts.into_iter().enumerate() {
-            // The first error is the cause of the later ones.
-            let last = all.by_ref().take(part.outcome_count).reduce(Result::and);
+        for (index, part) in submitted.parts.into_iter().enumerate() {
+            // Take the last outcome, or else the first error, which is the cause of the later ones.
+            let last = batch_outcomes.by_ref().take(part.outcome_count).reduce(Result::and);
             let ends = last
                 .expect("each part has an outcome")
                 .map(|last| MirrorEnds {
@@ -99,26 +107,27 @@ impl Broker {
             {
                 let key = part.key;
                 let before = Some(start.min(ends.end));
-                places.push((place, ends.end));
+                trimmed_parts.push((index, ends.end));
                 trims.push(TrimPart { key, before });
             }
             outcomes.push(ends);
         }
         if !trims.is_empty() {
-            for ((place, end), start) in places.into_iter().zip(self.trim(trims).await) {
-                outcomes[place] = start.map(|log_start| MirrorEnds { log_start, end });
+            for ((index, end), start) in trimmed_parts.into_iter().zip(self.trim(trims).await) {
+                outcomes[index] = start.map(|log_start| MirrorEnds { log_start, end });
             }
         }
         outcomes
     }
 
-    /// The roles, ends and last reports of partitions that this node leads.
-    pub async fn mirror_standings(&self, keys: Vec<PartitionKey>) -> Outcomes<MirrorStanding> {
+    /// Returns the mirror role, end offsets and last report of each partition. This node must lead
+    /// the partitions.
+    pub async fn mirror_standings/*>mirror_statuses*/(&self, keys: Vec<PartitionKey>) -> Outcomes<MirrorStanding> {
         let keyed = keys.into_iter().map(|key| (key, |group| group));
-        let replied = |reply| match reply {
+        let unpack_reply = |reply| match reply {
             Reply::Roles(outcomes) => outcomes,
             _ => unreachable!("a roles request is answered by roles"),
         };
-        scatter(&self.0, keyed.collect(), Request::Roles, replied).await
+        scatter(&self.0, keyed.collect(), Request::Roles, unpack_reply).await
     }
 }

@@ -1,11 +1,12 @@
-//! What the listeners call, one file an operation: plan by owning core, ask, gather.
+//! The operations that the listeners call, one per file. Most group their partitions by owning
+//! core, send one request to each core, and gather the replies.
 
 mod admin;
 mod broker;
 mod coordinate;
 mod elections;
 mod fetch;
-mod file;
+mod file/*>config_file*/;
 mod health;
 mod leaderless;
 mod mirror;
@@ -13,7 +14,7 @@ mod produce;
 mod repair;
 mod routing;
 mod sample;
-mod scatter;
+mod scatter/*>partitions*/;
 mod status;
 mod transactions;
 

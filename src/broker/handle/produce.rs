@@ -1,4 +1,5 @@
-//! Produce: at most one message per core, and one reply slot per visit.
+//! Sends the batches of a produce request to their owning cores, with at most one message and one
+//! reply per core.
 
 use std::rc::Rc;
 
@@ -15,62 +16,72 @@ use crate::status::findings::{Finding, FindingKind, Subject};
 use crate::step::message::{ProduceVisit, Reply, Request};
 use crate::{Broker, Error, Outcomes};
 
+/// The finding that makes a core refuse all writes for as long as it is set.
 const TAKES_NO_WRITES: FindingKind = FindingKind::problem("takes_no_writes");
 
-/// A produce request whose batches are on their way, in the order of submission.
+/// A produce request whose batches have been sent to their cores, in the order of submission.
+/// [`SubmittedProduce::outcomes`] waits for the results.
 pub struct SubmittedProduce {
-    here: Rc<Core>,
+    here/*>core*/: Rc<Core>,
     deadline: Monotonic,
+    /// The number of batches in the request.
     part_count: usize,
-    /// The parts that went to no core, by their places in the request.
+    /// The batches that were refused without being sent, each with its index in the request.
     pub(super) refused: Vec<(usize, Error)>,
-    /// Which parts each core was asked for, and where its answer comes.
-    pub(super) visits: SmallVec<[(Places, Receiver<Reply>); 1]>,
+    /// One entry per owning core: the indexes of the batches sent to it, and the receiver of its
+    /// reply.
+    pub(super) visits/*>pending_replies*/: SmallVec<[(Places, Receiver<Reply>); 1]>,
 }
 
-pub(super) type Places = SmallVec<[usize; 2]>;
+/// The indexes, within a request, of the batches that go to one core.
+pub(super) type Places/*>PartIndexes*/ = SmallVec<[usize; 2]>;
 
 impl Broker {
-    /// This core refuses batches, commits and transactions while there is a reason. They and the cluster's health are told why.
-    pub fn refuse_writes(&self, why: Option<Finding>) {
-        self.put_finding(TAKES_NO_WRITES, Subject::Node, why);
+    /// Makes this core refuse batches, offset commits and transactions, or accept them again if
+    /// `reason` is `None`. The reason appears in the errors of batches and in the cluster's health.
+    pub fn refuse_writes(&self, reason: Option<Finding>) {
+        self.put_finding(TAKES_NO_WRITES, Subject::Node, reason);
     }
 
-    /// Sends every batch to the core that owns its partition. When this returns, the batches are
-    /// behind all that was submitted before and before all that is submitted after, so a
-    /// connection awaits this in order and the outcomes side by side. Not cancel-safe: a drop
-    /// before it returns may have sent some of the batches.
+    /// Sends each batch to the core that owns its partition, without waiting for the commits.
+    ///
+    /// On return, the batches are ordered after all earlier submissions and before all later ones.
+    /// So a connection awaits its submissions in order, and their outcomes concurrently.
+    ///
+    /// Not cancel-safe: a dropped call may have sent some of the batches.
     pub async fn submit_produce(&self, request: ProduceRequest) -> SubmittedProduce {
         self.submit_timed(request, None).await
     }
 
-    /// The same, and the owners of its partitions time a request that the listener has chosen.
+    /// Submits a produce request like [`Broker::submit_produce`]. With `timing`, the owning cores
+    /// also measure its latency for metrics.
     pub async fn submit_timed(
         &self,
         request: ProduceRequest,
-        timed: Option<Box<Timed>>,
+        timing: Option<Box<Timed>>,
     ) -> SubmittedProduce {
         let now = self.0.rt.now();
         let mut submitted =
             SubmittedProduce::new(&self.0, now + request.timeout, request.parts.len());
-        let mut waiting = Vec::new();
+        // Send at once where the mesh has a credit, and wait for the other cores afterwards.
+        let mut blocked = Vec::new();
         submitted.plan(
             request,
-            (now, timed),
-            |submitted, core, places, visit| match self.0.admit(core) {
-                Some(admitted) => submitted
+            now, timing,
+            |submitted, owner, indexes, core_request| match self.0.admit(owner) {
+                Some(permit) => submitted
                     .visits
-                    .push((places, self.0.send(admitted, Request::Produce(visit)))),
-                None => waiting.push((core, places, visit)),
+                    .push((indexes, self.0.send(permit, Request::Produce(core_request)))),
+                None => blocked.push((owner, indexes, core_request)),
             },
         );
-        if !waiting.is_empty() {
+        if !blocked.is_empty() {
             // Boxed, so that the future of each request stays small.
             Box::pin(async {
-                for (core, places, visit) in waiting {
+                for (owner, indexes, core_request) in blocked {
                     submitted
                         .visits
-                        .push((places, self.0.ask(core, Request::Produce(visit)).await));
+                        .push((indexes, self.0.ask(owner, Request::Produce(core_request)).await));
                 }
             })
             .await;
@@ -78,13 +89,13 @@ impl Broker {
         submitted
     }
 
-    /// Submits and waits.
+    /// Submits a produce request, and waits until each batch is committed, refused or timed out.
     pub async fn produce(&self, request: ProduceRequest) -> Outcomes<Produced> {
         self.submit_produce(request).await.outcomes().await
     }
 }
 
-/// See [`Broker::refuse_writes`].
+/// Returns the reason why this core refuses writes, if it does. See [`Broker::refuse_writes`].
 pub(super) fn write_refusal(core: &Core) -> Option<String> {
     core.shard.with(|shard| {
         shard
@@ -95,9 +106,9 @@ pub(super) fn write_refusal(core: &Core) -> Option<String> {
 }
 
 impl SubmittedProduce {
-    pub(super) fn new(here: &Rc<Core>, deadline: Monotonic, part_count: usize) -> Self {
+    pub(super) fn new(core: &Rc<Core>, deadline: Monotonic, part_count: usize) -> Self {
         Self {
-            here: Rc::clone(here),
+            here: Rc::clone(core),
             deadline,
             part_count,
             refused: Vec::new(),
@@ -105,40 +116,37 @@ impl SubmittedProduce {
         }
     }
 
-    /// Makes one visit for each core that owns some of the parts.
-    fn plan(
+    /// Splits `request` into one request per owning core, and passes each to `send`. Batches that
+    /// cannot be routed are recorded as refused.
+    fn plan/*>split_by_core*/(
         &mut self,
         request: ProduceRequest,
-        (now, timed): (Monotonic, Option<Box<Timed>>),
+        now: Monotonic,
+        timing: Option<Box<Timed>>,
         mut send: impl FnMut(&mut Self, CoreId, Places, ProduceVisit),
     ) {
         let refusal = write_refusal(&self.here);
         let acks = request.acks;
         let deadline = self.deadline;
-        let visit = |item| ProduceVisit {
-            timed: timed.clone(),
+        let new_request = |item| ProduceVisit {
+            timed: timing.clone(),
             acks,
             wait: now..deadline,
             items: SmallVec::from_buf([item]),
         };
-        let mut planned: Vec<(CoreId, Places, ProduceVisit)> = Vec::new();
-        for (
-            place,
-            ProducePart {
-                key,
-                verified,
-                header,
-                batch,
-            },
-        ) in request.parts.into_iter().enumerate()
-        {
+        let mut by_core: Vec<(CoreId, Places, ProduceVisit)> = Vec::new();
+        for (index, part) in request.parts.into_iter().enumerate() {
+            let ProducePart { key, verified, header, batch } = part;
             let routed = match &refusal {
-                Some(why) => Err(Error::ReadOnly(why.clone())),
+                Some(reason) => Err(Error::ReadOnly(reason.clone())),
                 None => route(&self.here, key),
             };
-            let Ok((group, core)) = routed.map_err(|error| self.refused.push((place, error)))
-            else {
-                continue;
+            let (group, owner) = match routed {
+                Ok(destination) => destination,
+                Err(error) => {
+                    self.refused.push((index, error));
+                    continue;
+                }
             };
             let item = ProduceItem {
                 group,
@@ -146,42 +154,44 @@ impl SubmittedProduce {
                 header,
                 batch,
             };
-            match planned.iter_mut().find(|(to, ..)| *to == core) {
-                None if self.part_count == 1 => send(self, core, smallvec![place], visit(item)),
-                None => planned.push((core, smallvec![place], visit(item))),
-                Some((_, places, visit)) => {
-                    places.push(place);
-                    visit.items.push(item);
+            match by_core.iter_mut().find(|(to, ..)| *to == owner) {
+                // A single batch is sent directly, which saves the allocation of `by_core`.
+                None if self.part_count == 1 => send(self, owner, smallvec![index], new_request(item)),
+                None => by_core.push((owner, smallvec![index], new_request(item))),
+                Some((_, indexes, core_request)) => {
+                    indexes.push(index);
+                    core_request.items.push(item);
                 }
             }
         }
-        for (core, places, visit) in planned {
-            send(self, core, places, visit);
+        for (owner, indexes, core_request) in by_core {
+            send(self, owner, indexes, core_request);
         }
     }
 
-    /// Waits until every batch is committed or refused, at most for the request's timeout.
-    /// Dropping it abandons the answers; the batches may still be committed.
+    /// Waits until every batch is committed or refused, at most for the request's timeout. Dropping
+    /// the future discards the outcomes, but the batches may still be committed.
     pub async fn outcomes(mut self) -> Outcomes<Produced> {
         let mut outcomes = Vec::new();
-        for (places, receiver) in &mut self.visits {
+        for (indexes, receiver) in &mut self.visits {
             let reply = match timeout_at(&self.here.rt, self.deadline, receiver).await {
-                Ok(Some(Reply::Produce(all))) if places.len() == self.part_count => return all,
-                Ok(Some(Reply::Produce(some))) => Ok(some),
-                Ok(Some(_)) => unreachable!("a produce visit is answered by its outcomes"),
+                // One core had all batches, so its reply is already in the order of the request.
+                Ok(Some(Reply::Produce(complete))) if indexes.len() == self.part_count => return complete,
+                Ok(Some(Reply::Produce(partial))) => Ok(partial),
+                Ok(Some(_)) => unreachable!("a produce request gets a produce reply"),
                 Ok(None) => Err(Error::Stopping),
                 Err(_) => Err(Error::TimedOut),
             };
             outcomes.resize(self.part_count, None);
-            spread(&mut outcomes, places, reply);
+            spread(&mut outcomes, indexes, reply);
         }
         outcomes.resize(self.part_count, None);
-        for (place, error) in self.refused {
-            outcomes[place] = Some(Err(error));
+        for (index, error) in self.refused {
+            outcomes[index] = Some(Err(error));
         }
         outcomes
             .into_iter()
-            .map(|one| one.expect("every part was refused or sent"))
+            .map(|outcome| outcome.expect("every part was refused or sent"))
             .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! Whether the replicas that have lost their state will get their records back from other nodes.
+//! Determines whether the replicas that have lost their state will get their records back from
+//! other nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,35 +14,38 @@ use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::repair::leaderless::lost_by;
 use crate::replica::condition::Condition;
 
-/// Each node answers from memory.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// How long to wait for a node to describe its replica. Each node responds from memory.
+const ANSWER_MAX/*>RESPONSE_WAIT_MAX*/: Duration = Duration::from_secs(2);
 
 impl Broker {
-    /// Whether a replica on this core has lost its state, and another node is to repair it. A partition that waits for
-    /// an operator doesn't count. That takes the word of the other nodes: one that is silent may be restarting.
+    /// Returns whether a replica on this core has lost its state and can expect a repair from
+    /// another node.
+    ///
+    /// A partition that needs an operator does not count. Only the responses of the other nodes can
+    /// show that, because a silent node may just be restarting.
     pub async fn awaits_repair(&self) -> bool {
         let Some(leaderless) = self.leaderless_without_state() else {
             return true;
         };
         for (group, voters) in leaderless {
-            let mut lost = BTreeMap::new();
+            let mut state_losses = BTreeMap::new();
             for voter in &voters {
-                lost.insert(voter.id, self.lost_at(voter.node, group).await);
+                state_losses.insert(voter.id, self.lost_at(voter.node, group).await);
             }
             let configuration = Configuration {
                 voters,
                 ..Configuration::default()
             };
-            if configuration.can_elect(|voter| lost.get(&voter.id).copied()) {
+            if configuration.can_elect(|voter| state_losses.get(&voter.id).copied()) {
                 return true;
             }
         }
         false
     }
 
-    /// The groups whose replicas here have lost their state, each with its voters. None if one of them
-    /// has a leader, or is the metadata's.
-    fn leaderless_without_state(&self) -> Option<Vec<(GroupId, Vec<Member>)>> {
+    /// Returns the groups whose local replicas have lost their state, each with its voters. Returns
+    /// `None` if one of them has a leader on another node, or is the metadata group.
+    fn leaderless_without_state/*>leaderless_recovering_groups*/(&self) -> Option<Vec<(GroupId, Vec<Member>)>> {
         self.0.view(|view| {
             let mut leaderless = Vec::new();
             for group in view.conditions.recovering() {
@@ -60,36 +64,37 @@ impl Broker {
         })
     }
 
-    /// What a node's replica has lost. A node that is silent counts as having lost nothing. So does
-    /// a replica that has failed, such as after a failed flush: a restart brings it back.
-    async fn lost_at(&self, node: NodeId, group: GroupId) -> StateLoss {
+    /// Returns how much state the replica of `group` on `node` has lost. A silent node counts as
+    /// having lost nothing. So does a failed replica, such as after a failed flush, because a
+    /// restart brings it back.
+    async fn lost_at/*>query_state_loss*/(&self, node: NodeId, group: GroupId) -> StateLoss {
         if node == self.node() {
             return match self.0.view(|view| view.conditions.of(group)) {
                 Condition::Recovering(lost) => lost,
                 _ => StateLoss::Everything,
             };
         }
-        let core = peers::core_there(&self.0, node, group);
-        let answer = peers::call_node(
+        let owner = peers::core_there(&self.0, node, group);
+        let call = peers::call_node(
             &self.0,
             node,
-            core,
+            owner,
             PeerRequest::RemainingReplica(group),
             ANSWER_MAX,
         );
-        let Ok(PeerResponse::RemainingReplica(Ok(remains))) = answer.await else {
+        let Ok(PeerResponse::RemainingReplica(Ok(remaining))) = call.await else {
             return StateLoss::Nothing;
         };
-        if remains.as_ref().is_some_and(|replica| replica.is_whole) {
+        if remaining.as_ref().is_some_and(|replica| replica.is_whole) {
             return StateLoss::Nothing;
         }
-        // A failed replica and a lost one both report no remains. An inspection tells them apart,
-        // but version 0.1.0 doesn't support it.
+        // A node reports no remaining replica both for a failed and for a lost one. An inspection
+        // distinguishes them, but version 0.1.0 doesn't support it.
         let has_state = peers::supports_call(&self.0, node, Call::InspectReplica)
             && inspect::ask(&self.0, node, group, Inspection::State)
                 .await
-                .is_none_or(|told| told.has_state);
-        match remains {
+                .is_none_or(|state| state.has_state);
+        match remaining {
             Some(replica) => lost_by(&replica, has_state),
             None if has_state => StateLoss::Nothing,
             None => StateLoss::Everything,
@@ -109,9 +114,10 @@ mod tests {
     use crate::metadata::Fresh;
     use crate::replica::condition::Event;
 
-    /// What another node says to both questions. None is silent.
-    fn answer(node: NodeId, lost: Option<StateLoss>, is_second: bool) -> Option<PeerResponse> {
-        let copy = RemainingReplica {
+    /// Returns the response of a node whose replica has this loss, to either of the two requests.
+    /// With `None`, the node is silent.
+    fn answer/*>peer_response*/(node: NodeId, lost: Option<StateLoss>, is_inspection: bool) -> Option<PeerResponse> {
+        let remaining = RemainingReplica {
             replica: member(node.0),
             last: (Term(1), LogIndex(1)),
             offsets: Offset(0)..Offset(0),
@@ -121,7 +127,7 @@ mod tests {
                 ..Configuration::default()
             },
         };
-        Some(if is_second {
+        Some(if is_inspection {
             PeerResponse::Inspected(Some(Inspected {
                 has_state: !lost?.is_state(),
                 is_corrupt: false,
@@ -129,15 +135,16 @@ mod tests {
                 holds: false,
             }))
         } else {
-            PeerResponse::RemainingReplica(Ok(Some(copy)))
+            PeerResponse::RemainingReplica(Ok(Some(remaining)))
         })
     }
 
-    /// The replica on node 1 has lost its state, and those on nodes 2 and 3 have lost this.
+    /// Checks whether node 1, whose replica has lost its state, awaits a repair. `others` are the
+    /// losses of nodes 2 and 3.
     fn check_awaits(others: [Option<StateLoss>; 2], expected: bool) {
         check(3, move |bench| async move {
             let group = bench.create_replicated("t").1.group;
-            let here = &bench.here;
+            let core = &bench.here;
             let node = |id| Node {
                 id: NodeId(id),
                 cores: 1,
@@ -147,23 +154,23 @@ mod tests {
             bench.hear([Fresh::Records(
                 [2, 3].map(|id| Record::Node(node(id))).into(),
             )]);
-            here.shard.with(|shard| {
+            core.shard.with(|shard| {
                 shard
                     .conditions_mut()
                     .note(group, Event::Lost(StateLoss::Votes))
             });
-            let broker = Broker(here.clone());
+            let broker = Broker(core.clone());
             let awaits = Shared::new(None);
             let outcome = awaits.clone();
-            here.rt.spawn(async move {
+            core.rt.spawn(async move {
                 let awaits = broker.awaits_repair().await;
                 outcome.with(|outcome| *outcome = Some(awaits));
             });
             while awaits.with(|awaits| awaits.is_none()) {
-                here.rt.sleep(Duration::from_millis(10)).await;
-                bench.answer_each(|node, question| {
+                core.rt.sleep(Duration::from_millis(10)).await;
+                bench.answer_each(|node, request| {
                     let lost = others[node.0 as usize - 2];
-                    match question {
+                    match request {
                         PeerRequest::RemainingReplica(_) => answer(node, lost, false),
                         PeerRequest::Inspect(..) => answer(node, lost, true),
                         _ => None,
@@ -176,12 +183,13 @@ mod tests {
 
     #[test]
     fn a_replica_awaits_repair_if_the_others_can_elect_a_leader() {
-        let [sound, unflushed, lost] =
-            [StateLoss::Nothing, StateLoss::Records, StateLoss::Votes].map(Some);
-        check_awaits([sound, sound], true);
-        check_awaits([sound, None], true);
+        let intact = Some(StateLoss::Nothing);
+        let unflushed = Some(StateLoss::Records);
+        let lost = Some(StateLoss::Votes);
+        check_awaits([intact, intact], true);
+        check_awaits([intact, None], true);
         check_awaits([unflushed, unflushed], true);
-        check_awaits([sound, lost], false);
+        check_awaits([intact, lost], false);
         check_awaits([None, lost], false);
     }
 }

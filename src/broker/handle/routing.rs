@@ -1,4 +1,5 @@
-//! What clients are told of leaders and nodes. It includes what other nodes know, where this one has lost a link.
+//! The leaders and nodes as they are reported to clients. Where this node has lost a link, the
+//! reports of witnesses fill the gap.
 
 use corelog_base::{NodeId, TopicId};
 
@@ -8,13 +9,15 @@ use crate::view::routing;
 use crate::{Broker, RouteChanges};
 
 impl Broker {
-    /// A partition's leader and ISR. It has no leader if the partition doesn't exist.
+    /// Returns a partition's leader and ISR, for clients. A partition that does not exist has no
+    /// leader.
     pub fn route(&self, key: PartitionKey) -> Route {
         self.0.view(|view| routing::route(view, key))
     }
 
-    /// The leaders of [`Broker::route`] for all partitions of a topic, in their order. Empty if there is no such topic.
-    pub fn leaders_of(&self, topic: TopicId) -> Vec<Leadership> {
+    /// Returns the leader of each partition of a topic, in partition order, as [`Broker::route`]
+    /// would. The list is empty if the topic does not exist.
+    pub fn leaders_of/*>topic_leaders*/(&self, topic: TopicId) -> Vec<Leadership> {
         self.0.view(|view| {
             let partitions = view.image.topic(topic).map(|topic| topic.partitions());
             let partitions = partitions.unwrap_or_default().iter();
@@ -24,32 +27,35 @@ impl Broker {
         })
     }
 
-    /// Tells when the answers of this file, or the image, may have changed.
+    /// Returns a handle that signals when leaders, reachable nodes or the image may have changed.
     pub fn route_changes(&self) -> RouteChanges {
         self.0.view(|view| view.leaders.changes().clone())
     }
 
-    /// Whether a node runs: this one reaches it, or another one says so.
-    pub fn is_up(&self, node: NodeId) -> bool {
+    /// Returns whether `node` is running: this node or a witness can reach it.
+    pub fn is_up/*>is_node_up*/(&self, node: NodeId) -> bool {
         self.0.view(|view| routing::is_up(view, node))
     }
 
-    /// The node to which admin clients should send changes. That is this one, unless it can't reach the controller.
+    /// Returns the node to which admin clients should send changes. That is this node, unless it
+    /// cannot reach the controller.
     pub fn admin_node(&self) -> NodeId {
         self.0.view(routing::controller)
     }
 
-    /// Whether this node has lost the controller or its quorum, so that other nodes may know more.
+    /// Returns whether this node cannot reach the controller or its quorum, so that other nodes may
+    /// have newer metadata.
     pub fn is_cut_off(&self) -> bool {
         self.0.view(routing::is_cut_off)
     }
 
-    /// Where the metadata log ends on each node that answers within a second, as the offset after its last entry.
-    pub async fn metadata_ends(&self) -> Vec<(NodeId, i64)> {
-        let others = witness::ask_all(&self.0, &[]).await.into_iter();
-        let others = others.map(|(node, testimony)| (node, testimony.metadata_end));
-        let own = witness::ask_self(&self.0).await;
-        let own = own.map(|testimony| (self.node(), testimony.metadata_end));
-        others.chain(own).collect()
+    /// Returns the end offset (exclusive) of the metadata log on each node that responds within a
+    /// second.
+    pub async fn metadata_ends/*>metadata_log_ends*/(&self) -> Vec<(NodeId, i64)> {
+        let remote = witness::ask_all(&self.0, &[]).await.into_iter();
+        let remote = remote.map(|(node, report)| (node, report.metadata_end));
+        let local = witness::ask_self(&self.0).await;
+        let local = local.map(|report| (self.node(), report.metadata_end));
+        remote.chain(local).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! What this core has measured.
+//! Takes this core's samples for metrics.
 
 use bytes::Bytes;
 
@@ -8,18 +8,20 @@ use crate::core::sampling;
 use crate::sample::{CoreSample, GroupsSample};
 
 impl Broker {
-    /// What this core has counted since the last call, and its state. It asks nobody, and lets other tasks run meanwhile.
+    /// Returns this core's state, and its counts since the last call. Sends no request, and yields
+    /// to other tasks between slices.
     pub async fn sample(&self) -> CoreSample {
         sampling::core(&self.0).await
     }
 
-    /// How far the groups that are coordinated on this core have read. It may wait a few seconds for other nodes.
+    /// Returns the offsets of the consumer and share groups that this core coordinates, for lag
+    /// metrics. May wait a few seconds for other nodes.
     pub async fn sample_groups(&self) -> GroupsSample {
         sampling::groups(&self.0).await
     }
 
-    /// A client gets these batches. Only a listener knows that, because it may read a partition several times for one
-    /// response.
+    /// Counts `batches` as delivered to a client. The listener must report this, because it may
+    /// read a partition several times for one response.
     pub fn count_delivered(&self, key: PartitionKey, batches: &[Bytes]) {
         if !batches.is_empty() {
             let bytes = batches.iter().map(|batch| batch.len() as u64).sum();

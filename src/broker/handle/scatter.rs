@@ -1,4 +1,5 @@
-//! Operations that ask every owning core once and put the answers in the order of the parts.
+//! Small operations on lists of partitions: offsets, leader epochs, trimming, producers and sizes.
+//! Each sends one request per owning core.
 
 use corelog_base::{ColdSort, CoreId, Offset};
 
@@ -13,7 +14,8 @@ use crate::step::message::{Reply, Request};
 use crate::{Broker, Error, Outcomes, Result};
 
 impl Broker {
-    /// Offsets by position or time, from the partitions' leaders.
+    /// Looks up the earliest offset, the latest offset or an offset by timestamp (ListOffsets), in
+    /// partitions that this node leads.
     pub async fn list_offsets(&self, parts: Vec<OffsetPart>) -> Outcomes<OffsetFound> {
         let keyed = parts.into_iter().map(|part| {
             (part.key, move |group| OffsetItem {
@@ -23,22 +25,22 @@ impl Broker {
                 query: part.query,
             })
         });
-        let replied = |reply| match reply {
+        let unpack_reply = |reply| match reply {
             Reply::Offsets(outcomes) => outcomes,
             _ => unreachable!("an offsets request is answered by offsets"),
         };
-        scatter(&self.0, keyed.collect(), Request::Offsets, replied).await
+        scatter(&self.0, keyed.collect(), Request::Offsets, unpack_reply).await
     }
 
-    /// Where the records of a partition end, whichever node leads it.
+    /// Returns the high watermark of a partition, from whichever node leads it.
     ///
     /// # Errors
     /// Those of [`Broker::list_offsets`]; `TimedOut` if the other node doesn't answer.
-    pub async fn end(&self, key: PartitionKey) -> Result<Offset> {
+    pub async fn end/*>high_watermark*/(&self, key: PartitionKey) -> Result<Offset> {
         if let Some(leader) = led_elsewhere(&self.0, key) {
-            let question = PeerRequest::EndOffset(leader.group);
-            let asked = peers::call_node(&self.0, leader.node, leader.core, question, ANSWER_MAX);
-            return match asked.await {
+            let request = PeerRequest::EndOffset(leader.group);
+            let call = peers::call_node(&self.0, leader.node, leader.core, request, ANSWER_MAX);
+            return match call.await {
                 Ok(PeerResponse::Offset(end)) => end,
                 _ => Err(Error::TimedOut),
             };
@@ -49,12 +51,12 @@ impl Broker {
             isolation: Isolation::Uncommitted,
             query: OffsetQuery::Latest,
         };
-        let found = self.list_offsets(vec![part]).await.into_iter().next();
-        found.unwrap_or(Err(Error::Stopping)).map(|end| end.offset)
+        let outcome = self.list_offsets(vec![part]).await.into_iter().next();
+        outcome.unwrap_or(Err(Error::Stopping)).map(|end| end.offset)
     }
 
-    /// Where leader epochs end (KIP-320).
-    pub async fn epoch_ends(&self, parts: Vec<EpochPart>) -> Outcomes<EpochFound> {
+    /// Returns the end offset of each requested leader epoch (OffsetForLeaderEpoch, KIP-320).
+    pub async fn epoch_ends/*>epoch_end_offsets*/(&self, parts: Vec<EpochPart>) -> Outcomes<EpochFound> {
         let keyed = parts.into_iter().map(|part| {
             (part.key, move |group| EpochItem {
                 group,
@@ -62,15 +64,17 @@ impl Broker {
                 asked: part.asked,
             })
         });
-        let replied = |reply| match reply {
+        let unpack_reply = |reply| match reply {
             Reply::Epochs(outcomes) => outcomes,
             _ => unreachable!("an epochs request is answered by epochs"),
         };
-        scatter(&self.0, keyed.collect(), Request::Epochs, replied).await
+        scatter(&self.0, keyed.collect(), Request::Epochs, unpack_reply).await
     }
 
-    /// Moves log starts forward (DeleteRecords). Answers the new starts once they are committed.
-    pub async fn trim(&self, parts: Vec<TrimPart>) -> Outcomes<Offset> {
+    /// Advances the log start offsets of partitions (DeleteRecords). Returns the new offsets once
+    /// they are committed.
+    pub async fn trim/*>delete_records*/(&self, parts: Vec<TrimPart>) -> Outcomes<Offset> {
+        // Deleting is irreversible, so first confirm that this node's metadata is current.
         if let Err(error) = wait_for_permit(&self.0).await {
             return parts.iter().map(|_| Err(error.clone())).collect();
         }
@@ -80,33 +84,33 @@ impl Broker {
                 before: part.before,
             })
         });
-        let replied = |reply| match reply {
+        let unpack_reply = |reply| match reply {
             Reply::Trim(outcomes) => outcomes,
             _ => unreachable!("a trim request is answered by log starts"),
         };
-        scatter(&self.0, keyed.collect(), Request::Trim, replied).await
+        scatter(&self.0, keyed.collect(), Request::Trim, unpack_reply).await
     }
 
-    /// The idempotent producers that partitions remember.
-    pub async fn producers(&self, parts: Vec<PartitionKey>) -> Outcomes<Vec<ProducerInfo>> {
+    /// Returns the idempotent producers of which each partition has state (DescribeProducers).
+    pub async fn producers/*>describe_producers*/(&self, parts: Vec<PartitionKey>) -> Outcomes<Vec<ProducerInfo>> {
         let keyed = parts.into_iter().map(|key| (key, |group| group));
-        let replied = |reply| match reply {
+        let unpack_reply = |reply| match reply {
             Reply::Producers(outcomes) => outcomes,
             _ => unreachable!("a producers request is answered by producers"),
         };
-        scatter(&self.0, keyed.collect(), Request::Producers, replied).await
+        scatter(&self.0, keyed.collect(), Request::Producers, unpack_reply).await
     }
 
-    /// The size of every partition on this broker.
-    pub async fn sizes(&self) -> Result<Vec<PartitionSize>> {
-        let mut all = Vec::new();
-        for core in (0..self.0.cores).map(CoreId) {
-            match self.0.ask_within(core, Request::Sizes, ANSWER_MAX).await? {
-                Reply::Sizes(sizes) => all.extend(sizes),
+    /// Returns the size of every partition on this broker, sorted by partition.
+    pub async fn sizes/*>partition_sizes*/(&self) -> Result<Vec<PartitionSize>> {
+        let mut node_sizes = Vec::new();
+        for core_id in (0..self.0.cores).map(CoreId) {
+            match self.0.ask_within(core_id, Request::Sizes, ANSWER_MAX).await? {
+                Reply::Sizes(sizes) => node_sizes.extend(sizes),
                 _ => unreachable!("a sizes request is answered by sizes"),
             }
         }
-        all.cold_sort_by_key(|size| size.key);
-        Ok(all)
+        node_sizes.cold_sort_by_key(|size| size.key);
+        Ok(node_sizes)
     }
 }

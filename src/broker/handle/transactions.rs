@@ -1,4 +1,4 @@
-//! The ends of transactions, written into their partitions, and where they stand there.
+//! Writes transaction markers, and reads the status of transactions in their partitions.
 
 use crate::api::items::StandingItem;
 use crate::api::{MarkerPart, Standing, StandingPart};
@@ -7,15 +7,16 @@ use crate::step::message::{Reply, Request};
 use crate::{Broker, Outcomes};
 
 impl Broker {
-    /// Writes markers. Each is answered once it is committed, or refused: `ProducerFenced` by a
-    /// newer epoch of the producer, `CoordinatorFenced` by a newer leader of the coordinator. The
-    /// same marker may be written again.
+    /// Writes commit or abort markers at the partitions' leaders, and waits until each is committed
+    /// or refused. The same marker may be written again.
+    ///
+    /// A newer producer epoch causes `ProducerFenced`, and a newer coordinator `CoordinatorFenced`.
     pub async fn write_markers(&self, parts: Vec<MarkerPart>) -> Outcomes<()> {
         write_markers(&self.0, parts).await
     }
 
-    /// Where transactions stand at the partitions' leaders.
-    pub async fn standings(&self, parts: Vec<StandingPart>) -> Outcomes<Standing> {
+    /// Returns the status of each producer's transaction in a partition that this node leads.
+    pub async fn standings/*>transaction_statuses*/(&self, parts: Vec<StandingPart>) -> Outcomes<Standing> {
         let keyed = parts.into_iter().map(|part| {
             (part.key, move |group| StandingItem {
                 group,
@@ -23,10 +24,10 @@ impl Broker {
                 epoch: part.epoch,
             })
         });
-        let replied = |reply| match reply {
+        let unpack_reply = |reply| match reply {
             Reply::Standings(outcomes) => outcomes,
-            _ => unreachable!("a standings request is answered by standings"),
+            _ => unreachable!("a request for transaction statuses gets them as its reply"),
         };
-        scatter(&self.0, keyed.collect(), Request::Standings, replied).await
+        scatter(&self.0, keyed.collect(), Request::Standings, unpack_reply).await
     }
 }

@@ -1,4 +1,4 @@
-//! The samples of a core. Counts are those since its last sample.
+//! The data of a core's samples. All counts cover the time since the previous sample.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,96 +12,112 @@ use corelog_log::{FlushTimes, WorkKind, WorkSample};
 
 use crate::api::{PartitionKey, ReplicaTraffic};
 
+/// One core's measurements for metrics: its current state, and its counts since the previous
+/// sample.
 #[derive(Debug, Default)]
 pub struct CoreSample {
     pub replicas: Vec<ReplicaSample>,
-    /// Bytes of records that this core's connections were given, whichever core has read them.
-    pub delivered: IdMap<PartitionKey, u64>,
-    /// Of the partitions that this core leads. A node that lacks nothing is not named.
-    pub lags: BTreeMap<NodeId, PeerLag>,
+    /// The bytes of records sent to this core's connections, by partition, whichever core has read
+    /// them.
+    pub delivered/*>delivered_bytes*/: IdMap<PartitionKey, u64>,
+    /// The replication lag of each node, over the partitions that this core leads. Nodes without
+    /// lag are absent.
+    pub lags/*>follower_lags*/: BTreeMap<NodeId, PeerLag>,
+    /// The latencies of the timed produce requests that have committed.
     pub commits: Vec<CommitTime>,
+    /// The durations of the log's flushes.
     pub flushes: FlushTimes,
     /// The disk's background work, in the order of [`WorkKind::ALL`].
     pub background: [WorkSample; WorkKind::ALL.len()],
-    /// Leaderships won.
+    /// The number of elections that this core's replicas have won, by reason.
     pub elections: BTreeMap<ElectionReason, u64>,
-    /// Only from the metadata's core.
+    /// The state of the whole cluster. Only the metadata core samples it.
     pub cluster: Option<ClusterSample>,
 }
 
+/// The offsets, size and traffic of one local replica, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaSample {
     pub key: PartitionKey,
-    pub leads: bool,
-    /// It is in the ISR, so its high watermark is about that of the partition.
+    pub leads/*>is_leader*/: bool,
+    /// Whether the replica is in the ISR, so that its high watermark is close to the leader's.
     pub is_in_sync: bool,
     pub log_start: Offset,
     pub high_watermark: Offset,
-    /// After the last record that is no transaction marker. None if none was committed since the start.
+    /// The offset after the last record that is not a transaction marker. `None` if no such record
+    /// was committed since the node started.
     pub records_end: Option<Offset>,
     pub size_bytes: u64,
+    /// The bytes and batches that the replica has received since the previous sample.
     pub traffic: ReplicaTraffic,
 }
 
+/// The replication lag of one node's followers, over the partitions that one core leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerLag {
-    /// Estimated from the mean size of each log's entries.
+    /// The total bytes that the followers lack, estimated from the mean entry size of each log.
     pub bytes: u64,
-    /// The longest.
+    /// The longest time for which one of the followers has lagged.
     pub time: Duration,
-    /// The node gets what it lacks more slowly, for the sake of producers.
+    /// Whether the node's catch-up is slowed down in favour of producers.
     pub is_yielding: bool,
 }
 
-/// The way of a request's first batch from the socket to its commit.
+/// The latency of a produce request's first batch from the socket to its commit, split into stages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CommitTime {
-    /// For how many it stands.
+pub struct CommitTime/*>CommitLatency*/ {
+    /// The number of requests that this measurement represents.
     pub weight: u64,
-    /// Behind earlier requests of its connection.
+    /// The time spent behind earlier requests of the same connection.
     pub queue: Duration,
-    /// Until the core that owns its partition appended it.
+    /// The time from the start of handling until the partition's core appended the batch.
     pub hop: Duration,
-    /// Until it was durable here, or committed without that.
+    /// The time from the append until the batch was durable on this node, or committed if that came
+    /// first.
     pub flush: Duration,
-    /// The rest.
+    /// The time from the local flush until the commit.
     pub replication: Duration,
 }
 
-/// The cluster as this node sees it by itself.
+/// The state of the cluster as this node sees it, without querying other nodes.
 #[derive(Debug, Default)]
 pub struct ClusterSample {
     pub image: Arc<Image>,
-    /// If it can be reached together with a quorum.
+    /// The controller's node, if it and a quorum are reachable.
     pub controller: Option<NodeId>,
-    /// A majority of the controller quorum can be reached.
+    /// Whether a majority of the controller quorum is reachable.
     pub has_quorum: bool,
-    /// A voter of the controller quorum is out of sync.
+    /// Whether a voter of the controller quorum is out of sync.
     pub is_metadata_under_replicated: bool,
-    /// With how long that has been so.
+    /// The unreachable nodes, each with the time since it was lost.
     pub unreachable: BTreeMap<NodeId, Duration>,
-    /// How many replicas of each node are not in their ISR.
+    /// The number of each node's replicas that are not in their ISR.
     pub out_of_sync: BTreeMap<NodeId, u32>,
-    /// Partitions that this node leads.
-    pub led: u32,
-    /// Only topics that have such partitions.
+    /// The number of partitions that this node leads.
+    pub led/*>leader_count*/: u32,
+    /// The counts of unhealthy partitions, for each topic that has any.
     pub degraded: BTreeMap<TopicId, Degraded>,
 }
 
-/// Counts of partitions.
+/// The numbers of a topic's partitions in each unhealthy state. A partition may count in several.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Degraded {
+pub struct Degraded/*>DegradedPartitions*/ {
+    /// The number of partitions without a reachable leader and majority.
     pub offline: u32,
+    /// The number of partitions with a replica that is out of sync or missing.
     pub under_replicated: u32,
+    /// The number of partitions whose ISR is smaller than `min.insync.replicas`.
     pub below_min_isr: u32,
 }
 
-/// The groups whose coordinators live on a core.
+/// The offsets of the consumer and share groups that one core coordinates, for lag metrics.
 #[derive(Debug, Default)]
 pub struct GroupsSample {
+    /// The progress of each group in each partition, in the pages in which it was collected.
     pub pages: Vec<Vec<Progress>>,
-    /// The high watermarks of their partitions that have no in-sync replica on this node, as far as the leaders have told.
-    pub ends: BTreeMap<PartitionKey, Offset>,
-    /// Their log start offsets.
-    pub starts: BTreeMap<PartitionKey, Offset>,
+    /// The high watermarks of the consumed partitions that have no in-sync replica on this node, if
+    /// their leaders have responded.
+    pub ends/*>remote_high_watermarks*/: BTreeMap<PartitionKey, Offset>,
+    /// The log start offsets of the consumed partitions that have no in-sync replica on this node.
+    pub starts/*>remote_log_starts*/: BTreeMap<PartitionKey, Offset>,
 }

@@ -1,4 +1,5 @@
-//! What a shard counts beside its replicas: elections, delivered bytes, and the times of some produced batches.
+//! Measures the activity of a shard that no single replica counts: elections, delivered bytes, and
+//! the latency of sampled batches.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,49 +10,64 @@ use super::data::{CommitTime, CoreSample};
 use crate::api::PartitionKey;
 use crate::api::items::Timed;
 
-/// So many batches are timed at once. Each append, flush and commit looks through them, so they are few.
+/// The maximum number of batches that are timed at once. It is small, because each append, flush
+/// and commit scans them.
 const PROBES_MAX: usize = 16;
-/// More times than the listeners choose in an interval, unless nobody takes them.
+/// The maximum number of timed batches of one partition. A partition that commits nothing must not
+/// take all probes.
+const PROBES_PER_GROUP_MAX: usize = PROBES_MAX / 4;
+/// The maximum number of latencies that are kept until the next sample. The listeners time fewer
+/// requests per interval, so it only applies if no samples are taken.
 const COMMITS_MAX: usize = 16_384;
 
+/// Accumulates a shard's produce latencies, elections and delivered bytes between two samples.
 #[derive(Default)]
-pub(crate) struct Meter {
-    /// The oldest first.
+pub(crate) struct Meter/*>ShardMeter*/ {
+    /// The batches that are being timed, oldest first.
     probes: VecDeque<Probe>,
+    /// The latencies of the timed batches that have committed.
     commits: Vec<CommitTime>,
+    /// The number of elections won, by reason.
     elections: BTreeMap<ElectionReason, u64>,
-    delivered: IdMap<PartitionKey, u64>,
+    /// The bytes of records sent to clients, by partition.
+    delivered/*>delivered_bytes*/: IdMap<PartitionKey, u64>,
 }
 
-/// A batch that is timed.
-struct Probe {
+/// The timestamps of one produced batch on its way to the commit.
+struct Probe/*>LatencyProbe*/ {
     group: GroupId,
-    timed: Timed,
-    /// The last entry of its append, and when that was. None while it is only proposed.
+    /// The listener's timestamps for the request, and its sampling weight.
+    timed/*>timing*/: Timed,
+    /// The last index of the append that contained the batch, and the time of that append. `None`
+    /// while the batch is only proposed.
     appended: Option<(LogIndex, Monotonic)>,
-    flushed: Option<Monotonic>,
+    /// The time at which the batch became durable on this node.
+    flushed/*>flushed_at*/: Option<Monotonic>,
 }
 
 impl Meter {
-    /// A produce request has come, with its first batch for this group.
-    pub(crate) fn produced(&mut self, group: GroupId, timed: Timed) {
-        // A partition that commits nothing must not take all probes.
-        let of_group = self.probes.iter().filter(|probe| probe.group == group);
-        if self.probes.len() < PROBES_MAX && of_group.count() < PROBES_MAX / 4 {
+    /// Starts to time a produce request whose first batch is for `group`. If no probe is free, adds
+    /// the request's weight to an existing one.
+    pub(crate) fn produced/*>start_probe*/(&mut self, group: GroupId, timing: Timed) {
+        let group_probes = self.probes.iter().filter(|probe| probe.group == group);
+        if self.probes.len() < PROBES_MAX && group_probes.count() < PROBES_PER_GROUP_MAX {
             return self.probes.push_back(Probe {
                 group,
-                timed,
+                timed: timing,
                 appended: None,
                 flushed: None,
             });
         }
-        // The batch waits for what the last probe waits for. A later probe would count it as fast.
+        // The batch is delayed by the same cause as the newest probe, so that probe represents it.
+        // A later probe would count it as fast.
         let last = self.probes.iter().rposition(|probe| probe.group == group);
         let last = last.unwrap_or(self.probes.len() - 1);
-        self.probes[last].timed.weight += timed.weight;
+        self.probes[last].timed.weight += timing.weight;
     }
 
-    pub(crate) fn appended(
+    /// Records the time of this append in the probes of `group` that were only proposed. Calls
+    /// `now` only if there is such a probe.
+    pub(crate) fn appended/*>record_append*/(
         &mut self,
         group: GroupId,
         entries: &[Entry],
@@ -64,67 +80,76 @@ impl Meter {
         }
     }
 
-    /// All proposals of a turn have been appended. A batch that was not is refused or held.
+    /// Drops the probes whose batches were not appended in this turn, because they were refused or
+    /// held back. Call it after all proposals of a turn are appended.
     pub(crate) fn end_turn(&mut self) {
         self.probes.retain(|probe| probe.appended.is_some());
     }
 
-    pub(crate) fn persisted(
+    /// Records the flush time in the probes of `group` whose entries are now durable, up to the
+    /// index `through` (inclusive).
+    pub(crate) fn persisted/*>record_flush*/(
         &mut self,
         group: GroupId,
-        upto: LogIndex,
+        through: LogIndex,
         now: impl Fn() -> Monotonic,
     ) {
         for probe in &mut self.probes {
-            if probe.flushed.is_none() && probe.began_within(group, upto).is_some() {
+            if probe.flushed.is_none() && probe.began_within(group, through).is_some() {
                 probe.flushed = Some(now());
             }
         }
     }
 
-    pub(crate) fn committed(
+    /// Completes the probes of `group` that these committed entries cover, and stores their
+    /// latencies.
+    pub(crate) fn committed/*>record_commit*/(
         &mut self,
         group: GroupId,
         entries: &[Entry],
         now: impl Fn() -> Monotonic,
     ) {
-        let (Some(last), commits) = (entries.last(), &mut self.commits) else {
+        let Some(last) = entries.last() else {
             return;
         };
         self.probes.retain(|probe| {
-            let Some(began) = probe.began_within(group, last.index) else {
+            let Some(appended_at) = probe.began_within(group, last.index) else {
                 return true;
             };
-            if commits.len() < COMMITS_MAX {
+            if self.commits.len() < COMMITS_MAX {
                 let now = now();
-                let flushed = probe.flushed.unwrap_or(now);
-                commits.push(CommitTime {
+                // The followers may commit a batch before the leader has flushed it.
+                let flushed_at = probe.flushed.unwrap_or(now);
+                self.commits.push(CommitTime {
                     weight: probe.timed.weight,
                     queue: probe.timed.began.since(probe.timed.read),
-                    hop: began.since(probe.timed.began),
-                    flush: flushed.since(began),
-                    replication: now.since(flushed),
+                    hop: appended_at.since(probe.timed.began),
+                    flush: flushed_at.since(appended_at),
+                    replication: now.since(flushed_at),
                 });
             }
             false
         });
     }
 
-    /// Gives up the batches of groups that this core no longer leads.
-    pub(crate) fn keep_probes(&mut self, leads: impl Fn(GroupId) -> bool) {
-        self.probes.retain(|probe| leads(probe.group));
+    /// Drops the probes of the groups that this core no longer leads.
+    pub(crate) fn keep_probes/*>retain_probes*/(&mut self, is_leader: impl Fn(GroupId) -> bool) {
+        self.probes.retain(|probe| is_leader(probe.group));
     }
 
-    pub(crate) fn elected(&mut self, reason: ElectionReason) {
+    /// Counts an election that a replica of this core has won.
+    pub(crate) fn elected/*>record_election*/(&mut self, reason: ElectionReason) {
         *self.elections.entry(reason).or_default() += 1;
     }
 
-    pub(crate) fn delivered(&mut self, key: PartitionKey, bytes: u64) {
+    /// Counts bytes of a partition's records that were sent to a client.
+    pub(crate) fn delivered/*>record_delivery*/(&mut self, key: PartitionKey, bytes: u64) {
         *self.delivered.entry(key).or_default() += bytes;
     }
 
-    /// Hands over what was counted, and makes room for as much again.
-    pub(crate) fn take(&mut self) -> CoreSample {
+    /// Returns the counts as a new sample and resets them. Reserves the same capacity for the next
+    /// interval.
+    pub(crate) fn take/*>take_sample*/(&mut self) -> CoreSample {
         let commits = Vec::with_capacity(self.commits.len());
         let mut delivered = IdMap::default();
         delivered.reserve(self.delivered.len());
@@ -138,10 +163,11 @@ impl Meter {
 }
 
 impl Probe {
-    /// When its batch was appended, if that is among these entries of a group.
-    fn began_within(&self, group: GroupId, upto: LogIndex) -> Option<Monotonic> {
-        let (index, began) = self.appended?;
-        (self.group == group && index <= upto).then_some(began)
+    /// Returns the time at which the batch was appended, if it belongs to `group` and its index is
+    /// at most `through`.
+    fn began_within/*>append_time_if_covered*/(&self, group: GroupId, through: LogIndex) -> Option<Monotonic> {
+        let (index, appended_at) = self.appended?;
+        (self.group == group && index <= through).then_some(appended_at)
     }
 }
 
@@ -156,7 +182,7 @@ mod tests {
     #[test]
     fn all_batches_of_a_stall_count_as_slow_and_other_partitions_are_still_timed() {
         let mut meter = Meter::default();
-        let at = |millis: u64| move || Monotonic(millis * 1_000_000);
+        let clock_at = |millis: u64| move || Monotonic(millis * 1_000_000);
         let entry = |index| Entry {
             index: LogIndex(index),
             term: Term(1),
@@ -175,17 +201,17 @@ mod tests {
                     ..Timed::default()
                 },
             );
-            meter.appended(group, &[entry(index)], at(0));
+            meter.appended(group, &[entry(index)], clock_at(0));
             meter.end_turn();
         }
-        meter.committed(other, &[entry(1)], at(1));
-        meter.persisted(stalled, LogIndex(100), at(2));
-        meter.committed(stalled, &[entry(100)], at(900));
+        meter.committed(other, &[entry(1)], clock_at(1));
+        meter.persisted(stalled, LogIndex(100), clock_at(2));
+        meter.committed(stalled, &[entry(100)], clock_at(900));
         let commits = meter.take().commits;
         let weight = |flush, replication| {
             let times = [flush, replication].map(Duration::from_millis);
-            let found = commits.iter().filter(|c| [c.flush, c.replication] == times);
-            found.map(|commit| commit.weight).sum::<u64>()
+            let matching = commits.iter().filter(|c| [c.flush, c.replication] == times);
+            matching.map(|commit| commit.weight).sum::<u64>()
         };
         assert_eq!((weight(1, 0), weight(2, 898)), (1, 100));
     }

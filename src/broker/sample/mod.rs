@@ -1,7 +1,7 @@
-//! What a core measures, and hands to the node's housekeeping thread about once a second.
+//! The measurements that a core passes to the node's housekeeping thread about once per second.
 //!
-//! The way of a batch only adds to numbers that lie where it passes anyway. Sums, rankings and histograms are the
-//! housekeeping thread's work. Nothing here changes what the broker does.
+//! The hot path only increments counters in state that it touches anyway. The housekeeping thread
+//! computes the sums, rankings and histograms. Nothing here changes the broker's behaviour.
 
 mod data;
 mod meter;

@@ -1,16 +1,18 @@
-//! Cuts a walk over many partitions, groups or clients into slices, between which the core serves its clients.
+//! Divides a loop over many partitions, groups or clients into slices, between which the core
+//! serves its clients.
 
 use corelog_rt::Runtime;
 
-/// A step is a few lookups, and takes at most 2 µs where all of them miss the caches. So a slice is far below 1 ms.
+/// The number of steps after which a sampling loop yields to other tasks. A step is a few lookups,
+/// and takes at most 2 µs if all of them miss the CPU caches. So a slice is far below 1 ms.
 pub const SLICE_STEPS: usize = 128;
 
-/// The steps since others have run.
+/// Counts the steps of a long loop since it last yielded to other tasks.
 #[derive(Default)]
-pub struct Slices(usize);
+pub struct Slices/*>YieldCounter*/(usize);
 
 impl Slices {
-    /// Counts steps that were done, and lets others run if the slice is full.
+    /// Adds finished steps, and yields to other tasks once [`SLICE_STEPS`] are reached.
     pub async fn step(&mut self, rt: &Runtime, steps: usize) {
         self.0 += steps;
         if self.0 >= SLICE_STEPS {

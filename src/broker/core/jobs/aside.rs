@@ -1,4 +1,5 @@
-//! Aborted transactions that partitions put aside into files beside their segments.
+//! Writes and reads *spill files*, which lie beside a partition's segments and list its older
+//! aborted transactions.
 
 use std::rc::Rc;
 
@@ -12,77 +13,82 @@ use crate::replica::{Named, ReadAside};
 use crate::step::job::AsideJob;
 use crate::{Error, Result};
 
-pub(crate) async fn run(here: &Rc<Core>, job: AsideJob) {
+/// Removes a partition's obsolete spill files of aborted transactions and writes a new one, as far
+/// as `job` requests. Then reports the result to the replica.
+pub(crate) async fn run(core: &Rc<Core>, job: AsideJob) {
     let AsideJob {
         group,
         put,
         dropped,
     } = job;
-    if let Some(upto) = dropped
-        && let Err(error) = here.log.drop_aside(group, upto).await
+    if let Some(last_obsolete) = dropped
+        && let Err(error) = core.log.drop_aside(group, last_obsolete).await
     {
-        tracing::debug!(group = group.0, "remove lists of old transactions: {error}");
+        tracing::debug!(group = group.0, "remove old files of aborted transactions: {error}");
     }
     let mut written = None;
     if let Some((file, bytes)) = put {
-        // What fails is tried again: until then all of it stays in memory. The log's monitor says
-        // when the disk is full.
-        match here.log.put_aside(group, file.last, &bytes).await {
+        // A failed write is retried later, and the transactions stay in memory until then. The
+        // log's monitor already reports a full disk.
+        match core.log.put_aside(group, file.last, &bytes).await {
             Ok(()) => written = Some(file),
             Err(error) => {
-                tracing::debug!(group = group.0, "put aborted transactions aside: {error}");
+                tracing::debug!(group = group.0, "write a file of aborted transactions: {error}");
             }
         }
     }
-    here.run(|shard, fx| shard.with(group, fx, |replica, _| replica.put_aside(written)));
+    core.run(|shard, effects| shard.with(group, effects, |replica, _| replica.put_aside(written)));
 }
 
-/// What became of batches whose aborted transactions were looked up.
-pub(super) enum Listed {
+/// The result of looking up the aborted transactions of fetched batches.
+pub(super) enum Listed/*>SpillLookupOutcome*/ {
+    /// The batches, with all aborted transactions that overlap them.
     Complete(Fetched),
-    /// Compaction has replaced them meanwhile: they must be read again.
+    /// Compaction has replaced the batches during the lookup, so they must be read again.
     Outdated(Fetched),
 }
 
-/// Adds the aborted transactions that reach into what was read, and reads the files that tell of them. The log was
-/// compacted up to `compacted` when the batches were read.
-pub(super) async fn name_aborted(
-    here: &Rc<Core>,
+/// Adds to `fetched` the aborted transactions that overlap its batches, and reads spill files as
+/// needed. `compacted_at_read` is how far the log was compacted when the batches were read.
+pub(super) async fn name_aborted/*>add_aborted_transactions*/(
+    core: &Rc<Core>,
     item: &FetchItem,
     isolation: Isolation,
-    (mut fetched, compacted): (Fetched, Offset),
+    mut fetched: Fetched,
+    compacted_at_read: Offset,
 ) -> Result<Listed> {
-    let mut read = ReadAside::new();
+    let mut loaded_files = ReadAside::new();
     let end = fetched.end().unwrap_or(item.offset);
     loop {
-        // A fetch reads an aborted batch, and waits for a file. Meanwhile a pass removes that batch from the log, and
-        // the partition forgets the transaction. The fetch would give the batch as a committed one.
-        let now = here.log.compacted_upto(item.group);
-        if now != compacted && item.offset < now.max(compacted) {
+        // A fetch reads an aborted batch, and waits for a spill file. Meanwhile compaction removes
+        // that batch, and the partition drops the transaction. Without this check, the fetch would
+        // return the batch as committed.
+        let compacted_now = core.log.compacted_upto(item.group);
+        if compacted_now != compacted_at_read && item.offset < compacted_now.max(compacted_at_read) {
             return Ok(Listed::Outdated(fetched));
         }
-        // Meanwhile more may have been put aside.
-        let named = here.shard.with(|shard| {
+        // Look up again in each round, because more transactions may have been spilled meanwhile.
+        let lookup = core.shard.with(|shard| {
             let reader = shard.reader(item.group)?;
-            reader.name_aborted(item, isolation, fetched, &read)
+            reader.name_aborted(item, isolation, fetched, &loaded_files)
         })?;
-        let missing = match named {
+        let missing = match lookup {
             Named::All(fetched) => return Ok(Listed::Complete(fetched)),
-            Named::Missing(left, names) => {
-                fetched = left;
+            Named::Missing(incomplete, names) => {
+                fetched = incomplete;
                 names
             }
         };
         for name in missing {
-            if read.contains_key(&name) {
+            if loaded_files.contains_key(&name) {
                 continue;
             }
-            let file = here.log.read_aside(item.group, name).await;
+            let file = core.log.read_aside(item.group, name).await;
             let file = file.map_err(|error| Error::Storage(error.to_string()))?;
-            // One that is gone told only of records that are deleted or compacted. The next turn finds out whether
-            // these batches are among them.
-            let found = file.map(|file| Aborted::read(&file, item.offset, end));
-            read.insert(name, found.unwrap_or_default());
+            // A file that is gone covered only deleted or compacted records. The next round checks
+            // whether these batches are among them.
+            let aborted = file.map(|file| Aborted::read(&file, item.offset, end));
+            loaded_files.insert(name, aborted.unwrap_or_default());
         }
     }
 }

@@ -1,8 +1,9 @@
-//! One try to write the dead letters of a share group: read the originals from their partition's leader, and append to
-//! the dead-letter topic at its leader. Either may be another node.
+//! Writes the dead letters of a share group. A job reads the original records from their
+//! partition's leader, and appends to the dead-letter topic at its leader. Either leader may be on
+//! another node.
 //!
-//! A try that fails is repeated by the coordinator, without a limit. Only letters that the settings leave no place for
-//! are dropped, as in Kafka, and the log names them.
+//! Each job is one attempt, and the coordinator retries without a limit. As in Kafka, letters are
+//! dropped only if the configuration makes writing them impossible. Their offsets are logged.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,95 +26,108 @@ use crate::remote::{Forwarded, PeerResponse};
 use crate::step::job::DeadLettersJob;
 use crate::{Error, Result};
 
+/// How long to wait for the creation of a dead-letter topic.
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The log tells of a delay after so many failed tries. An election takes one or two.
-const FAILURES_TOLD: u32 = 5;
+/// The number of failed attempts to write dead letters after which a warning is logged. An election
+/// causes one or two.
+const FAILURES_TOLD/*>FAILURES_BEFORE_WARNING*/: u32 = 5;
 
-/// What the metadata say about the letters of a partition.
-enum Plan {
+/// The action that the metadata prescribes for the dead letters of a partition.
+enum Plan/*>DeadLetterPlan*/ {
+    /// Append the letters to the dead-letter topic.
     Write {
-        to: Destination,
-        copies: bool,
+        to/*>destination*/: Destination,
+        /// Whether each letter includes a copy of its original record.
+        copies/*>copies_records*/: bool,
     },
-    Create(TopicSpec),
-    /// The reason is None if the group has no dead-letter topic any more, or the source is deleted.
+    /// Create the dead-letter topic first.
+    Create/*>CreateTopic*/(TopicSpec),
+    /// Discard the letters, and log this reason. It is `None` if the group no longer has a
+    /// dead-letter topic, or the source topic is deleted.
     Drop(Option<String>),
 }
 
-pub(super) async fn run(here: &Rc<Core>, job: DeadLettersJob) {
+/// Makes one attempt to write dead letters, and reports to the coordinator how many are finished.
+pub(super) async fn run(core: &Rc<Core>, job: DeadLettersJob) {
     let DeadLetters {
         key,
         letters,
         failures,
     } = job.letters;
-    let mut left = letters.as_slice();
-    if let Err(why) = write(here, &key, &mut left).await
+    let mut remaining = letters.as_slice();
+    if let Err(error) = write(core, &key, &mut remaining).await
         && failures == FAILURES_TOLD
     {
         let group = &key.group;
-        let partition = name(here, &key);
-        tracing::warn!(group, partition, "dead letters wait: {why}");
+        let partition = name(core, &key);
+        tracing::warn!(group, partition, "cannot write dead letters yet, and will retry: {error}");
     }
-    let count = letters.len() - left.len();
+    let count = letters.len() - remaining.len();
     let event = || Event::DeadLettersWritten {
         key: key.clone(),
         count,
     };
-    report(here, job.group, job.instance, event).await;
+    report(core, job.group, job.instance, event).await;
 }
 
-/// Takes the letters that are done with from the front of `left`.
-async fn write(here: &Rc<Core>, key: &Key, left: &mut &[DeadLetter]) -> Result<()> {
-    let (to, copies) = match prepare(here, key).await? {
-        Plan::Write { to, copies } => (to, copies),
+/// Writes dead letters batch by batch. Advances `remaining` past each letter that is written or
+/// dropped, so the progress survives an error.
+async fn write/*>write_letters*/(core: &Rc<Core>, key: &Key, remaining: &mut &[DeadLetter]) -> Result<()> {
+    let (destination, copies_records) = match prepare(core, key).await? {
+        Plan::Write { to: destination, copies: copies_records } => (destination, copies_records),
         Plan::Create(_) => return Err(Error::UnknownPartition),
-        Plan::Drop(why) => {
-            if let Some(why) = why {
-                tell_dropped(here, key, (left.len(), *left), &why);
+        Plan::Drop(reason) => {
+            if let Some(reason) = reason {
+                tell_dropped(core, key, remaining.len(), remaining, &reason);
             }
-            *left = &[];
+            *remaining = &[];
             return Ok(());
         }
     };
-    while let Some(first) = left.first() {
-        let originals = if copies {
-            read(here, source(key), first.offset).await?
+    while let Some(first) = remaining.first() {
+        let originals = if copies_records {
+            read(core, source(key), first.offset).await?
         } else {
             Originals::none_before(Offset(i64::MAX))
         };
-        let packed = to.pack(left, &originals, here.log.stamp());
+        let packed = destination.pack(remaining, &originals, core.log.stamp());
+        // Free the original records before waiting for the append.
         drop(originals);
-        let (done, rest) = left.split_at(packed.count);
+        let (done, rest) = remaining.split_at(packed.count);
         if let Some(batch) = packed.batch {
-            match append(here, to.partition, batch).await {
-                Err(why @ (Error::TooLarge | Error::InvalidBatch(_))) => {
-                    tell_dropped(here, key, (done.len(), done), &why.to_string());
+            match append(core, destination.partition, batch).await {
+                // A retry would be refused for the same reason.
+                Err(reason @ (Error::TooLarge | Error::InvalidBatch(_))) => {
+                    tell_dropped(core, key, done.len(), done, &reason.to_string());
                 }
                 appended => appended?,
             }
         }
-        if let Some((count, why)) = packed.refused {
+        if let Some((count, reason)) = packed.refused {
             tell_dropped(
-                here,
+                core,
                 key,
-                (count, done),
-                &format!("the topic can't take them: {why}"),
+                count, done,
+                &format!("the topic can't take them: {reason}"),
             );
         }
-        *left = rest;
+        *remaining = rest;
     }
     Ok(())
 }
 
-/// Creates the topic if that is permitted. The plan is `Create` only if this node doesn't have the new topic yet.
-async fn prepare(here: &Rc<Core>, key: &Key) -> Result<Plan> {
-    let look = || here.view(|view| plan(view.image, key));
-    if let found @ Plan::Write { .. } = look() {
-        return Ok(found);
+/// Returns the plan for a partition's dead letters, after creating the dead-letter topic if that is
+/// needed and permitted. The plan still calls for the creation only if this node's image lacks the
+/// new topic.
+async fn prepare/*>prepare_topic*/(core: &Rc<Core>, key: &Key) -> Result<Plan> {
+    let current_plan = || core.view(|view| plan(view.image, key));
+    if let ready @ Plan::Write { .. } = current_plan() {
+        return Ok(ready);
     }
-    // Dropping is for good, and the topic or a setting may have come a moment ago.
-    wait_for_permit(here).await?;
-    let topic = match look() {
+    // Dropping letters is irreversible, and the topic or a setting may have been added a moment
+    // ago. So confirm the metadata first.
+    wait_for_permit(core).await?;
+    let topic = match current_plan() {
         Plan::Create(topic) => topic,
         other => return Ok(other),
     };
@@ -121,13 +135,13 @@ async fn prepare(here: &Rc<Core>, key: &Key) -> Result<Plan> {
         topics: vec![topic],
         validate_only: false,
     };
-    let AdminReply::Created(outcomes) = controller::admin(here, request, CREATE_WAIT_MAX).await?
+    let AdminReply::Created(outcomes) = controller::admin(core, request, CREATE_WAIT_MAX).await?
     else {
-        unreachable!("created topics answer their creation")
+        unreachable!("a request to create topics gets the created topics as its reply")
     };
     match outcomes.into_iter().find_map(Result::err) {
-        None => Ok(look()),
-        Some(Error::Cluster(error)) if error.kind == Kind::TopicExists => Ok(look()),
+        None => Ok(current_plan()),
+        Some(Error::Cluster(error)) if error.kind == Kind::TopicExists => Ok(current_plan()),
         Some(Error::Cluster(error)) if error.kind == Kind::InvalidTopic => {
             Ok(Plan::Drop(Some(error.message)))
         }
@@ -135,6 +149,7 @@ async fn prepare(here: &Rc<Core>, key: &Key) -> Result<Plan> {
     }
 }
 
+/// Decides from `image` what to do with the dead letters of a share group's partition.
 fn plan(image: &Image, key: &Key) -> Plan {
     let (Some(name), Some(source)) = (image.dead_letter_topic(&key.group), image.topic(key.topic))
     else {
@@ -150,9 +165,10 @@ fn plan(image: &Image, key: &Key) -> Plan {
     }
 }
 
-/// The source from `offset` on. A letter whose original will never be read again goes without it.
-async fn read(here: &Rc<Core>, source: PartitionKey, offset: Offset) -> Result<Originals> {
-    let read = match ask_leader(here, source, |group| Forwarded::Read(group, offset)).await? {
+/// Reads the original records of dead letters from `offset` on. Returns an empty range for records
+/// that can never be read, so that their letters are written without them.
+async fn read/*>read_originals*/(core: &Rc<Core>, source: PartitionKey, offset: Offset) -> Result<Originals> {
+    let read = match ask_leader(core, source, |group| Forwarded::Read(group, offset)).await? {
         PeerResponse::Records(read) => read,
         _ => Err(Error::TimedOut),
     };
@@ -169,9 +185,10 @@ async fn read(here: &Rc<Core>, source: PartitionKey, offset: Offset) -> Result<O
     }
 }
 
-async fn append(here: &Rc<Core>, to: PartitionKey, batch: BytesMut) -> Result<()> {
-    let header = corelog_record::BatchHeader::parse(&batch).expect("it was built here");
-    match ask_leader(here, to, |group| Forwarded::Append(group, header, batch)).await? {
+/// Appends a batch at the leader of `partition`, and waits for its commit.
+async fn append/*>append_at_leader*/(core: &Rc<Core>, partition: PartitionKey, batch: BytesMut) -> Result<()> {
+    let header = corelog_record::BatchHeader::parse(&batch).expect("a batch built by this broker is valid");
+    match ask_leader(core, partition, |group| Forwarded::Append(group, header, batch)).await? {
         PeerResponse::Produced(mut outcomes) => {
             outcomes.pop().unwrap_or(Err(Error::TimedOut)).map(drop)
         }
@@ -179,26 +196,28 @@ async fn append(here: &Rc<Core>, to: PartitionKey, batch: BytesMut) -> Result<()
     }
 }
 
-fn source(key: &Key) -> PartitionKey {
+/// Returns the partition that the share group consumes.
+fn source/*>source_partition*/(key: &Key) -> PartitionKey {
     PartitionKey {
         topic: key.topic,
         partition: PartitionIndex(key.partition),
     }
 }
 
-fn name(here: &Core, key: &Key) -> String {
-    here.view(|view| label(view.image, source(key)))
+/// Returns the name of the consumed partition, for log lines.
+fn name/*>source_label*/(core: &Core, key: &Key) -> String {
+    core.view(|view| label(view.image, source(key)))
 }
 
-/// So many of these letters are dropped.
-fn tell_dropped(here: &Core, key: &Key, (count, among): (usize, &[DeadLetter]), why: &str) {
+/// Logs an error that `count` of `letters` are dropped, with their range of offsets.
+fn tell_dropped/*>log_dropped_letters*/(core: &Core, key: &Key, count: usize, letters: &[DeadLetter], reason: &str) {
     let offset = |letter: Option<&DeadLetter>| letter.map(|letter| letter.offset.0);
     tracing::error!(
         group = key.group,
-        partition = name(here, key),
+        partition = name(core, key),
         count,
-        first = offset(among.first()),
-        last = offset(among.last()),
-        "records are given up without their dead letters: {why}"
+        first = offset(letters.first()),
+        last = offset(letters.last()),
+        "records are given up without their dead letters: {reason}"
     );
 }

@@ -8,105 +8,117 @@ use corelog_base::Offset;
 use corelog_log::{Log, Read};
 use corelog_record::{BatchHeader, batches};
 
+use super::error::CoordinatorLogError;
 use super::rescue::{self, READ_BYTES_MAX};
 use crate::core::core::Core;
 use crate::shard::Shard;
 use crate::step::effects::Effects;
 use crate::step::job::LoadJob;
 
-/// How much is replayed before other tasks of the core have a turn.
+/// The number of bytes that a loading coordinator replays before it yields to other tasks.
 const SLICE_BYTES: usize = 64 << 10;
-/// About what a commit takes.
-const COMMIT_WAIT: Duration = Duration::from_millis(10);
-/// After a read that failed, and while the disk has no room for what is to be committed.
-const RETRY: Duration = Duration::from_secs(1);
+/// How often a load checks whether the last records have committed. This is about the time of one
+/// commit.
+const COMMIT_WAIT/*>COMMIT_POLL_INTERVAL*/: Duration = Duration::from_millis(10);
+/// The pause of a load after a failure, and while a full disk delays the commit of the last
+/// records.
+const RETRY/*>RETRY_INTERVAL*/: Duration = Duration::from_secs(1);
 
-/// What a load does next.
-enum Next {
-    /// It is over, or was overtaken by another leadership.
-    Over,
-    /// A read of what is committed, up to an offset (exclusive).
+/// The next action in loading a coordinator from its partition.
+enum Next/*>LoadAction*/ {
+    /// End the load: it is complete, or the leadership has changed.
+    Over/*>Finish*/,
+    /// Replay this read of committed records, which ends at or before the offset (exclusive).
     Read(Read, Offset),
-    /// Records are on their way to their commit.
+    /// Sleep for this time, because the last records of the log are not committed yet.
     Wait(Duration),
-    Failed(String),
+    /// Log the error, and retry after a pause.
+    Failed(CoordinatorLogError),
 }
 
-/// Until the coordinator is loaded or dropped.
-pub(crate) async fn run(here: &Rc<Core>, mut job: LoadJob) {
+/// Replays a coordinator's partition until the coordinator is loaded or dropped. Retries after each
+/// failure.
+pub(crate) async fn run(core: &Rc<Core>, mut job: LoadJob) {
     if job.is_again {
-        here.rt.sleep(RETRY).await;
+        core.rt.sleep(RETRY).await;
     }
-    let mut told = String::new();
-    let mut restored = false;
-    while !here.stopping() {
-        let next = if restored {
-            here.run(|shard, fx| next(shard, &here.log, &mut job, fx))
+    let mut last_logged = String::new();
+    let mut is_restored = false;
+    while !core.stopping() {
+        let action = if is_restored {
+            core.run(|shard, effects| next(shard, &core.log, &mut job, effects))
         } else {
-            match rescue::restore(here, &job).await {
+            // Rescued records must be back in the log before the replay starts.
+            match rescue::restore(core, &job).await {
                 Ok(true) => {
-                    restored = true;
+                    is_restored = true;
                     continue;
                 }
                 Ok(false) => Next::Over,
-                Err(why) => Next::Failed(why),
+                Err(error) => Next::Failed(error),
             }
         };
-        let failed = match next {
+        let failure = match action {
             Next::Over => return,
-            Next::Read(read, upto) => load(here, &mut job, read, upto).await.err(),
+            Next::Read(read, end) => load(core, &mut job, read, end).await.err(),
             Next::Wait(wait) => {
-                here.rt.sleep(wait).await;
+                core.rt.sleep(wait).await;
                 continue;
             }
-            Next::Failed(why) => Some(why),
+            Next::Failed(error) => Some(error),
         };
-        if let Some(why) = failed {
-            if why != told {
-                let partition = here.view(|view| view.label(job.group));
+        if let Some(error) = failure {
+            let message = error.to_string();
+            if message != last_logged {
+                let partition = core.view(|view| view.label(job.group));
                 tracing::error!(
                     partition,
-                    "cannot load a coordinator, and will retry: {why}"
+                    "cannot load a coordinator, and will retry: {message}"
                 );
-                told = why;
+                last_logged = message;
             }
-            here.rt.sleep(RETRY).await;
+            core.rt.sleep(RETRY).await;
         }
     }
 }
 
-/// One read. It brings at least one batch, however large, if there is one below `upto`: an empty one
-/// says that compaction has left nothing there, and only that range is done with.
-async fn load(here: &Rc<Core>, job: &mut LoadJob, read: Read, upto: Offset) -> Result<(), String> {
-    let found = match read {
-        Read::Ready(found) => found,
-        Read::Disk(plan) => plan.run(&here.log).await.map_err(|e| e.to_string())?,
+/// Completes one read, replays its batches, and advances `job` past them.
+///
+/// A read returns at least one batch, however large, if there is one below `end`. So an empty
+/// result means that compaction has left nothing there, and the job skips to `end`.
+async fn load/*>read_and_replay*/(core: &Rc<Core>, job: &mut LoadJob, read: Read, end: Offset) -> Result<(), CoordinatorLogError> {
+    let chunks = match read {
+        Read::Ready(chunks) => chunks,
+        Read::Disk(plan) => plan.run(&core.log).await?,
     };
-    if found.is_empty() {
-        job.from = upto;
+    if chunks.is_empty() {
+        job.from = end;
         return Ok(());
     }
-    replay(here, job, &found).await
+    replay(core, job, &chunks).await
 }
 
-async fn replay(here: &Rc<Core>, job: &mut LoadJob, found: &[Bytes]) -> Result<(), String> {
-    let mut bytes = 0;
-    for chunk in found {
+/// Passes each batch in `chunks` to the loading coordinator and advances `job`. Yields after every
+/// [`SLICE_BYTES`].
+async fn replay/*>replay_batches*/(core: &Rc<Core>, job: &mut LoadJob, chunks: &[Bytes]) -> Result<(), CoordinatorLogError> {
+    let mut slice_bytes = 0;
+    for chunk in chunks {
         for batch in batches(chunk) {
-            let (header, batch) = batch.map_err(|e| format!("after offset {}: {e}", job.from))?;
-            here.run(|shard, fx| give(shard, job, (&header, batch), fx));
+            let (header, batch) = batch.map_err(|source| CoordinatorLogError::Replay { offset: job.from, source })?;
+            core.run(|shard, effects| give(shard, job, &header, batch, effects));
             job.from = header.next_offset();
-            bytes += batch.len();
-            if bytes >= SLICE_BYTES {
-                bytes = 0;
-                here.rt.yield_now().await;
+            slice_bytes += batch.len();
+            if slice_bytes >= SLICE_BYTES {
+                slice_bytes = 0;
+                core.rt.yield_now().await;
             }
         }
     }
     Ok(())
 }
 
-fn next(shard: &mut Shard, log: &Log, job: &mut LoadJob, fx: &mut Effects) -> Next {
+/// Decides how a load continues. Marks the coordinator as loaded once all records are replayed.
+fn next/*>next_action*/(shard: &mut Shard, log: &Log, job: &mut LoadJob, effects: &mut Effects) -> Next {
     let Some(from) = goes_on(shard, job) else {
         return Next::Over;
     };
@@ -117,32 +129,34 @@ fn next(shard: &mut Shard, log: &Log, job: &mut LoadJob, fx: &mut Effects) -> Ne
     if from < end {
         return match log.read(job.group, from, end, READ_BYTES_MAX, true) {
             Ok(read) => Next::Read(read, end),
-            Err(error) => Next::Failed(error.to_string()),
+            Err(error) => Next::Failed(error.into()),
         };
     }
+    // An earlier instance of the coordinator may have left records that are still to be committed.
     if end < job.until {
         return Next::Wait(if log.is_stalled() { RETRY } else { COMMIT_WAIT });
     }
-    shard.with_coordinator(job.group, fx, |hosted, cx| hosted.loaded(cx));
+    shard.with_coordinator(job.group, effects, |hosted, cx| hosted.loaded(cx));
     Next::Over
 }
 
-/// Where a load goes on; None if it is over.
-fn goes_on(shard: &mut Shard, job: &LoadJob) -> Option<Offset> {
+/// Returns the offset at which a load continues, or `None` if its coordinator is no longer loading.
+fn goes_on/*>resume_offset*/(shard: &mut Shard, job: &LoadJob) -> Option<Offset> {
     let hosted = shard.coordinators_mut().current(job.group, job.instance);
     hosted.filter(|hosted| hosted.is_loading())?;
     let replica = shard.view().replicas.get(&job.group)?;
     Some(job.from.max(replica.partition().log_start()))
 }
 
-/// Gives a batch of the log to the coordinator that loads.
-fn give(
+/// Passes one batch to the coordinator, if it is still loading.
+fn give/*>replay_batch*/(
     shard: &mut Shard,
     job: &LoadJob,
-    (header, batch): (&BatchHeader, &[u8]),
-    fx: &mut Effects,
+    header: &BatchHeader,
+    batch: &[u8],
+    effects: &mut Effects,
 ) {
     if goes_on(shard, job).is_some() {
-        shard.with_coordinator(job.group, fx, |hosted, cx| hosted.replay(header, batch, cx));
+        shard.with_coordinator(job.group, effects, |hosted, cx| hosted.replay(header, batch, cx));
     }
 }

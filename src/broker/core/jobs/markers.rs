@@ -1,4 +1,5 @@
-//! Markers at the end of a transaction: to every partition, again and again until all have them.
+//! Writes the commit or abort markers of a transaction, and retries until every partition has its
+//! marker.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -18,21 +19,23 @@ use crate::shard::Shard;
 use crate::step::effects::Effects;
 use crate::step::job::MarkJob;
 
-/// Before markers are written again; twice as long each time.
-const RETRY_MIN: Duration = Duration::from_millis(20);
-const RETRY_MAX: Duration = Duration::from_secs(1);
-/// Between two tries to catch up with the metadata.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The first pause before failed markers are written again. It doubles with each attempt.
+const RETRY_MIN/*>RETRY_BACKOFF_MIN*/: Duration = Duration::from_millis(20);
+/// The longest pause between two attempts to write markers.
+const RETRY_MAX/*>RETRY_BACKOFF_MAX*/: Duration = Duration::from_secs(1);
+/// The pause between two attempts to catch up with the metadata.
+const LOOK_EVERY/*>METADATA_RETRY_INTERVAL*/: Duration = Duration::from_millis(100);
 
-/// Until all partitions have it, or another instance of the coordinator sees to it.
-pub(crate) async fn run(here: &Rc<Core>, job: MarkJob) {
+/// Writes a transaction's markers to all its partitions, and then notifies the coordinator. Ends
+/// early if another instance of the coordinator takes over.
+pub(crate) async fn run(core: &Rc<Core>, job: MarkJob) {
     let is_current = || {
-        here.shard.with(|shard| {
+        core.shard.with(|shard| {
             let hosted = shard.coordinators_mut().current(job.group, job.instance);
             hosted.is_some()
         })
     };
-    if !mark_all(here, &job, is_current).await {
+    if !mark_all(core, &job, is_current).await {
         return;
     }
     let marked = || {
@@ -41,135 +44,140 @@ pub(crate) async fn run(here: &Rc<Core>, job: MarkJob) {
             producer: job.mark.producer,
         })
     };
-    report(here, job.group, job.instance, marked).await;
+    report(core, job.group, job.instance, marked).await;
 }
 
-/// True once each partition of the transaction has its marker, or is surely deleted.
+/// Writes markers until each partition of the transaction has one or is certainly deleted. Returns
+/// `false` if the coordinator is replaced or the node stops first.
 ///
-/// A transaction knows its topics by name, and this node may not have heard that a name belongs to a new topic. Then the
-/// marker goes to the old topic, whose leader refuses it, or takes it because it is late too. So names are looked up
-/// again for each try, and once more after this node has caught up with the metadata.
-async fn mark_all(here: &Rc<Core>, job: &MarkJob, is_current: impl Fn() -> bool) -> bool {
+/// A transaction stores its topics by name, and this node may not have learned yet that a name
+/// belongs to a new topic. The marker then goes to the old topic, whose leader refuses it, or
+/// accepts it because its metadata is stale too. So names are resolved again for each attempt, and
+/// once more after this node has caught up with the metadata.
+async fn mark_all/*>write_all_markers*/(core: &Rc<Core>, job: &MarkJob, is_current: impl Fn() -> bool) -> bool {
     let id = &job.mark.id;
     let mut done: BTreeSet<PartitionKey> = BTreeSet::new();
-    let mut wait = RETRY_MIN;
-    let mut told = false;
-    // Asked before each try: in the older protocol, where epochs stay, a marker that comes after
-    // the next instance's would end the producer's next transaction.
-    while is_current() && !here.stopping() {
-        let mut parts = here.view(|view| marker_parts(view.image, job));
+    let mut backoff = RETRY_MIN;
+    let mut has_warned = false;
+    // Check the instance before each attempt. The older protocol keeps the producer's epoch, so a
+    // marker that arrives after the next instance's marker would end the producer's next
+    // transaction.
+    while is_current() && !core.stopping() {
+        let mut parts = core.view(|view| marker_parts(view.image, job));
         parts.retain(|part| !done.contains(&part.key));
         if parts.is_empty() {
-            match known_parts(here, job).await {
-                Some(all) if all.iter().all(|part| done.contains(&part.key)) => return true,
+            match known_parts(core, job).await {
+                Some(confirmed) if confirmed.iter().all(|part| done.contains(&part.key)) => return true,
                 _ => continue,
             }
         }
-        let outcomes = scatter::write_markers(here, parts.clone()).await;
+        let outcomes = scatter::write_markers(core, parts.clone()).await;
         done.extend(parts.iter().map(|part| part.key));
-        let Some(left) = unmarked(here, id, parts, outcomes) else {
+        let Some(failed) = unmarked(core, id, parts, outcomes) else {
             tracing::warn!(id, "another coordinator ends this transaction");
             return false;
         };
-        for (part, _) in &left {
+        for (part, _) in &failed {
             done.remove(&part.key);
         }
-        if let Some((part, why)) = left.first() {
-            if wait == RETRY_MAX && !std::mem::replace(&mut told, true) {
-                let partition = here.view(|view| label(view.image, part.key));
-                tracing::warn!(id, partition, "the end of a transaction waits: {why}");
+        if let Some((part, error)) = failed.first() {
+            if backoff == RETRY_MAX && !std::mem::replace(&mut has_warned, true) {
+                let partition = core.view(|view| label(view.image, part.key));
+                tracing::warn!(id, partition, "the end of a transaction waits: {error}");
             }
-            here.rt.sleep(wait).await;
-            wait = (wait * 2).min(RETRY_MAX);
+            core.rt.sleep(backoff).await;
+            backoff = (backoff * 2).min(RETRY_MAX);
         }
     }
     false
 }
 
-/// The partitions of a transaction once this node has caught up with the metadata. None if it stops before.
+/// Catches up with the metadata, and returns one marker per partition of the transaction that still
+/// exists. Returns `None` if the node stops first.
 ///
-/// Only the controller quorum can say that a partition is deleted. But while each name leads to a partition, transactions
-/// don't wait for a controller that can't be reached.
-pub(crate) async fn known_parts(here: &Rc<Core>, job: &MarkJob) -> Option<Vec<MarkerPart>> {
-    let all: usize = job.mark.partitions.values().map(BTreeSet::len).sum();
-    let known = || here.view(|view| marker_parts(view.image, job));
+/// Only the controller quorum can confirm that a partition is deleted. But as long as every name
+/// resolves to a partition, a transaction does not wait for an unreachable controller.
+pub(crate) async fn known_parts/*>resolve_partitions*/(core: &Rc<Core>, job: &MarkJob) -> Option<Vec<MarkerPart>> {
+    let partition_count: usize = job.mark.partitions.values().map(BTreeSet::len).sum();
+    let resolve = || core.view(|view| marker_parts(view.image, job));
     let has_controller = || {
-        here.view(|view| {
+        core.view(|view| {
             let leader = view.leadership(GroupId::METADATA).leader;
             leader.is_some_and(|node| view.can_reach(node))
         })
     };
-    while !here.stopping() {
-        if here.view(|view| view.boot.is_complete())
-            && (!has_controller() || controller::knows_all_topics(here).await)
-            && (known().len() == all || wait_for_permit(here).await.is_ok())
+    while !core.stopping() {
+        if core.view(|view| view.boot.is_complete())
+            && (!has_controller() || controller::knows_all_topics(core).await)
+            && (resolve().len() == partition_count || wait_for_permit(core).await.is_ok())
         {
-            return Some(known());
+            return Some(resolve());
         }
-        here.rt.sleep(LOOK_EVERY).await;
+        core.rt.sleep(LOOK_EVERY).await;
     }
     None
 }
 
-/// The partitions whose marker has still to be written, and why. None if a newer coordinator has
-/// written to one.
-fn unmarked(
-    here: &Core,
+/// Returns the markers that must be written again, each with its error. Returns `None` if a newer
+/// coordinator has fenced this one. `id` is the transactional id.
+fn unmarked/*>markers_to_retry*/(
+    core: &Core,
     id: &str,
     parts: Vec<MarkerPart>,
     outcomes: Vec<Result<(), Error>>,
 ) -> Option<Vec<(MarkerPart, Error)>> {
-    let mut left = Vec::new();
+    let mut failed = Vec::new();
     for (part, outcome) in parts.into_iter().zip(outcomes) {
         match outcome {
             Ok(()) => {}
-            // A partition takes a newer epoch of a producer only after its open transaction has ended.
+            // A partition accepts a newer producer epoch only after the open transaction has ended.
             Err(Error::ProducerFenced) => {
-                let partition = here.view(|view| label(view.image, part.key));
+                let partition = core.view(|view| label(view.image, part.key));
                 tracing::warn!(
                     id,
                     partition,
                     "a newer epoch has ended this transaction already"
                 );
             }
-            // Nobody can write there any more: the transactional id must not wait for it.
-            Err(Error::ReadOnly(why)) => {
-                let partition = here.view(|view| label(view.image, part.key));
+            // The partition accepts no more writes, so waiting for it would block the transactional
+            // id.
+            Err(Error::ReadOnly(reason)) => {
+                let partition = core.view(|view| label(view.image, part.key));
                 tracing::error!(
                     id,
                     partition,
-                    "a transaction ends without its marker in this partition: {why}"
+                    "a transaction ends without its marker in this partition: {reason}"
                 );
             }
             Err(Error::CoordinatorFenced) => return None,
-            Err(error) => left.push((part, error)),
+            Err(error) => failed.push((part, error)),
         }
     }
-    Some(left)
+    Some(failed)
 }
 
-/// Tells a coordinator how its job has ended, if it is still the one that asked. Waits until there is room for what the
-/// coordinator would store.
-pub(super) async fn report(
-    here: &Rc<Core>,
+/// Passes the result of a job to the coordinator, if `instance` is still the current one. Waits
+/// until the log has space for the records that the coordinator will write.
+pub(super) async fn report/*>notify_coordinator*/(
+    core: &Rc<Core>,
     group: GroupId,
     instance: u64,
-    event: impl Fn() -> Event,
+    make_event: impl Fn() -> Event,
 ) {
-    let tell = |shard: &mut Shard, fx: &mut Effects| {
-        let room = shard.check_room(group, fx);
+    let try_notify = |shard: &mut Shard, effects: &mut Effects| {
+        let capacity = shard.check_room(group, effects);
         let Some(hosted) = shard.coordinators_mut().current(group, instance) else {
             return true;
         };
-        if let Err(why) = room {
-            hosted.tell_starved(&why);
+        if let Err(error) = capacity {
+            hosted.tell_starved(&error);
             return false;
         }
-        shard.with_coordinator(group, fx, |hosted, cx| hosted.step(event(), cx));
+        shard.with_coordinator(group, effects, |hosted, cx| hosted.step(make_event(), cx));
         true
     };
-    while !here.run(tell) && !here.stopping() {
-        here.rt.sleep(RETRY_MAX).await;
+    while !core.run(try_notify) && !core.stopping() {
+        core.rt.sleep(RETRY_MAX).await;
     }
 }
 

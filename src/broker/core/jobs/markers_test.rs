@@ -1,4 +1,4 @@
-//! A coordinator whose node hears late that the topic of a transaction was deleted and made again.
+//! Tests a coordinator whose node learns late that a transaction's topic was deleted and recreated.
 
 use corelog_base::{
     CoreId, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs,
@@ -25,7 +25,7 @@ const WRITTEN: Produced = Produced {
     append_time: TimestampMs::NONE,
 };
 
-fn lead(bench: &Bench, group: GroupId, node: NodeId) {
+fn lead/*>set_leader*/(bench: &Bench, group: GroupId, node: NodeId) {
     let leader = Some(node);
     let epoch = LeaderEpoch(1);
     let leadership = Leadership { leader, epoch };
@@ -35,7 +35,8 @@ fn lead(bench: &Bench, group: GroupId, node: NodeId) {
         .with(|shard| shard.leaders_mut().set(group, leadership));
 }
 
-fn make_again(bench: &Bench) {
+/// Replaces the topic `t` by a new one of the same name, led by [`NEW_LEADER`].
+fn make_again/*>recreate_topic*/(bench: &Bench) {
     let group = GroupId(200);
     let created = TopicCreated {
         id: TopicId([4; 16]),
@@ -58,7 +59,7 @@ fn make_again(bench: &Bench) {
     lead(bench, group, NEW_LEADER);
 }
 
-fn job() -> MarkJob {
+fn job/*>abort_job*/() -> MarkJob {
     let mark = Mark {
         id: "id".into(),
         producer: Producer {
@@ -77,24 +78,25 @@ fn job() -> MarkJob {
     }
 }
 
-/// The old topic's leader gives this answer. This node hears of the new topic when `tells` is asked something.
-fn check_marked(old: Result<Produced, Error>, tells: NodeId) {
+/// Checks that the marker reaches the new topic. The old topic's leader responds with
+/// `old_outcome`. This node learns of the new topic when it sends a request to `trigger`.
+fn check_marked(old_outcome: Result<Produced, Error>, trigger: NodeId) {
     check(4, move |bench| async move {
         bench.hear([Fresh::Complete]);
-        // The second core is silent, and this node would wait until it has applied the updates of the start.
+        // Confirm the start's updates for the silent second core, or this node would wait for it.
         for version in 1..=2 {
             bench
                 .here
-                .run(|shard, fx| applied(shard, CoreId(1), version, fx));
+                .run(|shard, effects| applied(shard, CoreId(1), version, effects));
         }
         bench.learn(&[OLD_LEADER.0]);
         lead(&bench, GroupId::METADATA, CONTROLLER);
         let ended = Shared::new(None);
         let is_marked = Shared::new(false);
-        let here = Rc::clone(&bench.here);
+        let core = Rc::clone(&bench.here);
         let end = ended.clone();
         bench.here.rt.spawn(async move {
-            let is_done = mark_all(&here, &job(), || true).await;
+            let is_done = mark_all(&core, &job(), || true).await;
             end.with(|end| *end = Some(is_done));
         });
         let quorum = Quorum {
@@ -107,13 +109,13 @@ fn check_marked(old: Result<Produced, Error>, tells: NodeId) {
         for _ in 0..100 {
             bench.here.rt.sleep(Duration::from_millis(1)).await;
             bench.answer(|node| {
-                if node == tells {
+                if node == trigger {
                     make_again(&bench);
                 }
                 is_marked.with(|is_marked| *is_marked |= node == NEW_LEADER);
                 Some(match node {
                     CONTROLLER => PeerResponse::Quorum(Ok(quorum.clone()), None),
-                    OLD_LEADER => PeerResponse::Produced(vec![old.clone()]),
+                    OLD_LEADER => PeerResponse::Produced(vec![old_outcome.clone()]),
                     _ => PeerResponse::Produced(vec![Ok(WRITTEN)]),
                 })
             });

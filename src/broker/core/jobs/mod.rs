@@ -1,10 +1,12 @@
-//! The work that a step leaves because it has to wait: for the disk, or for other nodes. Each job is a task of its core.
+//! Jobs: the work that a step cannot do itself, because it waits for the disk or for other nodes.
+//! Each job is a task on its core.
 //!
 //! `dispatch.rs` starts every job. Those of replication and repair live in their own folders.
 
-mod aside;
+mod aside/*>aborted_spill*/;
 mod dead_letters;
 mod dispatch;
+mod error;
 mod learner_reads;
 mod load;
 pub(super) mod markers;

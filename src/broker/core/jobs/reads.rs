@@ -1,4 +1,4 @@
-//! Clients' reads that need the disk: fetches, and offsets by time.
+//! Serves the client reads that need the disk: fetches, and offset lookups by timestamp.
 
 use std::rc::Rc;
 
@@ -15,53 +15,61 @@ use crate::step::message::{FetchReply, Reply, ReplyTo};
 use crate::util::turns::Turn;
 use crate::{Error, Result};
 
-/// How many reads for clients a core makes at once: each takes a block, and what is read ahead, before the memory of an
-/// answer is known. A request takes a turn per partition, so one with thousands of partitions lets others in between.
+/// The maximum number of concurrent disk reads per core for clients.
+///
+/// Each read holds a block and its read-ahead before the size of the response is known. A request
+/// takes one turn per partition, so a request with thousands of partitions does not block others.
 pub(crate) const DISK_TURNS: u64 = 32;
 
-pub(super) async fn fetch(here: &Rc<Core>, job: FetchJob) {
+/// Reads the partitions of a fetch that need the disk, and sends the reply.
+pub(super) async fn fetch/*>run_fetch*/(core: &Rc<Core>, job: FetchJob) {
     let mut outcomes = Vec::new();
     for (item, part) in job.items.iter().zip(job.parts) {
-        outcomes.push(read_part(here, (job.reply_to, item), job.isolation, part).await);
+        outcomes.push(read_part(core, job.reply_to, item, job.isolation, part).await);
     }
-    // Others were left out for what a part on disk would bring. If it brought nothing, because
-    // compaction has left nothing there or the read has failed, they would wait for ever.
-    let has_found = |outcome: &Result<Fetched>| {
+    // Some partitions were skipped to leave space for the disk reads. Those reads may have returned
+    // nothing, after compaction or an error. Then read the skipped partitions now, or they would
+    // starve.
+    let has_batches = |outcome: &Result<Fetched>| {
         let fetched = outcome.as_ref();
         fetched.is_ok_and(|fetched| !fetched.batches.is_empty())
     };
-    let mut is_empty = !outcomes.iter().any(has_found);
+    let mut is_empty = !outcomes.iter().any(has_batches);
     for (item, outcome) in job.items.iter().zip(&mut outcomes) {
         if is_empty && outcome.as_ref().is_ok_and(|fetched| fetched.is_cut) {
-            let share = Share {
+            let options = Share {
                 source: job.source,
                 isolation: job.isolation,
                 bytes_max: job.bytes_max,
                 is_first: true,
             };
-            let read = |shard: &mut Shard| requests::read(shard, item, share);
+            let read = |shard: &mut Shard| requests::read(shard, item, options);
             *outcome = read_part(
-                here,
-                (job.reply_to, item),
+                core,
+                job.reply_to, item,
                 job.isolation,
-                here.shard.with(read),
+                core.shard.with(read),
             )
             .await;
-            is_empty = !has_found(outcome);
+            is_empty = !has_batches(outcome);
         }
     }
     let armed = job.armed;
-    here.deliver(job.reply_to, Reply::Fetch(FetchReply { outcomes, armed }));
+    core.deliver(job.reply_to, Reply::Fetch(FetchReply { outcomes, armed }));
 }
 
-async fn read_part(
-    here: &Rc<Core>,
-    (to, item): (ReplyTo, &FetchItem),
+/// Completes the fetch of one partition: reads its batches from disk if needed, and adds their
+/// aborted transactions.
+async fn read_part/*>read_partition*/(
+    core: &Rc<Core>,
+    reply_to: ReplyTo,
+    item: &FetchItem,
     isolation: Isolation,
     part: Part,
 ) -> Result<Fetched> {
-    // `read_at`: how far the log was compacted when the batches were read; None while they are still to be read.
-    let (mut fetched, plan, mut read_at) = match part {
+    // `compacted_at_read` is how far the log was compacted when the batches were read. It is `None`
+    // while they are still to be read.
+    let (mut fetched, plan, mut compacted_at_read) = match part {
         Part::Done(outcome) => return outcome,
         Part::Unnamed {
             fetched,
@@ -70,41 +78,44 @@ async fn read_part(
         } => (fetched, plan, Some(compacted)),
         Part::Disk { fetched, plan } => (fetched, plan, None),
     };
-    let _turn = turn(here, to, item.group).await?;
-    // Each further round follows the first compaction of a segment.
+    let _turn = turn(core, reply_to, item.group).await?;
+    // The loop repeats only if a segment is compacted for the first time during the read.
     loop {
-        let compacted = match read_at.take() {
+        let compacted = match compacted_at_read.take() {
             Some(compacted) => compacted,
             None => {
-                let batches = plan.run_paced(&here.log).await.map_err(|error| {
+                let batches = plan.run_paced(&core.log).await.map_err(|error| {
                     let from = Some(item.offset);
-                    here.shard
+                    core.shard
                         .with(|shard| read_failed(shard, item.group, from, &error))
                 })?;
                 fetched = fetched.filled(batches, plan.upto, plan.first_whole);
                 let bytes = fetched.bytes();
-                here.shard
+                core.shard
                     .with(|shard| shard.counters_mut().fetched_bytes += bytes);
-                here.log.compacted_upto(item.group)
+                core.log.compacted_upto(item.group)
             }
         };
-        match aside::name_aborted(here, item, isolation, (fetched, compacted)).await? {
+        match aside::name_aborted(core, item, isolation, fetched, compacted).await? {
             aside::Listed::Complete(complete) => return Ok(complete),
             aside::Listed::Outdated(outdated) => fetched = outdated,
         }
     }
 }
 
-pub(super) async fn offsets(here: &Rc<Core>, job: OffsetsJob) {
+/// Runs the lookups of a ListOffsets request one by one, and sends the reply.
+pub(super) async fn offsets/*>run_offset_lookups*/(core: &Rc<Core>, job: OffsetsJob) {
     let mut outcomes = Vec::new();
-    for sought in job.sought {
-        outcomes.push(seek(here, job.reply_to, sought).await);
+    for lookup in job.sought {
+        outcomes.push(seek(core, job.reply_to, lookup).await);
     }
-    here.deliver(job.reply_to, Reply::Offsets(outcomes));
+    core.deliver(job.reply_to, Reply::Offsets(outcomes));
 }
 
-async fn seek(here: &Core, to: ReplyTo, sought: Sought) -> Result<OffsetFound> {
-    let (group, time, offsets) = match sought {
+/// Searches the log for the first offset at or after a time, or for that of the largest timestamp.
+/// Returns at once if `lookup` already has its result.
+async fn seek/*>look_up_offset*/(core: &Core, reply_to: ReplyTo, lookup: Sought) -> Result<OffsetFound> {
+    let (group, time, offsets) = match lookup {
         Sought::Known(outcome) => return outcome,
         Sought::AtTime {
             group,
@@ -113,12 +124,12 @@ async fn seek(here: &Core, to: ReplyTo, sought: Sought) -> Result<OffsetFound> {
         } => (group, Some(time), offsets),
         Sought::MaxTimestamp { group, offsets } => (group, None, offsets),
     };
-    let _turn = turn(here, to, group).await?;
-    let found = match time {
-        Some(time) => here.log.offset_at_time_within(group, time, offsets).await,
-        None => here.log.max_timestamp_within(group, offsets).await,
+    let _turn = turn(core, reply_to, group).await?;
+    let result = match time {
+        Some(time) => core.log.offset_at_time_within(group, time, offsets).await,
+        None => core.log.max_timestamp_within(group, offsets).await,
     };
-    here.shard.with(|shard| match found {
+    core.shard.with(|shard| match result {
         Ok(None) => Ok(OffsetFound::NONE),
         Ok(Some((offset, timestamp))) => Ok(OffsetFound {
             offset,
@@ -129,25 +140,29 @@ async fn seek(here: &Core, to: ReplyTo, sought: Sought) -> Result<OffsetFound> {
     })
 }
 
-/// Waits for a turn at the disk. `TimedOut` if the client has gone meanwhile.
-async fn turn(here: &Core, to: ReplyTo, group: GroupId) -> Result<Turn<'_, GroupId>> {
-    let turn = here.disk_turns.take(group).await;
-    if here.is_abandoned(to) {
+/// Waits until a disk read for `group` may start.
+///
+/// # Errors
+/// `TimedOut` if the requester has stopped waiting meanwhile.
+async fn turn/*>wait_for_disk_turn*/(core: &Core, reply_to: ReplyTo, group: GroupId) -> Result<Turn<'_, GroupId>> {
+    let turn = core.disk_turns.take(group).await;
+    if core.is_abandoned(reply_to) {
         Err(Error::TimedOut)
     } else {
         Ok(turn)
     }
 }
 
-/// What a failed read is to its reader: meanwhile the partition may have gone.
-fn read_failed(
+/// Converts a failed disk read to the error for the client. If the partition is no longer served,
+/// returns that error instead.
+fn read_failed/*>map_read_error*/(
     shard: &Shard,
-    id: GroupId,
+    group: GroupId,
     from: Option<Offset>,
     error: &corelog_log::Error,
 ) -> Error {
-    match shard.reader(id) {
+    match shard.reader(group) {
         Ok(reader) => reader.failed(from, error),
-        Err(gone) => gone,
+        Err(not_served) => not_served,
     }
 }

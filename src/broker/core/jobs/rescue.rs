@@ -1,4 +1,5 @@
-//! Puts the sound records of a coordinator's corrupt partition into a new log; see `coordinators/rescue.rs`.
+//! Moves the intact records of a coordinator's corrupt partition into a new log, by way of a
+//! *rescue file*. `coordinators/rescue.rs` describes the procedure.
 
 use std::io;
 use std::ops::Range;
@@ -11,6 +12,7 @@ use corelog_base::{GroupId, Offset, Term};
 use corelog_log::{Kind, Read};
 use corelog_record::BatchHeader;
 
+use super::error::CoordinatorLogError;
 use super::learner_reads::{LearnerRead, read_from_learners};
 use crate::coordinators::{Saved, Sound};
 use crate::core::core::Core;
@@ -18,56 +20,62 @@ use crate::shard::Shard;
 use crate::shard::rescue::{abandon, begin, place_of, restart_empty, restored};
 use crate::step::job::{LoadJob, RescueJob};
 
-/// How much of a coordinator's partition is read at a time.
+/// The maximum size of one read of a coordinator's partition.
 pub(super) const READ_BYTES_MAX: u32 = 1 << 20;
-/// After a file could not be removed.
-const REMOVE_RETRY: Duration = Duration::from_secs(1);
+/// The pause after a failed attempt to remove the rescue file.
+const REMOVE_RETRY/*>REMOVE_RETRY_INTERVAL*/: Duration = Duration::from_secs(1);
 
-/// After a try that failed.
-const RETRY: Duration = Duration::from_secs(10);
-/// While something else of the core has to come first.
-const POLL: Duration = Duration::from_millis(10);
+/// The pause after a failed attempt to rescue a partition.
+const RETRY/*>RETRY_INTERVAL*/: Duration = Duration::from_secs(10);
+/// How often a waiting rescue checks whether it can continue.
+const POLL/*>POLL_INTERVAL*/: Duration = Duration::from_millis(10);
 
-/// Until what is sound is in a new log's hands.
-pub(crate) async fn run(here: &Rc<Core>, job: RescueJob) {
-    let mut told = String::new();
-    while !here.view(|view| view.boot.is_ready()) {
-        if here.stopping() {
+/// Saves the intact records of a coordinator's corrupt partition, and replaces its log. Retries
+/// until that succeeds or the node stops.
+pub(crate) async fn run(core: &Rc<Core>, job: RescueJob) {
+    let mut last_logged = String::new();
+    while !core.view(|view| view.boot.is_ready()) {
+        if core.stopping() {
             return;
         }
-        here.rt.sleep(POLL).await;
+        core.rt.sleep(POLL).await;
     }
-    // At least once: what a coordinator knew is nowhere else.
-    while let Err(why) = rescue(here, &job).await {
-        if here.stopping() {
+    // Try at least once, even during a shutdown: the coordinator's state exists only in this job.
+    while let Err(error) = rescue(core, &job).await {
+        if core.stopping() {
             return;
         }
-        if why != told {
-            let partition = here.view(|view| view.label(job.group));
-            tracing::error!(partition, "a corrupt partition is not rebuilt yet: {why}");
-            told = why;
+        let message = error.to_string();
+        if message != last_logged {
+            let partition = core.view(|view| view.label(job.group));
+            tracing::error!(partition, "a corrupt partition is not rebuilt yet: {message}");
+            last_logged = message;
         }
-        let retry_at = here.rt.now() + RETRY;
-        while here.rt.now() < retry_at && !here.stopping() {
-            here.rt.sleep(POLL).await;
+        // Sleep in short steps, because a shutdown waits for this job.
+        let retry_at = core.rt.now() + RETRY;
+        while core.rt.now() < retry_at && !core.stopping() {
+            core.rt.sleep(POLL).await;
         }
     }
 }
 
-async fn rescue(here: &Rc<Core>, job: &RescueJob) -> Result<(), String> {
-    let id = job.group;
-    let Some((path, term)) = here.shard.with(|shard| place_of(shard, id)) else {
+/// Makes one attempt to write the intact records to the rescue file and to replace the log by an
+/// empty one.
+async fn rescue/*>try_rescue*/(core: &Rc<Core>, job: &RescueJob) -> Result<(), CoordinatorLogError> {
+    let group = job.group;
+    let Some((path, term)) = core.shard.with(|shard| place_of(shard, group)) else {
         return Ok(());
     };
-    if let Some(saved) = read(here, &path).await? {
-        return renew_now(here, id, saved.term.max(term)).await;
+    // An earlier attempt or start has written the file, and the old log may be gone already.
+    if let Some(saved) = read(core, &path).await? {
+        return renew_now(core, group, saved.term.max(term)).await;
     }
-    let Some(sound) = read_sound(here, job).await? else {
+    let Some(intact) = read_sound(core, job).await? else {
         // The next start tries again, with the old log.
         return Ok(());
     };
-    let partition = here.view(|view| view.label(id));
-    for lost in &sound.lost {
+    let partition = core.view(|view| view.label(group));
+    for lost in &intact.lost {
         tracing::error!(
             partition,
             "offsets {} to {} are lost, and with them what a coordinator had stored there; \
@@ -76,219 +84,226 @@ async fn rescue(here: &Rc<Core>, job: &RescueJob) -> Result<(), String> {
             lost.end
         );
     }
-    let batches = sound.batches(here.log.stamp()).concat();
+    let batches = intact.batches(core.log.stamp()).concat();
     let saved = Saved { term, batches };
-    let failed = |e: io::Error| format!("{}: {e}", path.display());
-    if let Some(folder) = path.parent() {
-        let made = here.rt.create_dir_all(folder).await;
-        made.map_err(failed)?;
+    let file_error = |source| CoordinatorLogError::file(&path, source);
+    if let Some(dir) = path.parent() {
+        let created = core.rt.create_dir_all(dir).await;
+        created.map_err(file_error)?;
     }
-    let written = here.rt.write_small(&path, saved.encode()).await;
-    written.map_err(failed)?;
-    renew_now(here, id, term).await
+    let written = core.rt.write_small(&path, saved.encode()).await;
+    written.map_err(file_error)?;
+    renew_now(core, group, term).await
 }
 
-/// Unless the node stops: the next start finds the file.
-async fn renew_now(here: &Rc<Core>, id: GroupId, term: Term) -> Result<(), String> {
-    if here.stopping() {
+/// Replaces the log by an empty one, unless the node is stopping. In that case the next start
+/// continues from the rescue file.
+async fn renew_now/*>reset_log_unless_stopping*/(core: &Rc<Core>, group: GroupId, term: Term) -> Result<(), CoordinatorLogError> {
+    if core.stopping() {
         Ok(())
     } else {
-        renew(here, id, term).await
+        renew(core, group, term).await
     }
 }
 
-/// None without such a file.
-async fn read(here: &Rc<Core>, path: &Path) -> Result<Option<Saved>, String> {
-    let bytes = match here.rt.read_small(path).await {
+/// Reads and decodes a rescue file. Returns `None` if it does not exist.
+async fn read/*>read_rescue_file*/(core: &Rc<Core>, path: &Path) -> Result<Option<Saved>, CoordinatorLogError> {
+    let bytes = match core.rt.read_small(path).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(format!("{}: {error}", path.display())),
+        Err(error) => return Err(CoordinatorLogError::file(path, error)),
     };
     let saved = Saved::decode(&bytes);
-    let damaged = || format!("{} is corrupt: restore it from a backup", path.display());
-    saved.map(Some).ok_or_else(damaged)
+    let corrupt = || CoordinatorLogError::CorruptFile(path.to_owned());
+    saved.map(Some).ok_or_else(corrupt)
 }
 
-/// None if the node stops before all is read.
-async fn read_sound(here: &Rc<Core>, job: &RescueJob) -> Result<Option<Sound>, String> {
-    let id = job.group;
-    let mut sound = Sound::default();
-    let ends = |shard: &mut Shard| {
+/// Collects the records for the new log from the coordinator's state, the old log, and the
+/// learners. Returns `None` if the node stops first.
+async fn read_sound/*>collect_intact_records*/(core: &Rc<Core>, job: &RescueJob) -> Result<Option<Sound>, CoordinatorLogError> {
+    let group = job.group;
+    let mut intact = Sound::default();
+    let log_bounds = |shard: &mut Shard| {
         let partition = shard
             .view()
             .replicas
-            .get(&id)
+            .get(&group)
             .map(|replica| replica.partition());
         partition.map_or((Offset(0), Offset(0)), |p| {
             (p.log_start(), p.high_watermark())
         })
     };
-    let (mut from, end) = here.shard.with(ends);
-    if let Some(known) = &job.known {
-        for batch in &known.batches {
-            let header = BatchHeader::parse(batch).expect("it was built here");
-            let added = sound.add(&header, batch);
-            added.expect("it was built here");
+    let (mut from, end) = core.shard.with(log_bounds);
+    if let Some(coordinator_state) = &job.known {
+        for batch in &coordinator_state.batches {
+            let header = BatchHeader::parse(batch).expect("a batch built by this broker is valid");
+            let added = intact.add(&header, batch);
+            added.expect("a batch built by this broker is valid");
         }
-        from = from.max(known.upto);
+        from = from.max(coordinator_state.upto);
     }
     while from < end {
-        if here.stopping() {
+        if core.stopping() {
             return Ok(None);
         }
-        // A read ends before corruption that is known.
-        let begins = job.corruption.iter().map(|lost| lost.start);
-        let upto = begins.filter(|at| *at > from).min();
-        let upto = upto.map_or(end, |at| at.min(end));
-        let read = match here.log.read(id, from, upto, READ_BYTES_MAX, true) {
-            Ok(Read::Ready(found)) => Ok(found),
-            Ok(Read::Disk(plan)) => plan.run(&here.log).await,
+        // End each read before the next known corruption.
+        let corruption_starts = job.corruption.iter().map(|lost| lost.start);
+        let read_end = corruption_starts.filter(|start| *start > from).min();
+        let read_end = read_end.map_or(end, |start| start.min(end));
+        let read = match core.log.read(group, from, read_end, READ_BYTES_MAX, true) {
+            Ok(Read::Ready(chunks)) => Ok(chunks),
+            Ok(Read::Disk(plan)) => plan.run(&core.log).await,
             Err(error) => Err(error),
         };
         match read {
-            Ok(found) if found.is_empty() => from = upto,
-            Ok(found) => {
-                for chunk in &found {
+            Ok(chunks) if chunks.is_empty() => from = read_end,
+            Ok(chunks) => {
+                for chunk in &chunks {
                     for batch in corelog_record::batches(chunk) {
-                        let (header, batch) = batch.map_err(|e| e.to_string())?;
+                        let (header, batch) = batch?;
                         from = header.next_offset();
-                        add_old_batch(&mut sound, job, &header, batch);
+                        add_old_batch(&mut intact, job, &header, batch);
                     }
                 }
-                here.rt.yield_now().await;
+                core.rt.yield_now().await;
             }
             Err(error) => match (error.kind, error.range.clone()) {
                 (Kind::Corrupt, Some(lost)) => {
+                    // Skip at least one offset, so that the loop makes progress.
                     let lost = from..lost.end.max(from.plus(1));
                     from = lost.end;
-                    fill_from_learners(here, job, &mut sound, lost).await?;
+                    fill_from_learners(core, job, &mut intact, lost).await?;
                 }
-                // Behind the last of what there is.
+                // The read is beyond the last record.
                 (Kind::OutOfRange, _) => break,
-                _ => return Err(error.to_string()),
+                _ => return Err(error.into()),
             },
         }
     }
-    Ok(Some(sound))
+    Ok(Some(intact))
 }
 
-/// Adds as much of a corrupt range as learners have, and notes the rest as lost.
+/// Adds to `intact` as much of the corrupt range `lost` as the learners have, and records the rest
+/// as lost.
 async fn fill_from_learners(
-    here: &Rc<Core>,
+    core: &Rc<Core>,
     job: &RescueJob,
-    sound: &mut Sound,
+    intact: &mut Sound,
     mut lost: Range<Offset>,
-) -> Result<(), String> {
+) -> Result<(), CoordinatorLogError> {
     while !lost.is_empty() {
         let LearnerRead {
             from,
-            batches: found,
-        } = read_from_learners(here, job.group, &lost).await?;
+            batches,
+        } = read_from_learners(core, job.group, &lost).await?;
         if from > lost.start {
-            sound.lost.push(lost.start..from);
+            intact.lost.push(lost.start..from);
             lost.start = from;
         }
-        for (header, batch) in found {
-            add_old_batch(sound, job, &header, &batch);
+        for (header, batch) in batches {
+            add_old_batch(intact, job, &header, &batch);
             lost.start = header.next_offset();
         }
     }
     Ok(())
 }
 
-/// Adds a batch of the old log to what goes into the new one.
-fn add_old_batch(sound: &mut Sound, job: &RescueJob, header: &BatchHeader, batch: &[u8]) {
-    // The coordinator knows its own records before they commit.
+/// Adds a batch of the old log to the records for the new log. Logs an unreadable batch as lost.
+fn add_old_batch(intact: &mut Sound, job: &RescueJob, header: &BatchHeader, batch: &[u8]) {
+    // The coordinator's state already includes its own uncommitted records. Only markers are new.
     if job.known.is_some() && !header.attributes.is_control() {
         return;
     }
-    if let Err(why) = sound.add(header, batch) {
+    if let Err(error) = intact.add(header, batch) {
         let offset = header.base_offset.0;
-        tracing::error!(offset, "a batch cannot be read, and is lost: {why}");
+        tracing::error!(offset, "a batch cannot be read, and is lost: {error}");
     }
 }
 
-/// Replaces the log by an empty one. Its coordinator finds the file.
-pub(crate) async fn renew(here: &Rc<Core>, id: GroupId, term: Term) -> Result<(), String> {
-    let Some(key) = here.run(|shard, fx| abandon(shard, id, fx)) else {
+/// Replaces a partition's log by an empty one. Its next coordinator restores the records from the
+/// rescue file.
+pub(crate) async fn renew/*>reset_log*/(core: &Rc<Core>, group: GroupId, term: Term) -> Result<(), CoordinatorLogError> {
+    let Some(key) = core.run(|shard, effects| abandon(shard, group, effects)) else {
         return Ok(());
     };
-    let removed = here.log.remove_group(id, key.topic, key.partition).await;
-    removed.map_err(|e| e.to_string())?;
-    here.run(|shard, fx| restart_empty(shard, id, term, fx));
+    core.log.remove_group(group, key.topic, key.partition).await?;
+    core.run(|shard, effects| restart_empty(shard, group, term, effects));
     Ok(())
 }
 
-/// Appends what was rescued, if the coordinator's log is a new one. False if the load
-/// is over: another one follows.
-pub(crate) async fn restore(here: &Rc<Core>, job: &LoadJob) -> Result<bool, String> {
-    let id = job.group;
-    let expects = |shard: &mut Shard| shard.coordinators_mut().rescues.may_have_file(id);
-    if !here.shard.with(expects) {
+/// Appends the records of the rescue file, if there is one, to a coordinator's new log. Then
+/// removes the file. Returns `false` if this load must end, and leave the work to a later one.
+pub(crate) async fn restore/*>restore_rescued_records*/(core: &Rc<Core>, job: &LoadJob) -> Result<bool, CoordinatorLogError> {
+    let group = job.group;
+    let may_have_file = |shard: &mut Shard| shard.coordinators_mut().rescues.may_have_file(group);
+    if !core.shard.with(may_have_file) {
         return Ok(true);
     }
-    let Some((path, _)) = here.shard.with(|shard| place_of(shard, id)) else {
+    let Some((path, _)) = core.shard.with(|shard| place_of(shard, group)) else {
         return Ok(false);
     };
-    let Some(saved) = read(here, &path).await? else {
-        here.run(|shard, fx| restored(shard, id, fx));
+    let Some(saved) = read(core, &path).await? else {
+        core.run(|shard, effects| restored(shard, group, effects));
         return Ok(true);
     };
     if job.until > Offset(0) {
-        // An earlier start has appended a part of it. Only a rescue renews logs, so that no two do.
-        here.run(|shard, fx| begin(shard, id, None, None, fx));
+        // An earlier start has appended a part of the file, so the log must be reset again. Leave
+        // that to a rescue job, so that two tasks never reset the same log.
+        core.run(|shard, effects| begin(shard, group, None, None, effects));
         return Ok(false);
     }
     for batch in corelog_record::batches(&saved.batches) {
-        let (_, batch) = batch.map_err(|e| e.to_string())?;
+        let (_, batch) = batch?;
         let batch = BytesMut::from(batch);
-        here.run(|shard, fx| {
-            if shard.coordinators_mut().current(id, job.instance).is_some() {
-                shard.with_coordinator(id, fx, |hosted, cx| hosted.append(batch, cx));
+        core.run(|shard, effects| {
+            if shard.coordinators_mut().current(group, job.instance).is_some() {
+                shard.with_coordinator(group, effects, |hosted, cx| hosted.append(batch, cx));
             }
         });
     }
+    // Keep the file until the new log has stored all its records.
     loop {
-        let stored = |shard: &mut Shard| {
-            let hosted = shard.coordinators_mut().current(id, job.instance)?;
+        let is_stored = |shard: &mut Shard| {
+            let hosted = shard.coordinators_mut().current(group, job.instance)?;
             Some(hosted.is_stored())
         };
-        match here.shard.with(stored) {
+        match core.shard.with(is_stored) {
             None => return Ok(false),
             Some(true) => break,
-            Some(_) if here.stopping() => return Ok(false),
-            Some(_) => here.rt.sleep(POLL).await,
+            Some(_) if core.stopping() => return Ok(false),
+            Some(_) => core.rt.sleep(POLL).await,
         }
     }
-    // Before anybody else writes there: what comes from now on is newer than the file.
-    let mut told = false;
-    while let Err(why) = forget(here, &path).await {
-        if !std::mem::replace(&mut told, true) {
-            tracing::error!("{} goes before clients are served: {why}", path.display());
+    // Remove the file before the coordinator serves. A start that finds the file resets the log,
+    // and would lose all newer records.
+    let mut has_logged = false;
+    while let Err(error) = forget(core, &path).await {
+        if !std::mem::replace(&mut has_logged, true) {
+            tracing::error!("the coordinator serves no clients until {} is removed: {error}", path.display());
         }
-        if here.stopping() {
+        if core.stopping() {
             return Ok(false);
         }
-        here.rt.sleep(REMOVE_RETRY).await;
+        core.rt.sleep(REMOVE_RETRY).await;
     }
-    here.run(|shard, fx| restored(shard, id, fx));
-    let partition = here.view(|view| view.label(id));
+    core.run(|shard, effects| restored(shard, group, effects));
+    let partition = core.view(|view| view.label(group));
     tracing::info!(
         partition,
-        "a corrupt partition is rebuilt from its sound records"
+        "a corrupt partition is rebuilt from its intact records"
     );
     Ok(true)
 }
 
-/// Removes a file for good: after a crash it is not there again.
-async fn forget(here: &Rc<Core>, path: &Path) -> io::Result<()> {
-    match here.rt.remove_file(path).await {
+/// Removes a file and flushes its directory, so that a crash cannot bring the file back.
+async fn forget/*>remove_file_durably*/(core: &Rc<Core>, path: &Path) -> io::Result<()> {
+    match core.rt.remove_file(path).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        // It may have gone in a try before, and its folder was not flushed.
+        // An earlier attempt may have removed the file without flushing the directory.
         _ => {}
     }
     match path.parent() {
-        Some(folder) => here.rt.sync_dir(folder).await,
+        Some(dir) => core.rt.sync_dir(dir).await,
         None => Ok(()),
     }
 }

@@ -1,3 +1,5 @@
+//! Tests the rescue of a coordinator's corrupt partition.
+
 use std::path::PathBuf;
 
 use corelog_base::LeaderEpoch;
@@ -5,7 +7,7 @@ use corelog_consensus::Spec;
 use corelog_coordinator::groups::{
     Commit, CommitPartition, CommitTopic, Fetch, Membership, Reply, Request,
 };
-use corelog_coordinator::{Kind as Coordinates, Reply as Answer, Request as Asked};
+use corelog_coordinator::{Kind as CoordinatorKind, Reply as CoordinatorReply, Request as CoordinatorRequest};
 use corelog_log::{Event, GroupConfig};
 use corelog_sim::Simulated;
 
@@ -18,16 +20,17 @@ use crate::repair::Driver;
 use crate::shard::log_events;
 use crate::shard::rescue::known;
 
-const GROUPS: i64 = 300;
+const GROUPS/*>GROUP_COUNT*/: i64 = 300;
 
-async fn ask(bench: &Bench, key: PartitionKey, request: Request) -> Reply {
+/// Sends a request to the group coordinator in partition `key`, and retries until it succeeds.
+async fn ask/*>call_coordinator*/(bench: &Bench, key: PartitionKey, request: Request) -> Reply {
     let broker = Broker(bench.here.clone());
     loop {
-        let asked = Asked::Group(request.clone());
-        let told = broker.coordinate_at(key, asked, Duration::from_secs(1));
-        match told.await {
-            Ok(Answer::Group(reply)) => return reply,
-            // It loads.
+        let attempt = CoordinatorRequest::Group(request.clone());
+        let call = broker.coordinate_at(key, attempt, Duration::from_secs(1));
+        match call.await {
+            Ok(CoordinatorReply::Group(reply)) => return reply,
+            // The coordinator is still loading.
             _ => bench.here.rt.sleep(POLL).await,
         }
     }
@@ -65,23 +68,24 @@ fn fetch(group: i64) -> Request {
     })
 }
 
-/// A coordinator with so many groups, of which the first segment is corrupt. What clients are told of each.
-async fn damaged(bench: &Bench) -> (PartitionKey, GroupId, Vec<Reply>) {
-    let (key, spec) = bench.create_lone(Coordinates::Groups.topic());
-    let here = &bench.here;
+/// Commits offsets for [`GROUPS`] consumer groups, and corrupts the first segment. Returns the
+/// partition, its Raft group, and each consumer group's OffsetFetch reply.
+async fn damaged/*>set_up_corrupt_log*/(bench: &Bench) -> (PartitionKey, GroupId, Vec<Reply>) {
+    let (key, spec) = bench.create_lone(CoordinatorKind::Groups.topic());
+    let core = &bench.here;
     let group = spec.group;
     let config = GroupConfig {
         segment_bytes_max: 64 << 10,
         ..GroupConfig::default()
     };
-    here.log.configure(group, config);
+    core.log.configure(group, config);
     let mut expected = Vec::new();
     for id in 0..GROUPS {
         ask(bench, key, commit(id)).await;
         expected.push(ask(bench, key, fetch(id)).await);
     }
-    here.rt.sleep(Duration::from_secs(1)).await;
-    here.rt.host().disk(|disk| {
+    core.rt.sleep(Duration::from_secs(1)).await;
+    core.rt.host().disk(|disk| {
         let is_first = |path: &PathBuf| path.ends_with("00000000000000000000.log");
         let mut files = disk.files().into_iter().map(|(path, _)| path);
         let path = files.find(is_first).expect("it is settled");
@@ -90,15 +94,16 @@ async fn damaged(bench: &Bench) -> (PartitionKey, GroupId, Vec<Reply>) {
     (key, group, expected)
 }
 
-fn tell(bench: &Bench, group: GroupId) {
+/// Reports to the shard that the first offset of `group` is corrupt.
+fn tell/*>report_corruption*/(bench: &Bench, group: GroupId) {
     let range = Offset(0)..Offset(1);
     let events = vec![Event::Corrupt { group, range }];
-    bench.here.run(|shard, fx| log_events(shard, events, fx));
+    bench.here.run(|shard, effects| log_events(shard, events, effects));
 }
 
-/// The corruption lies in what the coordinator knows since it was written, or since it has loaded.
+/// The coordinator still has the corrupt records in memory, since it wrote or loaded them.
 #[test]
-fn groups_keep_their_offsets_where_a_log_is_damaged_after_it_was_read() {
+fn groups_keep_their_offsets_where_a_log_is_corrupted_after_it_was_read() {
     check(1, |bench| async move {
         let (key, group, expected) = damaged(&bench).await;
         tell(&bench, group);
@@ -110,9 +115,9 @@ fn groups_keep_their_offsets_where_a_log_is_damaged_after_it_was_read() {
     });
 }
 
-/// They have no more than the corrupt replica has given them.
+/// The learners have only the records that the corrupt replica has sent them.
 #[test]
-fn a_damaged_log_is_written_anew_while_others_learn_from_it() {
+fn a_corrupt_log_is_rebuilt_while_others_learn_from_it() {
     check(3, |bench| async move {
         let (key, group, expected) = damaged(&bench).await;
         bench.hear([Fresh::Records(vec![grows()])]);
@@ -121,12 +126,12 @@ fn a_damaged_log_is_written_anew_while_others_learn_from_it() {
         tell(&bench, group);
         let last = ask(&bench, key, fetch(GROUPS - 1)).await;
         assert_eq!(last, expected[expected.len() - 1]);
-        let is_left = bench.here.repair(|cx| cx.state.is_repairing(group));
-        assert!(!is_left, "nobody else has it");
+        let is_repairing = bench.here.repair(|cx| cx.state.is_repairing(group));
+        assert!(!is_repairing, "nobody else has it");
     });
 }
 
-/// A new log could take nothing, and clients would have nobody until there is room.
+/// A new log could accept no writes, so clients would have no coordinator until space is free.
 #[test]
 fn a_coordinator_serves_on_while_a_full_disk_forbids_a_new_log() {
     check(1, |bench| async move {
@@ -147,7 +152,8 @@ fn a_coordinator_serves_on_while_a_full_disk_forbids_a_new_log() {
     });
 }
 
-/// It is nowhere else, and the next start would have the sound records alone.
+/// The coordinator's state is only in memory, and the next start would find just the intact
+/// records.
 #[test]
 fn a_stop_writes_down_what_a_coordinator_knew() {
     check(1, |bench| async move {
@@ -160,35 +166,35 @@ fn a_stop_writes_down_what_a_coordinator_knew() {
     });
 }
 
-/// A start finds a part of the rescued records in the new log, and their file. Meanwhile, others are members without a
-/// vote. They get none before all is there.
+/// A start finds the rescue file, and a part of its records in the new log. Meanwhile other nodes
+/// have become learners. They get no vote before the log is complete.
 #[test]
 fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
     check(3, |bench| async move {
-        let (key, Spec { group, .. }) = bench.create_lone(Coordinates::Groups.topic());
-        let here = &bench.here;
+        let (key, Spec { group, .. }) = bench.create_lone(CoordinatorKind::Groups.topic());
+        let core = &bench.here;
         ask(&bench, key, commit(7)).await;
         let expected = ask(&bench, key, fetch(7)).await;
         bench.hear([Fresh::Records(vec![grows()])]);
-        here.rt.sleep(Duration::from_secs(2)).await;
+        core.rt.sleep(Duration::from_secs(2)).await;
         let members = |shard: &mut Shard| {
             let configuration = shard.view().consensus.configuration(group);
             configuration.map(|configuration| configuration.members().len())
         };
-        assert_eq!(here.shard.with(members), Some(3));
-        let batches = here
-            .run(|shard, fx| known(shard, group, fx))
+        assert_eq!(core.shard.with(members), Some(3));
+        let batches = core
+            .run(|shard, effects| known(shard, group, effects))
             .unwrap()
             .batches;
-        let (path, term) = here.shard.with(|shard| place_of(shard, group)).unwrap();
+        let (path, term) = core.shard.with(|shard| place_of(shard, group)).unwrap();
         let batches = batches.concat();
-        here.rt
+        core.rt
             .create_dir_all(path.parent().unwrap())
             .await
             .unwrap();
         let saved = Saved { term, batches }.encode();
-        here.rt.write_small(&path, saved).await.unwrap();
-        here.shard
+        core.rt.write_small(&path, saved).await.unwrap();
+        core.shard
             .with(|shard| shard.coordinators_mut().rescues.expect_file(group));
         let job = LoadJob {
             group,
@@ -197,18 +203,18 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
             until: Offset(1),
             is_again: false,
         };
-        assert_eq!(restore(here, &job).await, Ok(false));
+        assert!(!restore(core, &job).await.unwrap());
         for _ in 0..1_000 {
-            let is_shared = here.shard.with(|shard| {
+            let is_shared = core.shard.with(|shard| {
                 let is_old = shard.coordinators_mut().rescues.is_under_way(group);
                 !is_old && members(shard).is_some_and(|members| members > 1)
             });
-            let has_file = here.rt.read_small(&path).await.is_ok();
+            let has_file = core.rt.read_small(&path).await.is_ok();
             assert!(!is_shared || !has_file);
-            here.rt.sleep(Duration::from_millis(1)).await;
+            core.rt.sleep(Duration::from_millis(1)).await;
         }
-        assert!(here.rt.read_small(&path).await.is_err(), "it is not over");
-        assert_eq!(here.shard.with(members), Some(3));
+        assert!(core.rt.read_small(&path).await.is_err(), "the rescue has not finished");
+        assert_eq!(core.shard.with(members), Some(3));
         assert_eq!(ask(&bench, key, fetch(7)).await, expected);
     });
 }
