@@ -47,8 +47,8 @@ impl Shard {
             traffic: std::mem::take(&mut replica.traffic),
         });
         if leads && !replica.assigned.is_lone() {
-            let consensus = (&self.raft.consensus, self.site.rt.now());
-            survey::followers(consensus, group, log.bytes, &mut sample.lags);
+            let now = self.site.rt.now();
+            survey::followers(&self.raft.consensus, now, group, log.bytes, &mut sample.lags);
         }
         1 + (log.segments / STEP_SEGMENTS) as usize
     }
