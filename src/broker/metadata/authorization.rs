@@ -1,4 +1,5 @@
-//! What each change of the metadata needs of the ACLs. The listeners ask for the same before they pass a change on.
+//! The permissions that each metadata change requires. The listeners check the same permissions
+//! before they forward a change to the controller.
 
 use corelog_base::PairChange;
 use corelog_cluster::AclOperation::{Alter, AlterConfigs, ClusterAction, Create, Delete, Write};
@@ -11,23 +12,24 @@ use crate::api::admin::AdminRequest;
 use crate::{Error, Outcomes};
 
 impl AdminRequest {
-    /// For each part of the request. The first action is on the resource that the part changes.
-    pub fn actions(&self, image: &Image) -> Vec<Vec<Action>> {
-        let on_cluster = |operation, parts| vec![vec![cluster(operation)]; parts];
+    /// Returns the actions that the ACLs must allow, with one list per part of the request. The
+    /// first action of a list is on the resource that the part changes.
+    pub fn actions/*>required_actions*/(&self, image: &Image) -> Vec<Vec<Action>> {
+        let on_cluster = |operation, part_count| vec![vec![cluster(operation)]; part_count];
         match self {
             Self::Envelope(_, request) => request.actions(image),
             Self::CreateTopics { topics, .. } => topics
                 .iter()
-                .map(|new| vec![topic(Create, &new.name)])
+                .map(|spec| vec![topic(Create, &spec.name)])
                 .collect(),
             Self::DeleteTopics(ids) => {
-                // The plan refuses an unknown id.
-                let action = |id| image.topic(id).map(|known| topic(Delete, &known.name));
+                // An unknown id requires no permission, because the planner rejects it.
+                let action = |id| image.topic(id).map(|existing| topic(Delete, &existing.name));
                 ids.iter().map(|id| Vec::from_iter(action(*id))).collect()
             }
             Self::AddPartitions { topics, .. } => topics
                 .iter()
-                .map(|new| vec![topic(Alter, &new.topic)])
+                .map(|spec| vec![topic(Alter, &spec.topic)])
                 .collect(),
             Self::AlterConfigs { resources, .. } => resources
                 .iter()
@@ -37,13 +39,13 @@ impl AdminRequest {
                 on_cluster(AlterConfigs, changes.len())
             }
             Self::Policy(request) => on_cluster(Alter, request.part_count()),
-            Self::Mirror(parts) => parts.iter().map(of_mirror).collect(),
+            Self::Mirror(requests) => requests.iter().map(of_mirror).collect(),
             Self::Reassign { partitions, .. } => on_cluster(Alter, partitions.len()),
             Self::SetCopies(topics) => on_cluster(Alter, topics.len()),
             Self::SetNodeState { .. } | Self::Force(_) | Self::Finalize { .. } => {
                 on_cluster(Alter, 1)
             }
-            // Only nodes ask for these.
+            // Only nodes send these requests.
             Self::RegisterNode { .. }
             | Self::ReportFile(_)
             | Self::ReserveProducerIds
@@ -52,18 +54,21 @@ impl AdminRequest {
         }
     }
 
-    /// One verdict per part of a client's request, and none for a node's own.
+    /// Checks a client's request against the ACLs in `image`, and returns one result per part.
+    /// Returns an empty list for a request that a node makes on its own behalf.
     pub(crate) fn authorize(&self, image: &Image) -> Outcomes<()> {
         let Self::Envelope(caller, request) = self else {
             return Vec::new();
         };
-        let check = |action: &Action| caller.authorize(image.users(), image.acls(), action);
-        let verdict = |part: Vec<Action>| part.iter().try_for_each(check).map_err(Error::Cluster);
-        request.actions(image).into_iter().map(verdict).collect()
+        let check_action = |action: &Action| caller.authorize(image.users(), image.acls(), action);
+        let check_part = |part: Vec<Action>| part.iter().try_for_each(check_action).map_err(Error::Cluster);
+        request.actions(image).into_iter().map(check_part).collect()
     }
 }
 
-fn of_configs(image: &Image, resource: &ConfigResource, changes: &[ConfigChange]) -> Vec<Action> {
+/// Returns the actions required to change a resource's configuration. Naming a dead-letter topic
+/// also requires permission to write to that topic, and to create it if it doesn't exist.
+fn of_configs/*>config_change_actions*/(image: &Image, resource: &ConfigResource, changes: &[ConfigChange]) -> Vec<Action> {
     let mut actions = vec![match resource {
         ConfigResource::Topic(name) => topic(AlterConfigs, name),
         ConfigResource::Group(name) => action(AlterConfigs, ResourceType::Group, name),
@@ -78,9 +83,10 @@ fn of_configs(image: &Image, resource: &ConfigResource, changes: &[ConfigChange]
     actions
 }
 
-fn of_mirror(request: &MirrorRequest) -> Vec<Action> {
+/// Returns the actions that the ACLs must allow for one mirroring request.
+fn of_mirror/*>mirror_actions*/(request: &MirrorRequest) -> Vec<Action> {
     match request {
-        MirrorRequest::Create(new, _) => vec![topic(Create, &new.name), cluster(ClusterAction)],
+        MirrorRequest::Create(spec, _) => vec![topic(Create, &spec.name), cluster(ClusterAction)],
         MirrorRequest::Pair(PairChange::FollowSettings(update)) => {
             vec![topic(AlterConfigs, &update.topic), cluster(ClusterAction)]
         }
@@ -89,11 +95,11 @@ fn of_mirror(request: &MirrorRequest) -> Vec<Action> {
     }
 }
 
-fn topic(operation: AclOperation, name: &str) -> Action {
+fn topic/*>topic_action*/(operation: AclOperation, name: &str) -> Action {
     action(operation, ResourceType::Topic, name)
 }
 
-fn cluster(operation: AclOperation) -> Action {
+fn cluster/*>cluster_action*/(operation: AclOperation) -> Action {
     action(operation, ResourceType::Cluster, CLUSTER_RESOURCE)
 }
 

@@ -1,4 +1,5 @@
-//! What is known while a core comes up, and what it waits for.
+//! The startup state of a core: the logs found on disk, what the data directory may have lost, and
+//! the groups that metadata updates wait for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,64 +15,75 @@ use crate::api::PartitionKey;
 use crate::replica::{Kept, Restored};
 use crate::step::job::RemoveJob;
 
-/// What the scan found of a group.
-struct Stashed {
-    found: RestoredGroup,
-    /// What it says of producers, once the log has asked for it.
+/// A log that the startup scan has found, and that no replica has taken yet.
+struct Stashed/*>StashedLog*/ {
+    found/*>restored*/: RestoredGroup,
+    /// The log's producer state, computed when it is first requested.
     checkpoint: Option<Checkpoint>,
 }
 
-/// Groups that an update waits for.
-struct Starting {
+/// The groups that must start before a metadata update counts as applied on this core.
+struct Starting/*>PendingStarts*/ {
     groups: BTreeSet<GroupId>,
-    /// None waits for them however long it takes.
-    until: Option<Monotonic>,
+    /// The time at which the update stops waiting. `None` waits indefinitely.
+    until/*>deadline*/: Option<Monotonic>,
 }
 
-/// What this data directory may lack.
+/// The kinds of data that the data directory may have lost before this start.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Lost {
-    /// The scan lost what may have named groups: one that it did not find counts as corrupt.
-    pub(crate) names: bool,
-    /// It took the place of one that was lost (see `Setup`), or is a restored backup.
-    pub(crate) all_before: bool,
-    /// It is a restored backup, so any core may have forked logs.
+pub(crate) struct Lost/*>DirectoryLoss*/ {
+    /// The scan lost journal frames that may have named groups. So a group that it did not find
+    /// can't be treated as new.
+    pub(crate) names/*>group_names*/: bool,
+    /// The directory replaces a lost one (see `Setup`) or is a restored backup, so all its replicas
+    /// have lost their state.
+    pub(crate) all_before/*>all_state*/: bool,
+    /// The directory is a restored backup, so any core may have forked logs.
     pub(crate) is_restored: bool,
-    /// Records that were not flushed: see `Setup`.
-    pub(crate) power: bool,
+    /// The power has failed, so unflushed records may be lost. See `Setup`.
+    pub(crate) power/*>unflushed_records*/: bool,
 }
 
-pub(crate) struct Boot {
+/// Tracks the startup of a core. It holds the logs found on disk until the metadata is current,
+/// decides how each replica starts, and records which groups each metadata update still waits for.
+pub(crate) struct Boot/*>BootState*/ {
+    /// The voters of the metadata group, as known when this node started.
     pub(crate) metadata_voters: Vec<Member>,
-    /// All other replicas of it, as far as this node knew when it started.
+    /// The non-voting replicas of the metadata group, as known when this node started.
     pub(crate) metadata_learners: Vec<Member>,
-    lost: Lost,
-    /// What the scan found for this core, until the metadata says what it is.
+    lost/*>directory_loss*/: Lost,
+    /// The logs that the startup scan has found for this core, until the metadata assigns them to
+    /// replicas.
     stashed: BTreeMap<GroupId, Stashed>,
     /// The logs that have lost their state and are marked as forked, until they are started or set aside.
     pub(crate) forked: BTreeSet<GroupId>,
-    /// The metadata's log shows that there are other nodes.
+    /// Whether the metadata log shows that the cluster has other nodes.
     pub(crate) has_peers_by_log: bool,
-    /// Topics that acknowledged before a flush at some time of the metadata that this start has read.
-    unflushed: BTreeSet<TopicId>,
-    /// Set once the metadata is known up to an entry of its present leader, and its replicas are started: the first
-    /// replica id that was not given out then. What this directory has lost is no matter of later replicas.
-    complete_at: Option<u64>,
-    /// By the update's version.
-    starting: BTreeMap<u64, Starting>,
-    /// Set when the above two make the core ready.
+    /// The topics that acknowledged before flushing in any version of the metadata that this start
+    /// has read. Only filled after a power loss.
+    unflushed/*>unflushed_topics*/: BTreeSet<TopicId>,
+    /// The first replica id that was unassigned when startup completed. Replicas from this id on
+    /// are not affected by what the directory has lost.
+    ///
+    /// `None` until the metadata is known up to an entry of its current leader, and the replicas
+    /// are started.
+    complete_at/*>first_new_replica_id*/: Option<u64>,
+    /// The groups that each metadata update still waits for, by the update's version.
+    starting/*>pending_starts*/: BTreeMap<u64, Starting>,
+    /// Notified when startup is complete and no metadata update waits for a group.
     pub(crate) became_ready: Notify,
 }
 
 impl Boot {
     pub(crate) fn new(
-        (metadata_voters, metadata_learners): (Vec<Member>, Vec<Member>),
-        lost: Lost,
+        metadata_voters: Vec<Member>,
+        metadata_learners: Vec<Member>,
+        directory_loss: Lost,
     ) -> Self {
         Self {
             metadata_voters,
             metadata_learners,
-            lost,
+            lost: directory_loss,
             stashed: BTreeMap::new(),
             forked: BTreeSet::new(),
             has_peers_by_log: false,
@@ -82,54 +94,60 @@ impl Boot {
         }
     }
 
-    /// What the scan found for this core, until the metadata says what it is.
-    pub(crate) fn stash(&mut self, restored: Vec<RestoredGroup>) {
-        let stashed = |found: RestoredGroup| {
+    /// Holds the partition logs that the startup scan has found, until the metadata assigns them to
+    /// replicas.
+    pub(crate) fn stash(&mut self, logs: Vec<RestoredGroup>) {
+        let stashed = |log: RestoredGroup| {
             let checkpoint = None;
-            (found.group, Stashed { found, checkpoint })
+            (log.group, Stashed { found: log, checkpoint })
         };
-        self.stashed.extend(restored.into_iter().map(stashed));
+        self.stashed.extend(logs.into_iter().map(stashed));
         self.stashed.remove(&GroupId::METADATA);
     }
 
-    pub(crate) fn stashed(&self) -> impl Iterator<Item = &RestoredGroup> {
+    /// Returns the logs found at startup that no replica has taken yet.
+    pub(crate) fn stashed/*>stashed_logs*/(&self) -> impl Iterator<Item = &RestoredGroup> {
         self.stashed.values().map(|stashed| &stashed.found)
     }
 
     /// Whether a log has lost its state, at this start or at an earlier one.
-    pub(crate) fn has_lost_state(&self, found: &RestoredGroup) -> bool {
-        self.lost.all_before || found.has_lost_state
+    pub(crate) fn has_lost_state(&self, restored: &RestoredGroup) -> bool {
+        self.lost.all_before || restored.has_lost_state
     }
 
-    pub(crate) fn take_stashed(&mut self, id: GroupId) -> Option<RestoredGroup> {
-        self.stashed.remove(&id).map(|stashed| stashed.found)
+    /// Removes and returns the log that the startup scan has found for a group.
+    pub(crate) fn take_stashed(&mut self, group: GroupId) -> Option<RestoredGroup> {
+        self.stashed.remove(&group).map(|stashed| stashed.found)
     }
 
-    /// The producers' state of a group that the metadata has not named yet. The log may settle its
-    /// committed entries already, and the next start reads nothing that is settled.
-    pub(crate) fn checkpoint(&mut self, id: GroupId, now: TimestampMs) -> Option<Checkpoint> {
-        let Stashed { found, checkpoint } = self.stashed.get_mut(&id)?;
-        // If not all had been flushed, the next start says so itself.
-        let kept = match replica_count_in_log(found) {
+    /// Returns the producer state of a group whose replica has not started yet. The log needs it
+    /// because it may already settle the group's committed entries, and the next start doesn't read
+    /// settled entries.
+    pub(crate) fn checkpoint/*>stashed_checkpoint*/(&mut self, group: GroupId, now: TimestampMs) -> Option<Checkpoint> {
+        let Stashed { found: restored, checkpoint } = self.stashed.get_mut(&group)?;
+        // If unflushed records were lost, the next start detects that by itself.
+        let kept = match replica_count_in_log(restored) {
             Some(2..) => Kept::ByOthers,
             _ => Kept::Here,
         };
-        let known = || Restored::of(found, kept, now).checkpoint();
-        Some(checkpoint.get_or_insert_with(known).clone())
+        let compute = || Restored::of(restored, kept, now).checkpoint();
+        Some(checkpoint.get_or_insert_with(compute).clone())
     }
 
-    /// The directory is not the one that made this node's last promises.
-    pub(crate) fn lose_state(&mut self) {
+    /// Records that the data directory is a restored backup, which may lack this node's latest
+    /// votes and acknowledgements.
+    pub(crate) fn lose_state/*>mark_restored_backup*/(&mut self) {
         self.lost.all_before = true;
         self.lost.is_restored = true;
     }
 
-    /// Whether forked logs may still lie in the folders of other replicas.
+    /// Whether forked logs may still occupy the partition directories that other replicas need.
+    /// This is possible only while a restored backup starts.
     pub(crate) fn may_have_stray_forks(&self) -> bool {
         self.lost.is_restored && !self.is_complete()
     }
 
-    /// The forked logs that no replica has taken.
+    /// Returns the groups whose forked logs no replica has taken.
     pub(crate) fn stray_forks(&self) -> impl Iterator<Item = GroupId> {
         self.forked
             .iter()
@@ -137,33 +155,36 @@ impl Boot {
             .filter(|group| self.stashed.contains_key(group))
     }
 
-    /// Other nodes have the metadata too.
+    /// Whether other nodes had replicas of the metadata when this node started.
     pub(crate) fn has_peers(&self) -> bool {
         self.has_peers_by_log || self.metadata_voters.len() + self.metadata_learners.len() > 1
     }
 
+    /// Whether this core has caught up with the metadata and started its replicas.
     pub(crate) fn is_complete(&self) -> bool {
         self.complete_at.is_some()
     }
 
-    /// The metadata is read, and these topics have the settings of this image at present.
-    pub(crate) fn note_settings(&mut self, image: &Image, topics: impl Iterator<Item = TopicId>) {
+    /// Records which of `topics` acknowledge before flushing, according to `image`. Called while
+    /// the metadata is replayed. Does nothing unless the power has failed.
+    pub(crate) fn note_settings/*>record_unflushed_topics*/(&mut self, image: &Image, topics: impl Iterator<Item = TopicId>) {
         if self.lost.power {
             let is_unflushed = |id: &TopicId| image.settings(*id).durability != Durability::Disk;
             self.unflushed.extend(topics.filter(is_unflushed));
         }
     }
 
-    /// What the log has of a group is of another replica, and its files go.
-    pub(crate) fn put_back(&mut self, found: RestoredGroup) {
-        self.stash(vec![found]);
+    /// Returns a log to the stash because it belongs to another replica. [`Boot::complete`] then
+    /// has its files removed.
+    pub(crate) fn put_back/*>restash*/(&mut self, restored: RestoredGroup) {
+        self.stash(vec![restored]);
     }
 
-    /// What has happened to this directory while it had a replica of a topic.
-    pub(crate) fn directory(&self, replica: u64, topic: TopicId) -> Directory {
+    /// Returns what the data directory may have lost while it held this replica of `topic`.
+    pub(crate) fn directory/*>directory_state*/(&self, replica_id: u64, topic: TopicId) -> Directory {
         let is_unflushed = self.unflushed.contains(&topic);
         match self.lost {
-            _ if self.complete_at.is_some_and(|next| replica >= next) => Directory::Intact,
+            _ if self.complete_at.is_some_and(|first_new| replica_id >= first_new) => Directory::Intact,
             Lost {
                 all_before: true, ..
             } => Directory::LostState,
@@ -174,145 +195,160 @@ impl Boot {
         }
     }
 
-    /// How a replica starts, by what its log has. `copies` are all of its partition.
-    pub(crate) fn case(
+    /// Decides how a replica starts, from its log and the state of the data directory.
+    /// `replica_count` counts all replicas of the partition.
+    pub(crate) fn case/*>start_case*/(
         &self,
-        (replica, topic): (u64, TopicId),
-        found: Option<&RestoredGroup>,
-        copies: usize,
+        replica_id: u64,
+        topic: TopicId,
+        restored: Option<&RestoredGroup>,
+        replica_count: usize,
     ) -> Case {
         let facts = Facts {
-            found: match found {
+            found: match restored {
                 None => Found::Nothing,
-                Some(found) if !found.corruption.is_empty() => Found::Corrupt,
-                Some(found) if found.has_lost_state => Found::Recovering,
+                Some(restored) if !restored.corruption.is_empty() => Found::Corrupt,
+                Some(restored) if restored.has_lost_state => Found::Recovering,
                 Some(_) => Found::Sound,
             },
-            directory: self.directory(replica, topic),
-            is_only: copies == 1,
+            directory: self.directory(replica_id, topic),
+            is_only: replica_count == 1,
         };
         facts.case()
     }
 
+    /// Whether startup is complete, and no metadata update waits for a group to start.
     pub(crate) fn is_ready(&self) -> bool {
         self.is_complete() && self.starting.is_empty()
     }
 
-    pub(crate) fn check_ready(&self) {
+    /// Notifies `became_ready` if the core is ready.
+    pub(crate) fn check_ready/*>notify_if_ready*/(&self) {
         if self.is_ready() {
             self.became_ready.notify();
         }
     }
 
-    /// The metadata is known to be complete. A group whose id was given out (below `next`) and that
-    /// is not there was deleted, because ids are never reused, and its files go. What the metadata
-    /// has never heard of is kept and reported.
+    /// Completes startup now that the metadata is current. Returns the jobs that remove leftover
+    /// logs.
+    ///
+    /// Group ids are never reused. So a stashed group whose id has been assigned was deleted or has
+    /// left this node, and its files are removed. A log whose id the metadata has never assigned is
+    /// kept and reported.
     pub(crate) fn complete(&mut self, image: &Image) -> Vec<RemoveJob> {
         self.complete_at.get_or_insert(image.next_replica());
-        // The cluster will give out the ids again that a fork has used.
-        let goes = |(group, _): &(GroupId, Stashed)| {
+        // Forked logs are removed too, because the cluster will assign their ids again.
+        let is_obsolete = |(group, _): &(GroupId, Stashed)| {
             *group < image.next_group() || self.forked.contains(group)
         };
-        let (deleted, unknown): (BTreeMap<_, _>, _) = std::mem::take(&mut self.stashed)
+        let (obsolete, unknown): (BTreeMap<_, _>, _) = std::mem::take(&mut self.stashed)
             .into_iter()
-            .partition(goes);
+            .partition(is_obsolete);
         self.stashed = unknown;
-        for Stashed { found, .. } in self.stashed.values() {
+        for Stashed { found: restored, .. } in self.stashed.values() {
             tracing::warn!(
-                topic_id = %found.topic,
-                partition = %found.partition,
+                topic_id = %restored.topic,
+                partition = %restored.partition,
                 "this partition is not in the metadata: its files are kept"
             );
         }
-        let files = deleted
+        let jobs = obsolete
             .into_iter()
-            .map(|(group, Stashed { found, .. })| RemoveJob {
+            .map(|(group, Stashed { found: restored, .. })| RemoveJob {
                 group,
                 key: PartitionKey {
-                    topic: found.topic,
-                    partition: found.partition,
+                    topic: restored.topic,
+                    partition: restored.partition,
                 },
             });
-        files.collect()
+        jobs.collect()
     }
 
-    /// An update waits until these groups are up, or until `until`. A start waits for its groups without
-    /// an end: no other node has to do with them.
-    pub(crate) fn wait_for(&mut self, version: u64, groups: BTreeSet<GroupId>, until: Monotonic) {
-        let until = self.is_complete().then_some(until);
-        self.starting.insert(version, Starting { groups, until });
+    /// Makes the metadata update `version` wait until `groups` have started, or until `deadline`.
+    /// During startup the deadline is ignored, because those groups don't depend on other nodes.
+    pub(crate) fn wait_for/*>wait_for_groups*/(&mut self, version: u64, groups: BTreeSet<GroupId>, deadline: Monotonic) {
+        let deadline = self.is_complete().then_some(deadline);
+        self.starting.insert(version, Starting { groups, until: deadline });
     }
 
-    /// Gives the updates that wait no longer, although some of their groups are not up.
-    pub(crate) fn overdue(&mut self, now: Monotonic) -> Vec<u64> {
-        let overdue = self.starting.iter();
-        let overdue =
-            overdue.filter(|(_, starting)| starting.until.is_some_and(|until| until <= now));
-        let overdue: Vec<u64> = overdue.map(|(version, _)| *version).collect();
+    /// Removes the metadata updates whose deadline has passed before all their groups started, and
+    /// returns their versions.
+    pub(crate) fn overdue/*>take_overdue_updates*/(&mut self, now: Monotonic) -> Vec<u64> {
+        let overdue: Vec<u64> = self
+            .starting
+            .iter()
+            .filter(|(_, pending)| pending.until.is_some_and(|deadline| deadline <= now))
+            .map(|(version, _)| *version)
+            .collect();
         self.starting
             .retain(|version, _| !overdue.contains(version));
         overdue
     }
 
-    /// A group is up: gives the updates that wait for no other.
-    pub(crate) fn started(&mut self, id: GroupId) -> Vec<u64> {
-        let mut done = Vec::new();
-        self.starting.retain(|version, starting| {
-            starting.groups.remove(&id);
-            if starting.groups.is_empty() {
-                done.push(*version);
+    /// Records that a group has started. Returns the versions of the metadata updates that now wait
+    /// for no group.
+    pub(crate) fn started/*>mark_group_started*/(&mut self, group: GroupId) -> Vec<u64> {
+        let mut finished_versions = Vec::new();
+        self.starting.retain(|version, pending| {
+            pending.groups.remove(&group);
+            if pending.groups.is_empty() {
+                finished_versions.push(*version);
             }
-            !starting.groups.is_empty()
+            !pending.groups.is_empty()
         });
-        done
+        finished_versions
     }
 }
 
-/// The last members that a log names up to an index. None if they have never changed.
-pub(crate) fn configuration_in_log(found: &RestoredGroup, upto: LogIndex) -> Option<Configuration> {
-    let changes = found
+/// Returns the latest Raft configuration of a log, ignoring entries after the index `through`.
+/// Returns `None` if the members have never changed.
+pub(crate) fn configuration_in_log(restored: &RestoredGroup, through: LogIndex) -> Option<Configuration> {
+    let changes = restored
         .entries
         .iter()
-        .filter(|entry| entry.kind == EntryKind::Members && entry.index <= upto);
-    let known = found.members.iter().map(|(index, data)| (*index, data));
+        .filter(|entry| entry.kind == EntryKind::Members && entry.index <= through);
+    let stored = restored.members.iter().map(|(index, data)| (*index, data));
     let (_, last) = changes
         .map(|entry| (entry.index, &entry.data))
-        .chain(known)
+        .chain(stored)
         .max_by_key(|(index, _)| *index)?;
     Configuration::read(last)
 }
 
-/// How many members a group has by its log, if that says it. Of changes that may not have been committed, any may
-/// count.
-pub(crate) fn replica_count_in_log(found: &RestoredGroup) -> Option<usize> {
-    most_said(found, |said| said.members().len())
+/// Returns the number of a group's members according to its log, or `None` if the log has no
+/// configuration. Any uncommitted change may take effect, so the largest count is returned.
+pub(crate) fn replica_count_in_log(restored: &RestoredGroup) -> Option<usize> {
+    most_said(restored, |configuration| configuration.members().len())
 }
 
-/// How many replicas on other nodes may have a vote; 0 if the log doesn't say it.
-pub(crate) fn voters_elsewhere(found: &RestoredGroup, node: NodeId) -> usize {
-    let is_other = |member: &&Member| member.node != node;
-    let voters = |said: &Configuration| {
-        said.voters
+/// Returns how many replicas on nodes other than `node` may be voters according to a log, or 0 if
+/// the log has no configuration.
+pub(crate) fn voters_elsewhere/*>remote_voter_count*/(restored: &RestoredGroup, node: NodeId) -> usize {
+    let is_remote = |member: &&Member| member.node != node;
+    let count_voters = |configuration: &Configuration| {
+        configuration.voters
             .iter()
-            .chain(&said.before)
-            .filter(is_other)
+            .chain(&configuration.before)
+            .filter(is_remote)
             .count()
     };
-    most_said(found, voters).unwrap_or(0)
+    most_said(restored, count_voters).unwrap_or(0)
 }
 
-fn most_said(found: &RestoredGroup, count: impl Fn(&Configuration) -> usize) -> Option<usize> {
-    let size = |members: &Bytes| Configuration::read(members).map(|said| count(&said));
-    let mut most = found.members.as_ref().and_then(|(_, all)| size(all));
-    let changes = found.entries.iter();
+/// Returns the maximum of `count` over a log's last committed configuration and all uncommitted
+/// ones.
+fn most_said/*>max_over_configurations*/(restored: &RestoredGroup, count: impl Fn(&Configuration) -> usize) -> Option<usize> {
+    let count_in = |members: &Bytes| Configuration::read(members).map(|configuration| count(&configuration));
+    let mut count_max = restored.members.as_ref().and_then(|(_, encoded)| count_in(encoded));
+    let changes = restored.entries.iter();
     for change in changes.filter(|entry| entry.kind == EntryKind::Members) {
-        most = if change.index <= found.hard_state.commit {
-            size(&change.data)
+        count_max = if change.index <= restored.hard_state.commit {
+            count_in(&change.data)
         } else {
-            most.max(size(&change.data))
+            count_max.max(count_in(&change.data))
         };
     }
-    most
+    count_max
 }
 
 #[cfg(test)]
@@ -322,10 +358,10 @@ mod tests {
     use super::*;
     use crate::metadata::empty_log;
 
-    /// A log that is read for minutes is no reason to serve without it.
+    /// A core must not serve without a log, even if reading that log takes minutes.
     #[test]
     fn a_start_waits_for_its_groups_and_a_change_only_for_a_while() {
-        let mut boot = Boot::new(Default::default(), Lost::default());
+        let mut boot = Boot::new(Vec::new(), Vec::new(), Lost::default());
         let soon = Monotonic(10);
         let late = Monotonic(u64::MAX);
         let wait = |boot: &mut Boot, version, group| {
@@ -340,9 +376,9 @@ mod tests {
         assert!(boot.is_ready());
     }
 
-    /// A partition that was alone here may have got others just before this node was killed.
+    /// A partition with one replica may have gained others just before this node was killed.
     #[test]
-    fn a_log_says_how_many_copies_there_may_be() {
+    fn a_log_says_how_many_copies_there_may_be/*>a_log_shows_how_many_replicas_there_may_be*/() {
         let member = |id| Member {
             node: NodeId(1),
             id,
@@ -364,11 +400,11 @@ mod tests {
                 topic: TopicId([7; 16]),
                 partition: PartitionIndex(0),
             };
-            let mut found = empty_log(GroupId(7), key, Term(1));
-            found.members = settled.map(|count| (LogIndex(1), change(1, count).data));
-            found.entries = changes.to_vec();
-            found.hard_state.commit = LogIndex(commit);
-            assert_eq!(replica_count_in_log(&found), expected);
+            let mut restored = empty_log(GroupId(7), key, Term(1));
+            restored.members = settled.map(|count| (LogIndex(1), change(1, count).data));
+            restored.entries = changes.to_vec();
+            restored.hard_state.commit = LogIndex(commit);
+            assert_eq!(replica_count_in_log(&restored), expected);
         };
         check(0, None, &[], None);
         check(0, Some(2), &[], Some(2));

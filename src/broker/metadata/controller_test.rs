@@ -9,9 +9,9 @@ use crate::metadata::Deleted;
 const NODE: NodeId = NodeId(1);
 const NOW: Monotonic = Monotonic(1);
 
-/// One of so many voters, which leads and knows what is committed.
-fn leader(voters: i32) -> Controller {
-    let voters = (1..=voters).map(|node| Member {
+/// Returns an active controller that is one of `voter_count` voters.
+fn leader(voter_count: i32) -> Controller {
+    let voters = (1..=voter_count).map(|node| Member {
         node: NodeId(node),
         id: node as u64,
     });
@@ -27,7 +27,7 @@ fn leader(voters: i32) -> Controller {
     controller
 }
 
-fn take_role(controller: &mut Controller, leader: NodeId, epoch: i32) -> Vec<(u64, Told)> {
+fn take_role/*>change_leader*/(controller: &mut Controller, leader: NodeId, epoch: i32) -> Vec<(u64, Told)> {
     let leadership = Leadership {
         leader: Some(leader),
         epoch: LeaderEpoch(epoch),
@@ -37,43 +37,43 @@ fn take_role(controller: &mut Controller, leader: NodeId, epoch: i32) -> Vec<(u6
     } else {
         Role::Follower
     };
-    told(|fx| controller.take_role(leadership, role, Offset(1), fx))
+    told(|effects| controller.take_role(leadership, role, Offset(1), effects))
 }
 
-/// What one asker is told; none if that is no refusal.
-type Told = Option<Error>;
+/// The error in a reply, or `None` for success.
+type Told/*>ReplyError*/ = Option<Error>;
 
-/// The answers of a step, by the slots of those who asked.
-fn told(step: impl FnOnce(&mut Effects)) -> Vec<(u64, Told)> {
-    let mut fx = Effects::default();
-    step(&mut fx);
-    let replies = fx.replies.into_iter().map(|(to, reply)| match reply {
-        Reply::Admin(reply) => (to.slot, reply.err()),
-        _ => panic!("a change is answered as one"),
+/// Runs a step and returns its replies, each with the slot of its requester.
+fn told/*>replies_of*/(step: impl FnOnce(&mut Effects)) -> Vec<(u64, Told)> {
+    let mut effects = Effects::default();
+    step(&mut effects);
+    let replies = effects.replies.into_iter().map(|(reply_to, reply)| match reply {
+        Reply::Admin(reply) => (reply_to.slot, reply.err()),
+        _ => panic!("expected an admin reply"),
     });
     replies.collect()
 }
 
-/// Asks for a change.
-fn ask(controller: &mut Controller, slot: u64) -> Vec<(u64, Told)> {
-    let to = ReplyTo::here(CoreId(0), slot);
+/// Requests an arbitrary change, and returns the immediate replies.
+fn ask/*>request_change*/(controller: &mut Controller, slot: u64) -> Vec<(u64, Told)> {
+    let reply_to = ReplyTo::here(CoreId(0), slot);
     let request = AdminRequest::ReserveProducerIds;
-    told(|fx| controller.admin(to, request, &|| 0, fx))
+    told(|effects| controller.admin(reply_to, request, &|| 0, effects))
 }
 
-/// A caller asks again after `NotController`. If the first request has happened by then, that caller
-/// would be told that what it asked for is there already.
+/// A caller retries after `NotController`. If its first request committed nevertheless, the retry
+/// would fail because the change exists already.
 #[test]
-fn only_changes_that_surely_come_to_nothing_are_asked_for_again() {
+fn only_changes_that_surely_come_to_nothing_are_asked_for_again/*>only_changes_that_can_never_commit_are_retried*/() {
     let mut controller = leader(3);
     for slot in [1, 2, 3] {
         assert!(ask(&mut controller, slot).is_empty());
     }
     // The log ended at offset 1, so these are the offsets 1, 2 and 3.
-    let refused = told(|fx| controller.refused(Offset(2), fx));
-    let again = || Some(Error::NotController { leader: None });
-    assert_eq!(refused, [(2, again()), (3, again())]);
-    assert_eq!(ask(&mut controller, 4), [(4, again())]);
+    let refused = told(|effects| controller.refused(Offset(2), effects));
+    let retriable = || Some(Error::NotController { leader: None });
+    assert_eq!(refused, [(2, retriable()), (3, retriable())]);
+    assert_eq!(ask(&mut controller, 4), [(4, retriable())]);
     let replaced = take_role(&mut controller, NodeId(2), 2);
     assert_eq!(replaced, [(1, Some(Error::TimedOut))]);
 }
@@ -86,7 +86,7 @@ fn a_leader_that_gets_others_knows_what_it_has_proposed() {
     take_role(&mut controller, NODE, 2);
     controller.opened(&Image::default());
     assert_eq!(controller.planned, planned);
-    // Another one may have led meanwhile.
+    // Another node may have led meanwhile.
     take_role(&mut controller, NodeId(2), 3);
     take_role(&mut controller, NODE, 4);
     controller.opened(&Image::default());
@@ -95,37 +95,37 @@ fn a_leader_that_gets_others_knows_what_it_has_proposed() {
 
 #[test]
 fn a_node_that_can_follow_the_metadata_no_more_ends() {
-    let mut fx = Effects::default();
-    leader(3).fail("a disk", true, &mut fx);
-    let why = fx.fatal.expect("it would serve an old image");
-    assert!(why.ends_with("metadata failed: a disk"), "{why}");
+    let mut effects = Effects::default();
+    leader(3).fail("a disk", true, &mut effects);
+    let reason = effects.fatal.expect("it would serve an old image");
+    assert!(reason.ends_with("metadata failed: a disk"), "{reason}");
 }
 
 #[test]
-fn the_only_copy_of_the_metadata_refuses_changes_when_it_has_failed() {
+fn the_only_metadata_replica_refuses_changes_when_it_has_failed() {
     let mut controller = leader(1);
     ask(&mut controller, 1);
     let storage = || Some(Error::Storage("a disk".into()));
-    let failed = told(|fx| {
-        controller.fail("a disk", false, fx);
-        assert_eq!(fx.fatal, None);
+    let failed = told(|effects| {
+        controller.fail("a disk", false, effects);
+        assert_eq!(effects.fatal, None);
     });
     assert_eq!(failed, [(1, storage())]);
     assert_eq!(ask(&mut controller, 2), [(2, storage())]);
 }
 
 #[test]
-fn whoever_waits_for_entries_that_do_not_come_is_told_in_time() {
+fn whoever_waits_for_entries_that_do_not_come_is_told_in_time/*>a_wait_for_entries_that_do_not_commit_ends_at_its_deadline*/() {
     let mut controller = leader(3);
-    let mut fx = Effects::default();
-    let until = NOW + Duration::from_secs(1);
-    let to = ReplyTo::here(CoreId(1), 5);
+    let mut effects = Effects::default();
+    let deadline = NOW + Duration::from_secs(1);
+    let reply_to = ReplyTo::here(CoreId(1), 5);
     controller.caught_up();
-    controller.follow(to, (LogIndex(9), until), &mut fx);
-    controller.end_follows(NOW, &mut fx);
-    assert!(fx.replies.is_empty());
-    controller.end_follows(until, &mut fx);
-    assert!(matches!(fx.replies[..], [(_, Reply::Followed(false))]));
+    controller.follow(reply_to, LogIndex(9), deadline, &mut effects);
+    controller.end_follows(NOW, &mut effects);
+    assert!(effects.replies.is_empty());
+    controller.end_follows(deadline, &mut effects);
+    assert!(matches!(effects.replies[..], [(_, Reply::Followed(false))]));
 }
 
 /// The first request's proposal may still get lost.
@@ -146,24 +146,24 @@ fn a_change_that_somebody_has_proposed_already_is_not_there_yet() {
         (ReplyTo::here(CoreId(0), slot), request)
     };
     for slot in [1, 2] {
-        let (to, request) = register(slot);
-        let answers = told(|fx| controller.admin(to, request, &|| 0, fx));
-        assert!(answers.is_empty(), "{answers:?}");
+        let (reply_to, request) = register(slot);
+        let replies = told(|effects| controller.admin(reply_to, request, &|| 0, effects));
+        assert!(replies.is_empty(), "{replies:?}");
     }
     let lost = take_role(&mut controller, NodeId(2), 2);
     assert_eq!(lost, [1, 2].map(|slot| (slot, Some(Error::TimedOut))));
 }
 
-/// Another node may lead already, and has made what this one doesn't know.
+/// Another node may lead already, and may have created the topic.
 #[test]
 fn a_leader_of_several_refuses_nothing_before_it_knows_that_it_still_leads() {
     let delete = |controller: &mut Controller| {
         let request = AdminRequest::DeleteTopics(vec![corelog_base::TopicId([9; 16])]);
-        let to = ReplyTo::here(CoreId(0), 1);
-        told(|fx| controller.admin(to, request, &|| 0, fx))
+        let reply_to = ReplyTo::here(CoreId(0), 1);
+        told(|effects| controller.admin(reply_to, request, &|| 0, effects))
     };
     let mut controller = leader(3);
-    // One entry is enough for all that ask meanwhile.
+    // One entry is enough for all requests that arrive meanwhile.
     let next = controller.next_offset.plus(1);
     assert!(delete(&mut controller).is_empty() && delete(&mut controller).is_empty());
     assert_eq!(controller.next_offset, next);
@@ -185,7 +185,7 @@ fn a_controller_does_by_itself_what_the_cluster_needs() {
         ..Node::default()
     };
     let mut admin =
-        |request| told(|fx| controller.admin(ReplyTo::here(CoreId(0), 1), request, &|| 0, fx));
+        |request| told(|effects| controller.admin(ReplyTo::here(CoreId(0), 1), request, &|| 0, effects));
     let cluster = ClusterId([5; 16]);
     for id in 1..=3 {
         if id > 1 {
@@ -198,28 +198,28 @@ fn a_controller_does_by_itself_what_the_cluster_needs() {
         let node = node(id);
         let _ = admin(AdminRequest::RegisterNode { cluster, node });
     }
-    let look = |controller: &mut Controller| {
-        let mut fx = Effects::default();
-        controller.look_after(Monotonic(0), Observed::default(), &mut fx);
-        let proposed = fx.inputs.iter().filter_map(|input| match input {
+    let plan = |controller: &mut Controller| {
+        let mut effects = Effects::default();
+        controller.look_after(Monotonic(0), Observed::default(), &mut effects);
+        let proposed = effects.inputs.iter().filter_map(|input| match input {
             In::Propose { data, .. } => corelog_cluster::decode(data).ok(),
             _ => None,
         });
         proposed.flatten().collect::<Vec<_>>()
     };
-    let records = look(&mut controller);
+    let records = plan(&mut controller);
     assert!(
         matches!(&records[..], [Record::Voters(voters), Record::Learners(rest)]
             if voters.len() == 3 && rest.is_empty()),
         "{records:?}"
     );
-    // They are on their way.
-    assert_eq!(look(&mut controller), []);
+    // The changes are proposed already.
+    assert_eq!(plan(&mut controller), []);
     take_role(&mut controller, NodeId(2), 2);
-    assert_eq!(look(&mut controller), []);
+    assert_eq!(plan(&mut controller), []);
 }
 
-/// The clock tells the controller only once per second whom it reaches.
+/// The periodic update reports reachability only once per second.
 #[test]
 fn a_node_that_has_just_come_back_is_a_target_at_once() {
     let mut controller = leader(1);
@@ -231,9 +231,9 @@ fn a_node_that_has_just_come_back_is_a_target_at_once() {
         cores: 1,
         ..Node::default()
     };
-    let to = ReplyTo::here(CoreId(0), 1);
+    let reply_to = ReplyTo::here(CoreId(0), 1);
     let register = AdminRequest::RegisterNode { cluster, node };
-    let _ = told(|fx| controller.admin(to, register, &|| 0, fx));
+    let _ = told(|effects| controller.admin(reply_to, register, &|| 0, effects));
     for is_reachable in [false, true] {
         controller.observer_mut().hear_reach(NODE, is_reachable);
         let topics = vec![corelog_cluster::TopicSpec {
@@ -248,21 +248,21 @@ fn a_node_that_has_just_come_back_is_a_target_at_once() {
             topics,
             validate_only,
         };
-        let _ = told(|fx| controller.admin(to, create, &|| 7, fx));
+        let _ = told(|effects| controller.admin(reply_to, create, &|| 7, effects));
         assert_eq!(controller.planned.topic_named("t").is_some(), is_reachable);
     }
 }
 
-/// The next start of a single node would be refused.
+/// Otherwise a single node would refuse its next start.
 #[test]
-fn a_damaged_log_begins_anew_with_what_is_in_memory() {
+fn a_damaged_log_begins_anew_with_what_is_in_memory/*>a_corrupt_log_is_replaced_by_a_snapshot_of_the_image*/() {
     let mut controller = leader(1);
-    let mut fx = Effects::default();
-    controller.shorten_log(&mut fx);
+    let mut effects = Effects::default();
+    controller.shorten_log(&mut effects);
     assert!(!controller.snapshot_proposed);
     controller.report_corruption(&(Offset(0)..Offset(1)));
-    controller.shorten_log(&mut fx);
-    assert!(controller.snapshot_proposed && !fx.inputs.is_empty());
+    controller.shorten_log(&mut effects);
+    assert!(controller.snapshot_proposed && !effects.inputs.is_empty());
 }
 
 #[test]

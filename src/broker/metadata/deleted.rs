@@ -1,4 +1,5 @@
-//! Topics that were deleted. Some things outlive them.
+//! Remembers deleted topics, because producer sequences, committed offsets and requests can outlive
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,29 +9,34 @@ use corelog_partition::Partition;
 
 use super::lease::NAME_REST;
 
-/// How many topics are remembered.
+/// The maximum number of deleted topics that are remembered.
 const TOPICS_MAX: usize = 1000;
-/// How many of their partitions are remembered. Only requests that were under way at the deletion ask for them.
+/// The maximum number of deleted partitions that are remembered. Only requests that were in flight
+/// at the deletion look them up.
 const GROUPS_MAX: usize = 1 << 16;
 
-/// Topics that were deleted since the image was last written as one record, or since this process
-/// started. If one is made again, producers that wrote to the old one go on with their sequences. And a
-/// coordinator that has just loaded may have offsets of them.
+/// The topics that were deleted since the last metadata snapshot, or since this process started.
+///
+/// If such a topic is created again, producers of the old one continue their sequences. Also, a
+/// coordinator that has just loaded may still have offsets of a deleted topic.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Deleted {
-    /// The oldest first.
+pub(crate) struct Deleted/*>DeletedTopics*/ {
+    /// The ids and names of the deleted topics, oldest first.
     topics: VecDeque<(TopicId, String)>,
-    /// How many of them had this name.
-    names: BTreeMap<String, usize>,
-    /// The names that were freed within [`NAME_REST`], each with the first tick after that.
-    recent: BTreeMap<String, Option<Monotonic>>,
-    /// The groups of their partitions: the oldest first, and the same for lookups.
+    /// The number of remembered topics that had each name.
+    names/*>name_counts*/: BTreeMap<String, usize>,
+    /// The names that were freed within the last [`NAME_REST`], each with the time of the first
+    /// tick after its deletion.
+    recent/*>recent_names*/: BTreeMap<String, Option<Monotonic>>,
+    /// The Raft groups of the deleted partitions, oldest first.
     group_order: VecDeque<GroupId>,
+    /// The Raft groups of the deleted partitions, for lookups.
     groups: BTreeSet<GroupId>,
 }
 
 impl Deleted {
-    pub(crate) fn note(&mut self, topic: TopicId, name: &str) {
+    /// Remembers a deleted topic. At the limit, the oldest one is forgotten.
+    pub(crate) fn note/*>record_topic*/(&mut self, topic: TopicId, name: &str) {
         if self.topics.len() == TOPICS_MAX
             && let Some((_, oldest)) = self.topics.pop_front()
             && let Some(count) = self.names.get_mut(&oldest)
@@ -45,17 +51,21 @@ impl Deleted {
         self.recent.insert(name.to_owned(), None);
     }
 
+    /// Releases the names that were freed at least [`NAME_REST`] ago, so that new topics may use
+    /// them.
     pub(crate) fn tick(&mut self, now: Monotonic) {
         self.recent
             .retain(|_, since| now.since(*since.get_or_insert(now)) < NAME_REST);
     }
 
-    /// Whether a node with a lease may not know yet that the topic of this name is deleted.
-    pub(crate) fn is_recent(&self, name: &str) -> bool {
+    /// Whether a topic of this name was deleted so recently that a node with a lease may still have
+    /// it in its image.
+    pub(crate) fn is_recent/*>is_recently_deleted*/(&self, name: &str) -> bool {
         self.recent.contains_key(name)
     }
 
-    pub(crate) fn note_group(&mut self, group: GroupId) {
+    /// Remembers the Raft group of a deleted partition. At the limit, the oldest one is forgotten.
+    pub(crate) fn note_group/*>record_group*/(&mut self, group: GroupId) {
         if self.group_order.len() == GROUPS_MAX
             && let Some(oldest) = self.group_order.pop_front()
         {
@@ -65,27 +75,31 @@ impl Deleted {
         self.groups.insert(group);
     }
 
+    /// Whether `group` is remembered as belonging to a deleted partition.
     pub(crate) fn has_group(&self, group: GroupId) -> bool {
         self.groups.contains(&group)
     }
 
+    /// Returns the ids and names of the deleted topics, oldest first.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &(TopicId, String)> {
         self.topics.iter()
     }
 
-    /// A partition of a topic that is new.
-    pub(crate) fn partition(&self, name: &str) -> Partition {
+    /// Returns the empty state for a new partition of the topic `name`. If a deleted topic had that
+    /// name, producers may continue their old sequences in it.
+    pub(crate) fn partition/*>new_partition*/(&self, name: &str) -> Partition {
         let mut partition = Partition::default();
         if self.names.contains_key(name) {
-            let all = ProducerId(0)..ProducerId(i64::MAX);
-            partition.producers_mut().assume_forgotten(all);
+            let all_producers = ProducerId(0)..ProducerId(i64::MAX);
+            partition.producers_mut().assume_forgotten(all_producers);
         }
         partition
     }
 }
 
-/// The topic that a record deletes, with its name. `image` is as it was before the record.
-pub(super) fn deleted_by<'a>(record: &Record, image: &'a Image) -> Option<(TopicId, &'a str)> {
+/// Returns the id and name of the topic that a record deletes, if any. `image` must not include the
+/// record yet.
+pub(super) fn deleted_by/*>topic_deleted_by*/<'a>(record: &Record, image: &'a Image) -> Option<(TopicId, &'a str)> {
     let Record::TopicDeleted(id) = record else {
         return None;
     };

@@ -1,4 +1,5 @@
-//! A core's lease on the names of topics: while it lasts, no name in the image belongs to another topic.
+//! A core's lease on topic names: while it lasts, no name in the core's image has been given to a
+//! newer topic.
 //!
 //! 1. A quorum read that starts at time t shows each deletion that was committed before t.
 //! 2. The controller gives a name to a new topic no sooner than [`NAME_REST`] after the deletion was committed.
@@ -10,15 +11,22 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_rt::Credits;
 
-const LEASE: Duration = Duration::from_millis(450);
-/// Longer than the lease, because the clocks of two nodes don't run equally fast.
-pub(super) const NAME_REST: Duration = Duration::from_millis(500);
+/// How long a lease lasts, from the start of the quorum read that renewed it.
+const LEASE/*>LEASE_DURATION*/: Duration = Duration::from_millis(450);
+/// How long the controller waits before it reuses the name of a deleted topic. This is longer than
+/// the lease, because the clocks of two nodes don't run equally fast.
+pub(super) const NAME_REST/*>NAME_REUSE_DELAY*/: Duration = Duration::from_millis(500);
 
-pub(crate) struct Lease {
-    until: Option<Monotonic>,
-    /// When the first request has found no lease, since the last quorum read that succeeded.
-    missed_since: Option<Monotonic>,
-    turn: Credits,
+/// A time-limited guarantee that no topic name in this core's image has been given to a newer
+/// topic. Quorum reads renew it.
+pub(crate) struct Lease/*>TopicNameLease*/ {
+    /// The end of the lease, or `None` before the first renewal.
+    until/*>expires_at*/: Option<Monotonic>,
+    /// The start of the first request that failed to renew the lease since the last successful
+    /// quorum read.
+    missed_since/*>failing_since*/: Option<Monotonic>,
+    /// A single credit, held by the request that renews the lease.
+    turn/*>renewal_lock*/: Credits,
 }
 
 impl Lease {
@@ -30,23 +38,26 @@ impl Lease {
         }
     }
 
-    pub(crate) fn covers(&self, at: Monotonic) -> bool {
-        Some(at) < self.until
+    /// Whether the lease expires after `time`.
+    pub(crate) fn covers(&self, time: Monotonic) -> bool {
+        Some(time) < self.until
     }
 
-    /// A quorum read that was started then has succeeded.
+    /// Extends the lease after a successful quorum read that began at `started`.
     pub(crate) fn renew(&mut self, started: Monotonic) {
         self.until = self.until.max(Some(started + LEASE));
         self.missed_since = None;
     }
 
-    /// A quorum read has failed. Gives for how long they have.
-    pub(crate) fn miss(&mut self, started: Monotonic, now: Monotonic) -> Duration {
+    /// Records a failed renewal by a request that began at `started`. Returns how long renewals
+    /// have been failing.
+    pub(crate) fn miss/*>record_failure*/(&mut self, started: Monotonic, now: Monotonic) -> Duration {
         now.since(*self.missed_since.get_or_insert(started))
     }
 
-    /// One request renews the lease at a time, for all that wait.
-    pub(crate) fn turn(&self) -> Credits {
+    /// Returns the lock that lets one request at a time renew the lease, on behalf of all waiting
+    /// requests.
+    pub(crate) fn turn/*>renewal_lock*/(&self) -> Credits {
         self.turn.clone()
     }
 }

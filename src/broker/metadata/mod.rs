@@ -1,12 +1,13 @@
-//! The metadata: one group on core 0 decides, all cores of a node share an image of what is committed, and
-//! each brings up the replicas that it names there.
+//! The cluster's metadata on this node. One Raft group on core 0 decides on changes. All cores
+//! share an image of the committed metadata, and each core starts the replicas that the image
+//! assigns to it.
 
 mod authorization;
 mod boot;
 mod controller;
 mod deleted;
 mod lease;
-mod news;
+mod news/*>updates*/;
 mod observer;
 mod placement;
 mod plan;
@@ -15,7 +16,7 @@ pub(crate) mod quorum_read;
 mod replay;
 pub(crate) mod retry;
 mod start_case;
-mod step_log;
+mod step_log/*>change_logging*/;
 
 pub(crate) use boot::{Boot, Lost, configuration_in_log, replica_count_in_log, voters_elsewhere};
 pub(crate) use controller::{Controller, not_controller};

@@ -1,6 +1,7 @@
-//! Committed changes of the metadata, on their way to every core of this node.
+//! Turns committed metadata changes into updates for every core of this node.
 //!
-//! The metadata's core applies the records once. All others take its image as it is, so a node has one.
+//! The metadata core applies the records once. All other cores share the resulting image, so a node
+//! has only one.
 
 use std::sync::Arc;
 
@@ -10,36 +11,40 @@ use corelog_cluster::{Admitted, Change, Image, Record};
 use super::deleted::deleted_by;
 use crate::step::message::{News, Step};
 
-/// What the controller has to tell, in the order of the log.
-pub(crate) struct Published {
-    /// Counts the updates of this process from 1.
+/// A numbered metadata update that the controller publishes to all cores, in log order.
+pub(crate) struct Published/*>PublishedUpdate*/ {
+    /// The update's sequence number in this process, starting at 1.
     pub(crate) version: u64,
-    pub(crate) fresh: Fresh,
+    pub(crate) fresh/*>content*/: Fresh,
 }
 
-pub(crate) enum Fresh {
+/// The content of a published metadata update, before it is applied to the image.
+pub(crate) enum Fresh/*>UpdateContent*/ {
+    /// The records of one committed entry, or the replayed image as one snapshot record.
     Records(Vec<Record>),
-    /// Topics that were deleted before this node's present start, with their names.
+    /// The ids and names of the topics that were deleted before this process started.
     Deleted(Vec<(TopicId, String)>),
-    /// All that was committed before this node's present start has been applied.
+    /// The metadata is current: all that was committed before this process started has been
+    /// applied.
     Complete,
 }
 
 impl Fresh {
-    /// `image` holds all that was told before.
-    pub(crate) fn step(self, image: &Arc<Image>) -> Step {
+    /// Converts the update into the form that is sent to the cores. Records are applied to a copy
+    /// of `image`, which must include all earlier updates.
+    pub(crate) fn step/*>into_step*/(self, image: &Arc<Image>) -> Step {
         match self {
-            // Some entries only show who leads.
+            // An empty entry only confirms the leader, so the image need not be copied.
             Self::Records(records) if records.is_empty() => {
                 Step::Image(Arc::clone(image), News::default())
             }
             Self::Records(records) => {
-                let mut next = Image::clone(image);
-                let mut news = News::default();
+                let mut next_image = Image::clone(image);
+                let mut delta = News::default();
                 for record in &records {
-                    news.take(&mut next, record);
+                    delta.take(&mut next_image, record);
                 }
-                Step::Image(Arc::new(next), news)
+                Step::Image(Arc::new(next_image), delta)
             }
             Self::Deleted(topics) => Step::Deleted(topics),
             Self::Complete => Step::Complete,
@@ -48,7 +53,9 @@ impl Fresh {
 }
 
 impl News {
-    fn take(&mut self, image: &mut Image, record: &Record) {
+    /// Applies a record to `image`, and adds the resulting changes of topics and nodes to `self`.
+    fn take/*>apply_record*/(&mut self, image: &mut Image, record: &Record) {
+        // Look for deleted topics first, while the image still has them.
         self.changes.extend(gone_with(image, record));
         if let Some((id, name)) = deleted_by(record, image) {
             self.deleted.push((id, name.to_owned()));
@@ -68,24 +75,24 @@ impl News {
     }
 }
 
-/// The topics that a snapshot of the metadata does not have any more: a replica that was away has not heard of their
-/// end.
-fn gone_with(image: &Image, record: &Record) -> Vec<Change> {
+/// Returns a deletion for each topic of `image` that a snapshot record lacks, and nothing for other
+/// records. A replica that gets a snapshot has missed the records that deleted those topics.
+fn gone_with/*>deletions_implied_by*/(image: &Image, record: &Record) -> Vec<Change> {
     let Record::Snapshot(_) = record else {
         return Vec::new();
     };
-    let mut next = Image::default();
-    let _ = next.apply(record);
-    let gone = image
+    let mut snapshot_image = Image::default();
+    let _ = snapshot_image.apply(record);
+    let deleted = image
         .topics()
-        .filter(|topic| next.topic(topic.id).is_none());
-    let gone = gone.map(|topic| Change::TopicDeleted {
+        .filter(|topic| snapshot_image.topic(topic.id).is_none());
+    let deleted = deleted.map(|topic| Change::TopicDeleted {
         topic: topic.id,
         groups: topic
             .partitions()
             .iter()
-            .map(|p| (p.index, p.group))
+            .map(|partition| (partition.index, partition.group))
             .collect(),
     });
-    gone.collect()
+    deleted.collect()
 }

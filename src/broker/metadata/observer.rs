@@ -1,4 +1,5 @@
-//! What the controller tells the planner beside the metadata: reachability, the ISR, disks, and moves that take long.
+//! Collects the planner's inputs that are not in the metadata: reachability, the ISR, disk usage
+//! and slow moves.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,14 +7,15 @@ use std::time::Duration;
 use corelog_base::{CollectTree, Monotonic, NodeId};
 use corelog_cluster::{DiskUsage, Image, Observed};
 
-/// A move that takes longer doesn't keep others waiting.
-const MOVES_WITHIN: Duration = Duration::from_secs(600);
+/// The time after which a move counts as slow, and no longer keeps other moves waiting.
+const MOVES_WITHIN/*>SLOW_MOVE_THRESHOLD*/: Duration = Duration::from_secs(600);
 
+/// Tracks reachability, the ISR, disk usage and slow moves for the controller's planner.
 #[derive(Default)]
-pub(crate) struct Observer {
+pub(crate) struct Observer/*>ClusterObserver*/ {
     observed: Observed,
-    /// When this controller first saw a move, by its epoch.
-    moves: BTreeMap<u32, Monotonic>,
+    /// The time at which this controller first saw each ongoing move, by the move's epoch.
+    moves/*>moves_first_seen*/: BTreeMap<u32, Monotonic>,
 }
 
 impl Observer {
@@ -21,22 +23,23 @@ impl Observer {
         &self.observed
     }
 
-    /// Takes what the shard knows once per second. The disks stay as their nodes have reported them.
-    pub(super) fn update(&mut self, now: Monotonic, planned: &Image, known: Observed) {
-        let moving = planned.moves().map(|(_, _, moving)| moving.epoch);
-        let seen = moving.map(|epoch| (epoch, self.moves.get(&epoch).copied().unwrap_or(now)));
-        self.moves = seen.collect_tree();
-        let all = self.moves.iter();
-        let slow = all.filter(|(_, seen)| now.since(**seen) >= MOVES_WITHIN);
+    /// Replaces the observations with `latest`, and works out which moves are slow. The disk usage
+    /// that nodes have reported is kept. Called once per second.
+    pub(super) fn update(&mut self, now: Monotonic, planned: &Image, latest: Observed) {
+        let epochs = planned.moves().map(|(_, _, moving)| moving.epoch);
+        let first_seen = |epoch| self.moves.get(&epoch).copied().unwrap_or(now);
+        self.moves = epochs.map(|epoch| (epoch, first_seen(epoch))).collect_tree();
+        let slow = self.moves.iter().filter(|(_, seen_at)| now.since(**seen_at) >= MOVES_WITHIN);
         self.observed = Observed {
             slow_moves: slow.map(|(epoch, _)| *epoch).collect_tree(),
             disks: std::mem::take(&mut self.observed.disks),
-            ..known
+            ..latest
         };
     }
 
-    /// Requests don't wait for the next update: a node that has just got ready is a target at once.
-    pub(crate) fn hear_reach(&mut self, node: NodeId, is_reachable: bool) {
+    /// Records a node's reachability without waiting for the next periodic update, so that a node
+    /// that has just become ready can get replicas at once.
+    pub(crate) fn hear_reach/*>set_reachable*/(&mut self, node: NodeId, is_reachable: bool) {
         if is_reachable {
             self.observed.unreachable.remove(&node);
             self.observed.lost.remove(&node);
@@ -45,12 +48,13 @@ impl Observer {
         }
     }
 
-    pub(crate) fn hear_disk(&mut self, node: NodeId, usage: DiskUsage) {
+    pub(crate) fn hear_disk/*>set_disk_usage*/(&mut self, node: NodeId, usage: DiskUsage) {
         self.observed.disks.insert(node, usage);
     }
 
-    /// Drops the reports of nodes that have left, or all of them once they go to another controller.
-    pub(super) fn retain_disks(&mut self, counts: impl Fn(NodeId) -> bool) {
-        self.observed.disks.retain(|node, _| counts(*node));
+    /// Keeps only the disk reports of the nodes for which `keep` is true. A report is stale once
+    /// its node has left, or reports to another controller.
+    pub(super) fn retain_disks(&mut self, keep: impl Fn(NodeId) -> bool) {
+        self.observed.disks.retain(|node, _| keep(*node));
     }
 }

@@ -1,4 +1,5 @@
-//! Makes the replicas that the image places on this core: one path at a start and at a creation.
+//! Creates the replicas that the image assigns to this core. Startup and topic creation use the
+//! same path.
 
 use corelog_base::{
     GroupId, HardState, Key, LogIndex, LogStart, Member, Offset, ProducerId, Term, TimestampMs,
@@ -17,28 +18,32 @@ use crate::replica::site::Site;
 use crate::replica::{Assignment, Kept, Replica, Restored, bound_producers};
 use crate::step::effects::Effects;
 
-/// A partition of which this core has a replica.
-pub(crate) struct Placed {
+/// The metadata's description of a partition replica that is assigned to this core.
+pub(crate) struct Placed/*>ReplicaPlacement*/ {
     pub(crate) group: GroupId,
     pub(crate) key: PartitionKey,
-    pub(crate) me: Member,
-    /// The preferred leader first. This replica may not be one of them yet, or no more.
+    /// The member of the Raft group that is on this node.
+    pub(crate) me/*>local_member*/: Member,
+    /// The partition's replicas, with the preferred leader first. During a move, the local replica
+    /// may not be among them.
     pub(crate) replicas: Vec<Member>,
-    /// What its members shall be, while they change.
-    pub(crate) wish: Option<TargetConfiguration>,
-    /// All on other nodes that may be members now.
-    pub(crate) others: Vec<Member>,
-    /// The id that this replica had before it went on alone: see [`Partition::heir`].
-    survives: Option<u64>,
+    /// The target configuration, while the partition is being reassigned.
+    pub(crate) wish/*>target*/: Option<TargetConfiguration>,
+    /// All replicas on other nodes that may be members now.
+    pub(crate) others/*>remote_members*/: Vec<Member>,
+    /// The id that this replica had before a forced reconfiguration made it the only voter: see
+    /// [`Partition::heir`].
+    survives/*>id_before_recovery*/: Option<u64>,
 }
 
 impl Placed {
-    /// None if no replica of it is on this core.
+    /// Returns the placement of a partition's local replica, or `None` if the partition has no
+    /// replica on this core.
     pub(crate) fn new(topic: TopicId, partition: &Partition, site: &Site) -> Option<Self> {
-        let me = partition
+        let local_member = partition
             .members()
             .find(|member| member.node == site.node)?;
-        let wish = partition.moving.as_ref().map(|moving| TargetConfiguration {
+        let target = partition.moving.as_ref().map(|moving| TargetConfiguration {
             voters: moving.target.clone(),
             learners: Vec::new(),
             epoch: moving.epoch,
@@ -49,36 +54,43 @@ impl Placed {
                 topic,
                 partition: partition.index,
             },
-            me: *me,
+            me: *local_member,
             replicas: partition.replicas.clone(),
-            wish,
-            others: partition.members().filter(|m| *m != me).copied().collect(),
+            wish: target,
+            others: partition.members().filter(|member| *member != local_member).copied().collect(),
             survives: partition.heir(site.node).and_then(|_| {
-                let before = partition.replicas.iter().find(|m| m.node == site.node);
-                before.map(|member| member.id)
+                let previous = partition.replicas.iter().find(|member| member.node == site.node);
+                previous.map(|member| member.id)
             }),
         })
     }
 
-    /// Whether this log is of another replica: the partition has left this node and come back, or a fork has used its id.
-    pub(crate) fn is_other(&self, found: &RestoredGroup) -> bool {
-        let is_it = |id: u64| found.replica == id;
-        (found.topic, found.partition) != (self.key.topic, self.key.partition)
-            || found.replica != 0 && !is_it(self.me.id) && !self.survives.is_some_and(is_it)
+    /// Whether a log found on disk belongs to another replica. Either the partition has left this
+    /// node and come back, or a fork has used its group id.
+    pub(crate) fn is_other/*>is_foreign_log*/(&self, restored: &RestoredGroup) -> bool {
+        let has_id = |id: u64| restored.replica == id;
+        // Replica id 0 means that the log has no id, and matches any replica.
+        (restored.topic, restored.partition) != (self.key.topic, self.key.partition)
+            || restored.replica != 0 && !has_id(self.me.id) && !self.survives.is_some_and(has_id)
     }
 
-    /// Whether this replica is to go on alone, as another member.
-    pub(crate) fn survives(&self) -> bool {
+    /// Whether a forced reconfiguration has chosen this replica to continue as the only voter,
+    /// under a new id.
+    pub(crate) fn survives/*>is_survivor*/(&self) -> bool {
         self.survives.is_some()
     }
 
-    /// What the members shall be, for the replica that is here. None if the metadata has another one in its place: the
-    /// group has given it up, and it would send its log to those that have gone on without it.
-    pub(crate) fn wish_for(&self, replica: u64) -> Option<TargetConfiguration> {
-        self.wish.clone().filter(|_| replica == self.me.id)
+    /// Returns the reassignment target, if `replica_id` is the local replica according to the
+    /// metadata.
+    ///
+    /// Any other replica has been given up by its group. With a target, it would send its log to
+    /// the members that have continued without it.
+    pub(crate) fn wish_for/*>target_for*/(&self, replica_id: u64) -> Option<TargetConfiguration> {
+        self.wish.clone().filter(|_| replica_id == self.me.id)
     }
 
-    pub(crate) fn spec(&self) -> Spec {
+    /// Returns the members with which consensus creates the partition's Raft group.
+    pub(crate) fn spec/*>group_spec*/(&self) -> Spec {
         Spec {
             group: self.group,
             me: self.me.id,
@@ -87,128 +99,136 @@ impl Placed {
         }
     }
 
-    /// How many replicas there are, as far as its log or the metadata knows. One that is corrupt counts alone while the
-    /// others have no vote: no leader would ever give it what it lacks.
-    pub(crate) fn replica_count(&self, found: Option<&RestoredGroup>) -> usize {
-        if found.is_some_and(|found| self.is_corrupt_voter(found)) {
+    /// Returns the number of replicas according to the log or the metadata, whichever is larger.
+    /// Returns 1 for a corrupt replica that is the only voter, because no leader would ever send it
+    /// the lost records.
+    pub(crate) fn replica_count(&self, restored: Option<&RestoredGroup>) -> usize {
+        if restored.is_some_and(|restored| self.is_corrupt_voter(restored)) {
             return 1;
         }
-        let said = found.and_then(replica_count_in_log);
-        said.unwrap_or(0).max(1 + self.others.len())
+        let count_in_log = restored.and_then(replica_count_in_log);
+        count_in_log.unwrap_or(0).max(1 + self.others.len())
     }
 
-    /// Whether what the log has of this replica is corrupt, and no other one has a vote beside it.
-    fn is_corrupt_voter(&self, found: &RestoredGroup) -> bool {
-        if found.corruption.is_empty() || !self.is_first_alone() {
+    /// Whether this replica's log is corrupt, and no other replica is a voter.
+    fn is_corrupt_voter/*>is_corrupt_sole_voter*/(&self, restored: &RestoredGroup) -> bool {
+        if restored.corruption.is_empty() || !self.is_first_alone() {
             return false;
         }
-        // What is lost behind the settled end may have given others a vote. They have every record then, and need this
-        // replica's vote to lead.
-        let is_settled = found
+        // A lost entry after the settled end may have made others voters. In that case they have
+        // every record, and need this replica's vote to lead.
+        let is_settled = restored
             .corruption
             .iter()
-            .all(|lost| lost.last <= found.settled.index);
-        // The log may end before a change of members that is over by now.
-        self.others.is_empty() || is_settled && voters_elsewhere(found, self.me.node) == 0
+            .all(|lost| lost.last <= restored.settled.index);
+        // The log may end before a membership change that has finished by now.
+        self.others.is_empty() || is_settled && voters_elsewhere(restored, self.me.node) == 0
     }
 
-    /// Whether the metadata has no other replica than the one here, but for those that are being added.
-    pub(crate) fn is_first_alone(&self) -> bool {
+    /// Whether the metadata lists only the local replica, not counting replicas that are being
+    /// added.
+    pub(crate) fn is_first_alone/*>is_sole_replica*/(&self) -> bool {
         matches!(self.replicas[..], [only] if only.node == self.me.node)
     }
 }
 
-/// The partitions of a topic that have a place on this core.
-pub(crate) fn placed(image: &Image, topic: TopicId, site: &Site) -> Vec<Placed> {
-    let partitions = image.topic(topic).into_iter().flat_map(|t| t.partitions());
-    let here = partitions.filter_map(|partition| Placed::new(topic, partition, site));
-    here.collect()
+/// Returns the placements of a topic's replicas on this core.
+pub(crate) fn placed/*>local_placements*/(image: &Image, topic: TopicId, site: &Site) -> Vec<Placed> {
+    image
+        .topic(topic)
+        .into_iter()
+        .flat_map(|topic| topic.partitions())
+        .filter_map(|partition| Placed::new(topic, partition, site))
+        .collect()
 }
 
-/// Brings up a replica, with what its log has. It may have failed already: see
-/// [`Replica::check_health`].
+/// Builds a replica from its restored log, or creates an empty log for it. The replica may have
+/// failed already: see [`Replica::check_health`].
 pub(crate) fn open_replica(
-    placed: &Placed,
-    found: Option<&RestoredGroup>,
-    forgot: StateLoss,
+    placement: &Placed,
+    restored: Option<&RestoredGroup>,
+    state_loss: StateLoss,
     image: &Image,
     deleted: &Deleted,
     site: &Site,
 ) -> Replica {
-    let Placed { group, key, me, .. } = placed;
-    let assigned = Assignment {
+    let Placed { group, key, me: local_member, .. } = placement;
+    let assignment = Assignment {
         group: *group,
         key: *key,
-        me: me.id,
-        replica_count: u32::try_from(placed.replica_count(found)).expect("a group has few members"),
+        me: local_member.id,
+        replica_count: u32::try_from(placement.replica_count(restored)).expect("a group has few members"),
         settings: image.settings(key.topic),
     };
-    let config = config(&assigned);
+    let config = config(&assignment);
     let log = &site.log;
-    let known = match found {
-        Some(found) => {
+    let state = match restored {
+        Some(restored) => {
             log.configure(*group, config);
-            let kept = match assigned.settings.durability {
-                _ if !assigned.is_lone() => Kept::ByOthers,
+            let kept = match assignment.settings.durability {
+                _ if !assignment.is_lone() => Kept::ByOthers,
                 Durability::Disk => Kept::Here,
                 Durability::Written | Durability::Memory => Kept::Unsure,
             };
-            Restored::of(found, kept, site.log.stamp())
+            Restored::of(restored, kept, site.log.stamp())
         }
         None => {
-            let lost = forgot == StateLoss::Everything;
-            let made = if lost {
+            let is_lost = state_loss == StateLoss::Everything;
+            let created = if is_lost {
                 log.create_corrupt_group(*group, key.topic, key.partition)
             } else {
                 log.create_group(*group, key.topic, key.partition, config)
             };
             let corruption =
-                lost.then(|| "its journal is corrupt and no longer names it".to_owned());
+                is_lost.then(|| "its journal is corrupt and no longer names it".to_owned());
             let name = image.topic(key.topic).map_or("", |topic| &topic.name);
-            let failure = made.err().map(|error| error.to_string());
+            let failure = created.err().map(|error| error.to_string());
             Restored::begun(deleted.partition(name), failure.or(corruption))
         }
     };
     if let Some(topic) = image.topic(key.topic) {
         log.set_name(*group, format!("{}-{}", topic.name, key.partition));
     }
-    // A log without an id passes for any replica's: also for that of a later one, which a recovery has given another
-    // history. The log of a survivor gets its new id with the forced configuration.
-    if found.is_none() || !placed.survives() {
-        log.set_replica(*group, me.id);
+    // A log without an id matches any replica, even a later one to which a recovery has given
+    // another history. So record the id. The log of a survivor gets its new id with the forced
+    // configuration instead.
+    if restored.is_none() || !placement.survives() {
+        log.set_replica(*group, local_member.id);
     }
-    if forgot == StateLoss::Votes {
+    if state_loss == StateLoss::Votes {
         log.set_lost_state(*group, true);
     }
-    let log = log.slot(*group).map_or(Key::Id(*group), Key::Slot);
-    let mut replica = Replica::new(assigned, known, log);
+    let log_key = log.slot(*group).map_or(Key::Id(*group), Key::Slot);
+    let mut replica = Replica::new(assignment, state, log_key);
     bound_producers(&mut replica, ProducerId(image.next_producer()));
     replica
 }
 
-/// Above any term that a group has reached, whatever is left of it: a group uses fewer terms than there are seconds.
-/// Soon after its last recovery that may not hold, because restarts skip terms.
-/// Seconds count from 2024, so that they fit a leader epoch. Version 0.1.0 counted the
-/// minutes since 1970, which are fewer by now.
-fn term_by_clock(now: TimestampMs) -> Term {
+/// Derives a term from the wall clock that is above any term that a group has reached, whatever is
+/// left of the group.
+///
+/// This works because a group uses less than one term per second. It may not hold soon after the
+/// group's last recovery, because restarts skip terms. Seconds count from 2024, so that they fit a
+/// leader epoch. Version 0.1.0 counted the minutes since 1970, which are fewer by now.
+fn term_by_clock/*>term_from_clock*/(now: TimestampMs) -> Term {
+    /// The Unix time of 2024-01-01T00:00:00Z.
     const SECONDS_UNTIL_2024: i64 = 1_704_067_200;
-    /// A clock that is decades ahead leaves terms for later elections.
+    /// The highest term that a clock can yield. It leaves terms for later elections, even if the
+    /// clock is decades ahead.
     const TERM_MAX: i64 = i32::MAX as i64 - (1 << 24);
-    let seconds = now.0 / 1_000 - SECONDS_UNTIL_2024;
-    Term(
-        seconds
-            .max(now.0 / 60_000)
-            .clamp(0, TERM_MAX)
-            .unsigned_abs(),
-    )
+    let seconds_since_2024 = now.0 / 1_000 - SECONDS_UNTIL_2024;
+    let minutes_since_1970 = now.0 / 60_000;
+    let term = seconds_since_2024.max(minutes_since_1970);
+    Term(term.clamp(0, TERM_MAX).unsigned_abs())
 }
 
-/// The term in which a group goes on without its lost replicas. They may have skipped terms since the one that is `known`.
-pub(crate) fn term_of_recovery(now: TimestampMs, known: Term) -> Term {
-    term_by_clock(now).max(Term(known.0 + corelog_consensus::SKIPPED_TERMS_MAX))
+/// Returns the term in which a group continues without its lost replicas. It allows for the terms
+/// that those replicas may have skipped since `last_known`.
+pub(crate) fn term_of_recovery/*>recovery_term*/(now: TimestampMs, last_known: Term) -> Term {
+    term_by_clock(now).max(Term(last_known.0 + corelog_consensus::SKIPPED_TERMS_MAX))
 }
 
-/// The term in which an only replica leads while it is read only.
+/// Returns the term in which a partition's only replica leads while it is read only.
 ///
 /// Other nodes ignore a leader whose term is older than one that they remember. A log that has lost
 /// its end may have lost later terms with it, so it takes a term from the clock. Any other replica
@@ -216,12 +236,12 @@ pub(crate) fn term_of_recovery(now: TimestampMs, known: Term) -> Term {
 /// batches, or after a restart if its log could not be created.
 pub(crate) fn read_only_term(
     now: TimestampMs,
-    found: Option<&RestoredGroup>,
-    lost: StateLoss,
+    restored: Option<&RestoredGroup>,
+    state_loss: StateLoss,
 ) -> Term {
-    let stored = found.map_or(Term(0), |found| found.hard_state.term);
-    let has_lost_end = found.map_or(lost == StateLoss::Everything, |found| {
-        let mut corruption = found.corruption.iter();
+    let stored = restored.map_or(Term(0), |restored| restored.hard_state.term);
+    let has_lost_end = restored.map_or(state_loss == StateLoss::Everything, |restored| {
+        let mut corruption = restored.corruption.iter();
         corruption.any(|range| range.last == LogIndex(u64::MAX))
     });
     if has_lost_end {
@@ -231,7 +251,7 @@ pub(crate) fn read_only_term(
     }
 }
 
-/// The log of a group that has nothing but a term.
+/// Returns the restored state of a log that has a term and no entries.
 pub(crate) fn empty_log(group: GroupId, key: PartitionKey, term: Term) -> RestoredGroup {
     RestoredGroup {
         group,
@@ -256,87 +276,96 @@ pub(crate) fn empty_log(group: GroupId, key: PartitionKey, term: Term) -> Restor
     }
 }
 
-/// Starts the group's engine. A new group has a leader at once, and the one that its placement
-/// prefers. A group that was here before waits for a leader that may be there already.
-pub(crate) fn join(
+/// Queues the consensus inputs that start a group's Raft engine.
+///
+/// An only member campaigns at once, and so does the preferred leader of a new group. A restored
+/// replica waits, because its group may have a leader already.
+pub(crate) fn join/*>create_raft_group*/(
     spec: Spec,
-    wish: Option<TargetConfiguration>,
-    (found, forgot): (Option<&RestoredGroup>, StateLoss),
+    target: Option<TargetConfiguration>,
+    restored_log: Option<&RestoredGroup>,
+    state_loss: StateLoss,
     boot: &mut Boot,
-    fx: &mut Effects,
+    effects: &mut Effects,
 ) {
     let group = spec.group;
-    let me = spec.me;
-    let restored = found.map(|found| match forgot {
-        // What its log has is of no use.
+    let replica_id = spec.me;
+    let restored = restored_log.map(|restored_log| match state_loss {
+        // The log's entries are unusable. Keep only the hard state and the members.
         StateLoss::Everything => RestoredMember {
-            hard_state: found.hard_state,
-            members: found.members.clone(),
+            hard_state: restored_log.hard_state,
+            members: restored_log.members.clone(),
             ..RestoredMember::default()
         },
-        _ => member(found),
+        _ => member(restored_log),
     });
     let restored = RestoredMember {
-        forgot,
+        forgot: state_loss,
         is_forked: boot.forked.remove(&group),
         may_be_outdated: restored.is_some(),
         ..restored.unwrap_or_default()
     };
-    let is_preferred = spec.voters.first().is_some_and(|first| first.id == me);
-    let said = restored.members.as_ref();
-    let said = said.and_then(|(_, members)| Configuration::read(members));
-    let members = said.map_or_else(|| spec.voters.clone(), |said| said.members());
-    let is_lone = members.len() == 1 && members[0].id == me;
-    fx.inputs.push(In::Create { spec, restored });
-    if is_lone || is_preferred && found.is_none() && forgot == StateLoss::Nothing {
-        fx.inputs.push(In::Campaign { group });
+    let is_preferred = spec.voters.first().is_some_and(|first| first.id == replica_id);
+    let stored = restored.members.as_ref().and_then(|(_, encoded)| Configuration::read(encoded));
+    let members = stored.map_or_else(|| spec.voters.clone(), |stored| stored.members());
+    let is_lone = members.len() == 1 && members[0].id == replica_id;
+    effects.inputs.push(In::Create { spec, restored });
+    if is_lone || is_preferred && restored_log.is_none() && state_loss == StateLoss::Nothing {
+        effects.inputs.push(In::Campaign { group });
     }
-    fx.inputs
-        .extend(wish.map(|wish| In::TargetConfiguration { group, wish }));
+    effects.inputs
+        .extend(target.map(|target| In::TargetConfiguration { group, wish: target }));
 }
 
-fn member(found: &RestoredGroup) -> RestoredMember {
+/// Converts a restored log into the state from which consensus starts.
+fn member/*>raft_state_of*/(restored: &RestoredGroup) -> RestoredMember {
     RestoredMember {
-        hard_state: found.hard_state,
-        start: found.start,
-        settled_index: found.settled.index,
-        settled_term: found.settled.term,
-        settled_offset: found.settled.next_offset,
-        entries: found.entries.clone(),
-        terms: found.terms.iter().map(|t| (t.index, t.term)).collect(),
-        members: found.members.clone(),
+        hard_state: restored.hard_state,
+        start: restored.start,
+        settled_index: restored.settled.index,
+        settled_term: restored.settled.term,
+        settled_offset: restored.settled.next_offset,
+        entries: restored.entries.clone(),
+        terms: restored.terms.iter().map(|start| (start.index, start.term)).collect(),
+        members: restored.members.clone(),
         ..RestoredMember::default()
     }
 }
 
-/// The log of the metadata, in a new data directory.
+/// Creates the empty metadata log in a new data directory.
+///
+/// # Panics
+/// If the log can't be created.
 pub(crate) fn create_metadata_log(site: &Site) {
     let config = GroupConfig {
         retention_age: None,
         ..GroupConfig::default()
     };
     let log = &site.log;
-    let made = log.create_group(
+    let created = log.create_group(
         GroupId::METADATA,
         TopicId::METADATA,
         Default::default(),
         config,
     );
-    made.unwrap_or_else(|error| panic!("the metadata's log cannot be made: {error}"));
+    created.unwrap_or_else(|error| panic!("cannot create the metadata log: {error}"));
 }
 
-/// What the log does with a replica. One of several replicas must keep what it has acknowledged when its
-/// process is killed, because the others count on it: nothing of it stays in memory only.
-pub(crate) fn config(assigned: &Assignment) -> GroupConfig {
-    let mut config = group_config(&assigned.settings);
-    if !assigned.is_lone() && config.durability == corelog_log::Durability::Memory {
+/// Returns the log configuration for a replica.
+///
+/// If the partition has other replicas, the durability `memory` is raised to `written`. They rely
+/// on this replica to keep what it has acknowledged when its process is killed.
+pub(crate) fn config/*>log_config*/(assignment: &Assignment) -> GroupConfig {
+    let mut config = group_config(&assignment.settings);
+    if !assignment.is_lone() && config.durability == corelog_log::Durability::Memory {
         config.durability = corelog_log::Durability::Written;
     }
     config
 }
 
+/// Converts a topic's settings into the configuration of its logs.
 fn group_config(settings: &TopicSettings) -> GroupConfig {
-    // What is only compacted is kept whatever its age and size.
+    // Without the `delete` policy, records are kept whatever their age and size.
     let Cleanup { delete, compact } = settings.cleanup;
     let compaction = settings.compaction;
     let lag_max = compaction.lag_max.filter(|_| compact);
@@ -347,7 +376,7 @@ fn group_config(settings: &TopicSettings) -> GroupConfig {
             Durability::Memory => corelog_log::Durability::Memory,
         },
         segment_bytes_max: settings.segment_bytes,
-        // A segment is compacted once it is sealed.
+        // Only sealed segments are compacted, so a segment must roll within the maximum lag.
         segment_age_max: lag_max.map_or(settings.segment_age, |lag| lag.min(settings.segment_age)),
         retention_bytes: settings.retention_bytes.filter(|_| delete),
         retention_age: settings.retention_age.filter(|_| delete),
@@ -370,16 +399,16 @@ mod tests {
     use corelog_log::CorruptRange;
 
     #[test]
-    fn a_replica_that_was_given_up_takes_no_wish() {
+    fn a_replica_that_was_given_up_takes_no_wish/*>a_replica_that_was_given_up_gets_no_target*/() {
         let member = |id| Member {
             node: NodeId(1),
             id,
         };
-        let wish = TargetConfiguration {
+        let target = TargetConfiguration {
             voters: vec![member(101)],
             ..TargetConfiguration::default()
         };
-        let placed = Placed {
+        let placement = Placed {
             group: GroupId(7),
             key: PartitionKey {
                 topic: TopicId([1; 16]),
@@ -387,17 +416,18 @@ mod tests {
             },
             me: member(101),
             replicas: Vec::new(),
-            wish: Some(wish.clone()),
+            wish: Some(target.clone()),
             others: Vec::new(),
             survives: None,
         };
-        assert_eq!(placed.wish_for(1), None);
-        assert_eq!(placed.wish_for(101), Some(wish));
+        assert_eq!(placement.wish_for(1), None);
+        assert_eq!(placement.wish_for(101), Some(target));
     }
 
-    /// Others are being added, and wait for records that nobody has. What is sound can be read all the same.
+    /// The replicas that are being added wait for records that no replica has. The intact records
+    /// must stay readable.
     #[test]
-    fn a_damaged_replica_is_alone_until_others_have_a_vote() {
+    fn a_damaged_replica_is_alone_until_others_have_a_vote/*>a_corrupt_replica_is_alone_until_others_have_a_vote*/() {
         let member = |id: i32| Member {
             node: NodeId(id),
             id: u64::from(id.unsigned_abs()),
@@ -406,7 +436,7 @@ mod tests {
             topic: TopicId([1; 16]),
             partition: PartitionIndex(0),
         };
-        let mut placed = Placed {
+        let mut placement = Placed {
             group: GroupId(7),
             key,
             me: member(1),
@@ -415,9 +445,9 @@ mod tests {
             others: vec![member(2), member(3)],
             survives: None,
         };
-        let mut found = empty_log(GroupId(7), key, Term(1));
-        found.settled.index = LogIndex(2);
-        let say = |found: &mut RestoredGroup, voters: &[i32], before: &[i32]| {
+        let mut restored = empty_log(GroupId(7), key, Term(1));
+        restored.settled.index = LogIndex(2);
+        let set_members = |restored: &mut RestoredGroup, voters: &[i32], before: &[i32]| {
             let members = |nodes: &[i32]| nodes.iter().copied().map(member).collect();
             let configuration = Configuration {
                 voters: members(voters),
@@ -425,41 +455,41 @@ mod tests {
                 learners: vec![member(3)],
                 ..Configuration::default()
             };
-            found.members = Some((LogIndex(1), configuration.encode()));
+            restored.members = Some((LogIndex(1), configuration.encode()));
         };
-        say(&mut found, &[1], &[]);
-        assert_eq!(placed.replica_count(Some(&found)), 3);
-        found.corruption.push(CorruptRange {
+        set_members(&mut restored, &[1], &[]);
+        assert_eq!(placement.replica_count(Some(&restored)), 3);
+        restored.corruption.push(CorruptRange {
             first: LogIndex(2),
             last: LogIndex(2),
             base_offset: Offset(0),
             next_offset: Offset(1),
         });
-        assert_eq!(placed.replica_count(Some(&found)), 1);
-        // Another one has the vote, or had it in a change that may not be over.
+        assert_eq!(placement.replica_count(Some(&restored)), 1);
+        // Another replica is a voter, or was one before a change that may be unfinished.
         for (voters, before) in [
             (&[1, 2][..], &[][..]),
             (&[2], &[1]),
             (&[2], &[]),
             (&[1], &[2]),
         ] {
-            say(&mut found, voters, before);
+            set_members(&mut restored, voters, before);
             assert_eq!(
-                placed.replica_count(Some(&found)),
+                placement.replica_count(Some(&restored)),
                 3,
                 "{voters:?} {before:?}"
             );
         }
         // The entry that gave others their vote may be lost.
-        say(&mut found, &[1], &[]);
-        found.corruption[0].last = LogIndex(u64::MAX);
-        assert_eq!(placed.replica_count(Some(&found)), 3);
-        let others = std::mem::take(&mut placed.others);
-        assert_eq!(placed.replica_count(Some(&found)), 1);
-        placed.replicas = (1..=3).map(member).collect();
-        placed.others = others;
-        found.corruption[0].last = LogIndex(2);
-        assert_eq!(placed.replica_count(Some(&found)), 3);
+        set_members(&mut restored, &[1], &[]);
+        restored.corruption[0].last = LogIndex(u64::MAX);
+        assert_eq!(placement.replica_count(Some(&restored)), 3);
+        let others = std::mem::take(&mut placement.others);
+        assert_eq!(placement.replica_count(Some(&restored)), 1);
+        placement.replicas = (1..=3).map(member).collect();
+        placement.others = others;
+        restored.corruption[0].last = LogIndex(2);
+        assert_eq!(placement.replica_count(Some(&restored)), 3);
     }
 
     #[test]

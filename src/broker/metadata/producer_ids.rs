@@ -4,18 +4,19 @@ use std::ops::Range;
 
 use corelog_base::ProducerId;
 
-/// Those that this core has reserved.
+/// The producer ids that this core has reserved and not assigned yet.
 #[derive(Default)]
-pub(crate) struct ProducerIds(Range<i64>);
+pub(crate) struct ProducerIds/*>ProducerIdBlock*/(Range<i64>);
 
 impl ProducerIds {
+    /// Takes the next id, or returns `None` if the block is used up.
     pub(crate) fn next(&mut self) -> Option<ProducerId> {
         self.0.next().map(ProducerId)
     }
 
-    /// Takes a reserved block. What is left of an earlier one is not given out any more: ids are
-    /// many, and gaps are harmless.
-    pub(crate) fn add(&mut self, block: Range<i64>) {
+    /// Switches to a newly reserved block. The rest of the previous block is discarded: ids are
+    /// plentiful, and gaps are harmless.
+    pub(crate) fn add/*>replace*/(&mut self, block: Range<i64>) {
         self.0 = block;
     }
 }

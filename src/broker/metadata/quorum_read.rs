@@ -1,5 +1,5 @@
-//! Judges the answers to a quorum read: whether they confirm the controller, and what time the cluster goes by.
-//! `core/permit.rs` asks the questions.
+//! Evaluates the responses to a quorum read: whether they confirm the controller, and what the
+//! cluster's time is. `core/permit.rs` sends the requests.
 
 use std::collections::BTreeSet;
 
@@ -10,20 +10,23 @@ use crate::api::{Quorum, Told};
 use crate::replica::Compared;
 use crate::{Error, Result};
 
-/// A clock that differs from the majority by more than this gets a warning.
-pub(crate) const SKEW_MS_MAX: i64 = 60_000;
+/// The largest difference between a node's clock and the cluster's time that causes no warning.
+pub(crate) const SKEW_MS_MAX/*>CLOCK_SKEW_MS_MAX*/: i64 = 60_000;
 
-/// What one node has answered.
-pub(crate) struct Witness {
+/// One node's response to a quorum read: the controller that it follows, and its time.
+pub(crate) struct Witness/*>QuorumReadResponse*/ {
     node: NodeId,
+    /// The controller according to the responding node, if it has one.
     controller: Option<NodeId>,
-    /// None from a version that doesn't tell it.
+    /// The responding node's time. `None` if its version doesn't report one.
     clock: Option<Told>,
 }
 
 impl Witness {
-    pub(crate) fn new(node: NodeId, found: &Result<Quorum>, clock: Option<Told>) -> Self {
-        let controller = match found {
+    /// Extracts the controller from a node's response. The controller describes the quorum, and any
+    /// other node names the controller in its error.
+    pub(crate) fn new(node: NodeId, result: &Result<Quorum>, clock: Option<Told>) -> Self {
+        let controller = match result {
             Ok(quorum) => Some(quorum.leader),
             Err(Error::NotController { leader }) => *leader,
             Err(_) => None,
@@ -36,38 +39,39 @@ impl Witness {
     }
 }
 
-/// Whether a majority of the voters has named the controller that gave this answer.
-pub(crate) fn is_confirmed(quorum: &Quorum, witnesses: &[Witness]) -> bool {
-    let agrees = |witness: &&Witness| {
-        quorum.voters.contains(&witness.node) && witness.controller == Some(quorum.leader)
+/// Whether a majority of the quorum's voters has named the quorum's leader as the controller.
+pub(crate) fn is_confirmed/*>is_controller_confirmed*/(quorum: &Quorum, responses: &[Witness]) -> bool {
+    let agrees = |response: &&Witness| {
+        quorum.voters.contains(&response.node) && response.controller == Some(quorum.leader)
     };
-    2 * witnesses.iter().filter(agrees).count() > quorum.voters.len()
+    2 * responses.iter().filter(agrees).count() > quorum.voters.len()
 }
 
 /// Whether a majority of the image's voters names the same controller.
-pub(crate) fn has_one_controller(image: &Image, witnesses: &[Witness]) -> bool {
+pub(crate) fn has_one_controller/*>majority_agrees_on_controller*/(image: &Image, responses: &[Witness]) -> bool {
     let voters = image.voters();
-    let votes = |witness: &&Witness| voters.iter().any(|voter| voter.node == witness.node);
+    let is_voter = |response: &&Witness| voters.iter().any(|voter| voter.node == response.node);
     let named = || {
-        witnesses
+        responses
             .iter()
-            .filter(votes)
-            .filter_map(|witness| witness.controller)
+            .filter(is_voter)
+            .filter_map(|response| response.controller)
     };
-    named().any(|one| 2 * named().filter(|other| *other == one).count() > voters.len())
+    named().any(|controller| 2 * named().filter(|other| *other == controller).count() > voters.len())
 }
 
-/// Whether a majority of the clocks agrees, so that the others don't matter.
-pub(crate) fn has_one_time(image: &Image, witnesses: &[Witness]) -> bool {
-    compare(&members(image), witnesses).is_some_and(|compared| {
-        compared
+/// Whether a majority of the members' clocks agrees within [`SKEW_MS_MAX`], so that the other
+/// clocks don't matter.
+pub(crate) fn has_one_time/*>majority_agrees_on_time*/(image: &Image, responses: &[Witness]) -> bool {
+    compare(&members(image), responses).is_some_and(|comparison| {
+        comparison
             .reached
-            .is_some_and(|reached| compared.latest_wall.0.saturating_sub(reached.0) <= SKEW_MS_MAX)
+            .is_some_and(|reached| comparison.latest_wall.0.saturating_sub(reached.0) <= SKEW_MS_MAX)
     })
 }
 
-/// A voter that has not registered yet is no node of the image.
-pub(crate) fn members(image: &Image) -> BTreeSet<NodeId> {
+/// Returns all registered nodes, and the metadata voters that have not registered yet.
+pub(crate) fn members/*>member_nodes*/(image: &Image) -> BTreeSet<NodeId> {
     let voters = image.voters().iter().map(|voter| voter.node);
     image
         .nodes()
@@ -76,26 +80,31 @@ pub(crate) fn members(image: &Image) -> BTreeSet<NodeId> {
         .collect_tree()
 }
 
-/// A silent member may have any time. One whose version tells no time is not counted. None if no member has told one.
-pub(crate) fn compare(members: &BTreeSet<NodeId>, witnesses: &[Witness]) -> Option<Compared> {
-    let answers = || {
-        witnesses
+/// Computes the times that a majority of the members' clocks has reached and has not passed.
+/// Returns `None` if no member has reported a time.
+///
+/// A member that did not respond may have any time. A member whose version reports no time is not
+/// counted.
+pub(crate) fn compare/*>majority_times*/(members: &BTreeSet<NodeId>, responses: &[Witness]) -> Option<Compared> {
+    let from_members = || {
+        responses
             .iter()
-            .filter(|witness| members.contains(&witness.node))
+            .filter(|response| members.contains(&response.node))
     };
     let sorted = |time: fn(Told) -> TimestampMs| {
-        let mut times = Vec::from_iter(answers().filter_map(|witness| witness.clock.map(time)));
+        let mut times = Vec::from_iter(from_members().filter_map(|response| response.clock.map(time)));
         times.sort_unstable();
         times
     };
-    let clocks = sorted(|told| told.steady);
-    let walls = sorted(|told| told.wall);
-    let silent = members.len() - answers().count();
-    let half = usize::midpoint(clocks.len(), silent);
+    let steady_times = sorted(|clock| clock.steady);
+    let wall_times = sorted(|clock| clock.wall);
+    let silent_count = members.len() - from_members().count();
+    // The element at index `half` completes a majority, counted from either end.
+    let half = usize::midpoint(steady_times.len(), silent_count);
     Some(Compared {
-        reached: clocks.iter().rev().nth(half).copied(),
-        latest: *clocks.get(half).or(clocks.last())?,
-        latest_wall: *walls.get(half).or(walls.last())?,
+        reached: steady_times.iter().rev().nth(half).copied(),
+        latest: *steady_times.get(half).or(steady_times.last())?,
+        latest_wall: *wall_times.get(half).or(wall_times.last())?,
     })
 }
 
@@ -108,7 +117,7 @@ mod tests {
     #[test]
     fn only_a_majority_of_all_clocks_makes_it_later() {
         let check = |count: i32, clocks: &[i64], reached: Option<i64>, latest: i64| {
-            let witness = |(node, clock): (i32, &i64)| Witness {
+            let response = |(node, clock): (i32, &i64)| Witness {
                 node: NodeId(node),
                 controller: None,
                 clock: (*clock >= 0).then_some(Told {
@@ -116,13 +125,13 @@ mod tests {
                     wall: TimestampMs(*clock + 1),
                 }),
             };
-            let witnesses: Vec<Witness> = (0..).zip(clocks).map(witness).collect();
+            let responses: Vec<Witness> = (0..).zip(clocks).map(response).collect();
             let reached = reached.map(TimestampMs);
             let latest = TimestampMs(latest);
-            let compared = compare(&(0..count).map(NodeId).collect(), &witnesses);
+            let comparison = compare(&(0..count).map(NodeId).collect(), &responses);
             let latest_wall = TimestampMs(latest.0 + 1);
             assert_eq!(
-                compared,
+                comparison,
                 Some(Compared {
                     reached,
                     latest,
@@ -150,13 +159,13 @@ mod tests {
             voters: [1, 2, 3].map(NodeId).into(),
         };
         let check = |named: &[(i32, Option<i32>)], expected| {
-            let witness = |(node, controller): &(i32, Option<i32>)| Witness {
+            let response = |(node, controller): &(i32, Option<i32>)| Witness {
                 node: NodeId(*node),
                 controller: controller.map(NodeId),
                 clock: None,
             };
-            let witnesses: Vec<Witness> = named.iter().map(witness).collect();
-            assert_eq!(is_confirmed(&quorum, &witnesses), expected, "{named:?}");
+            let responses: Vec<Witness> = named.iter().map(response).collect();
+            assert_eq!(is_confirmed(&quorum, &responses), expected, "{named:?}");
         };
         check(&[(1, Some(1)), (3, Some(1))], true);
         check(&[(1, Some(1)), (2, Some(3)), (3, None)], false);

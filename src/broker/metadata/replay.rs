@@ -1,32 +1,36 @@
-//! The metadata's log, read at a start.
+//! Replays the metadata log at startup.
 
 use corelog_base::{Entry, EntryKind, LogIndex};
 use corelog_cluster::Image;
 
 use super::deleted::{Deleted, deleted_by};
 
-/// The metadata as the log holds it at a start.
-pub(crate) struct Replay {
+/// The metadata that results from replaying the local log at startup.
+pub(crate) struct Replay/*>ReplayedMetadata*/ {
     pub(crate) image: Image,
     pub(crate) deleted: Deleted,
-    /// The last entry in the image.
-    pub(crate) applied: LogIndex,
+    /// The index of the last entry that the image includes.
+    pub(crate) applied/*>applied_index*/: LogIndex,
+    /// The metadata log as the startup scan found it, or `None` if there is none.
     pub(crate) restored: Option<corelog_log::RestoredGroup>,
 }
 
 impl Replay {
-    /// What the log has is corrupt.
-    pub(crate) fn nothing_of(found: &corelog_log::RestoredGroup) -> Self {
+    /// Returns empty metadata for a log that is corrupt and can't be replayed.
+    pub(crate) fn nothing_of/*>from_corrupt_log*/(restored: &corelog_log::RestoredGroup) -> Self {
         Self {
             image: Image::default(),
             deleted: Deleted::default(),
             applied: LogIndex(0),
-            restored: Some(found.clone()),
+            restored: Some(restored.clone()),
         }
     }
 }
 
-/// Applies one entry of the metadata's log to an image.
+/// Applies one entry of the metadata log to `image`, and records the topics that it deletes.
+///
+/// # Errors
+/// If the entry can't be decoded.
 pub(crate) fn apply_entry(
     image: &mut Image,
     deleted: &mut Deleted,
@@ -41,7 +45,7 @@ pub(crate) fn apply_entry(
         if let Some((id, name)) = deleted_by(record, image) {
             deleted.note(id, name);
         }
-        // Replicas are started from the whole image.
+        // The returned change is ignored, because replicas start from the final image.
         let _ = image.apply(record);
     }
     Ok(())

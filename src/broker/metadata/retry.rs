@@ -1,5 +1,5 @@
-//! A change of the metadata whose answer got lost is asked for once more. What it finds done then, it has probably
-//! done itself.
+//! Interprets the reply to a metadata change that was retried because its first reply was lost. If
+//! the retry finds the change done, the first attempt has probably done it.
 
 use corelog_base::PartitionIndex;
 use corelog_cluster::{Image, Kind, NodeState, PolicyRequest, Survivor, TopicSpec, UserChange};
@@ -7,8 +7,9 @@ use corelog_cluster::{Image, Kind, NodeState, PolicyRequest, Survivor, TopicSpec
 use crate::api::admin::{AdminReply, AdminRequest, CreatedTopic};
 use crate::{Error, Result};
 
-/// For each part of a request, whether there was something to do when it was asked first, as far as this node knew.
-pub(crate) fn open_parts(request: &AdminRequest, image: &Image) -> Vec<bool> {
+/// Returns, for each part of a request, whether `image` still lacks its change. Called before the
+/// first attempt. Empty for requests whose retries need no interpretation.
+pub(crate) fn open_parts/*>parts_to_do*/(request: &AdminRequest, image: &Image) -> Vec<bool> {
     match request {
         AdminRequest::CreateTopics { topics, .. } => {
             let is_new = |spec: &TopicSpec| image.topic_named(&spec.name).is_none();
@@ -20,110 +21,116 @@ pub(crate) fn open_parts(request: &AdminRequest, image: &Image) -> Vec<bool> {
         AdminRequest::AddPartitions { topics, .. } => {
             let grows = topics
                 .iter()
-                .map(|new| count(image, &new.topic) < new.total);
+                .map(|spec| count(image, &spec.topic) < spec.total);
             grows.collect()
         }
         AdminRequest::Reassign { partitions, .. } => vec![true; partitions.len()],
         AdminRequest::SetNodeState { node, .. } => vec![image.node(*node).is_some()],
-        AdminRequest::Force(asked) => vec![!goes_on(image, asked)],
+        AdminRequest::Force(survivor) => vec![!goes_on(image, survivor)],
         AdminRequest::Policy(PolicyRequest::AlterUsers(changes)) => {
-            let is_there = |change: &UserChange| {
+            let credentials_exist = |change: &UserChange| {
                 let mut deleted = change.delete.iter();
-                deleted.all(|m| image.users().credential(&change.name, *m).is_some())
+                deleted.all(|mechanism| image.users().credential(&change.name, *mechanism).is_some())
             };
-            changes.iter().map(is_there).collect()
+            changes.iter().map(credentials_exist).collect()
         }
         _ => Vec::new(),
     }
 }
 
-/// What the answer to the second try means. `image` has what that try has found.
+/// Corrects the reply to a retry: an error that means "done already" becomes a success, if the part
+/// was still to do before the first attempt.
 ///
-/// A client that is refused now may have been allowed at the first try, so its outcome is unknown.
-pub(crate) fn judge(
+/// `to_do` comes from [`open_parts`], and `image` includes what the retry has found. An
+/// authorization error becomes `TimedOut`: the first attempt may have been allowed, so its outcome
+/// is unknown.
+pub(crate) fn judge/*>interpret_reply*/(
     reply: AdminReply,
     request: &AdminRequest,
-    open: &[bool],
+    to_do: &[bool],
     image: &Image,
 ) -> AdminReply {
-    let was_open = |at: usize| open.get(at).is_some_and(|open| *open);
+    let was_to_do = |index: usize| to_do.get(index).is_some_and(|to_do| *to_do);
     match (reply, request) {
         (AdminReply::Created(outcomes), AdminRequest::CreateTopics { topics, .. }) => {
-            let each = outcomes.into_iter().zip(topics).enumerate();
-            let each = each.map(|(at, (outcome, spec))| match outcome {
-                Err(error) if was_open(at) && is(&error, Kind::TopicExists) => {
+            let parts = outcomes.into_iter().zip(topics).enumerate();
+            let parts = parts.map(|(index, (outcome, spec))| match outcome {
+                Err(error) if was_to_do(index) && is(&error, Kind::TopicExists) => {
                     created(image, spec).ok_or(error)
                 }
                 Err(error) if error.is_forbidden() => Err(Error::TimedOut),
                 outcome => outcome,
             });
-            AdminReply::Created(each.collect())
+            AdminReply::Created(parts.collect())
         }
         (AdminReply::Done(outcomes), request) => {
-            let is_done = |at: usize, error: &Error| match request {
+            let is_done = |index: usize, error: &Error| match request {
                 AdminRequest::DeleteTopics(_) => is(error, Kind::UnknownTopicId),
                 AdminRequest::AddPartitions { topics, .. } => topics
-                    .get(at)
-                    .is_some_and(|new| count(image, &new.topic) == new.total),
+                    .get(index)
+                    .is_some_and(|spec| count(image, &spec.topic) == spec.total),
                 AdminRequest::Reassign { .. } => is(error, Kind::NothingMoves),
                 AdminRequest::SetNodeState {
                     node,
                     state: NodeState::Leaving,
                 } => image.node(*node).is_none(),
-                AdminRequest::Force(asked) => goes_on(image, asked),
+                AdminRequest::Force(survivor) => goes_on(image, survivor),
                 AdminRequest::Policy(_) => is(error, Kind::UnknownCredential),
                 _ => false,
             };
-            let each = outcomes.into_iter().enumerate();
-            let each = each.map(|(at, outcome)| match outcome {
-                Err(error) if was_open(at) && is_done(at, &error) => Ok(()),
+            let parts = outcomes.into_iter().enumerate();
+            let parts = parts.map(|(index, outcome)| match outcome {
+                Err(error) if was_to_do(index) && is_done(index, &error) => Ok(()),
                 Err(error) if error.is_forbidden() => Err(Error::TimedOut),
                 outcome => outcome,
             });
-            AdminReply::Done(each.collect::<Vec<Result<()>>>())
+            AdminReply::Done(parts.collect::<Vec<Result<()>>>())
         }
         (reply, _) => reply,
     }
 }
 
-fn is(error: &Error, kind: Kind) -> bool {
+/// Whether `error` is a refusal by the planner of this kind.
+fn is/*>has_kind*/(error: &Error, kind: Kind) -> bool {
     matches!(error, Error::Cluster(refusal) if refusal.kind == kind)
 }
 
-fn count(image: &Image, topic: &str) -> i32 {
+/// Returns the number of a topic's partitions, or 0 if the topic doesn't exist.
+fn count/*>partition_count*/(image: &Image, topic: &str) -> i32 {
     let topic = image.topic_named(topic);
     topic.map_or(0, |topic| {
         i32::try_from(topic.partition_count()).unwrap_or(i32::MAX)
     })
 }
 
-/// Whether the partition goes on with this replica alone.
-fn goes_on(image: &Image, asked: &Survivor) -> bool {
-    let topic = image.topic(asked.topic);
-    let partition = topic.and_then(|topic| topic.partition(asked.partition));
-    partition.is_some_and(|p| p.replicas == [asked.replica] && p.heir(asked.replica.node).is_some())
+/// Whether a forced reconfiguration has made `survivor` the only replica of its partition.
+fn goes_on/*>is_forced_to*/(image: &Image, survivor: &Survivor) -> bool {
+    let topic = image.topic(survivor.topic);
+    let partition = topic.and_then(|topic| topic.partition(survivor.partition));
+    partition.is_some_and(|partition| partition.replicas == [survivor.replica] && partition.heir(survivor.replica.node).is_some())
 }
 
-/// The topic, if it is as it was asked for.
-fn created(image: &Image, spec: &TopicSpec) -> Option<CreatedTopic> {
+/// Describes the existing topic for a CreateTopics reply, if it matches `spec`.
+fn created/*>matching_topic*/(image: &Image, spec: &TopicSpec) -> Option<CreatedTopic> {
     let topic = image.topic_named(&spec.name)?;
     let partitions = count(image, &spec.name);
-    let asked = match spec.assignments.len() {
+    let requested = match spec.assignments.len() {
         0 => spec.partitions,
         given => i32::try_from(given).unwrap_or(i32::MAX),
     };
-    let copies = i16::try_from(topic.replication()).unwrap_or(i16::MAX);
+    let replication = i16::try_from(topic.replication()).unwrap_or(i16::MAX);
     let is_set = |(name, _): &(String, Option<String>)| topic.configs().contains_key(name);
     let is_assigned = !spec.assignments.is_empty();
-    let is_same = (asked < 0 || asked == partitions)
-        && (spec.replication < 0 || is_assigned || spec.replication == copies)
+    // A negative count requests the default, and matches any value.
+    let is_same = (requested < 0 || requested == partitions)
+        && (spec.replication < 0 || is_assigned || spec.replication == replication)
         && spec.configs.iter().all(is_set)
-        // Below level 5, a topic whose partitions were assigned has one more.
+        // Below feature level 5, a topic with manual assignments has one more config.
         && (is_assigned || topic.configs().len() == spec.configs.len());
     is_same.then(|| CreatedTopic {
         id: topic.id,
         partitions: PartitionIndex(partitions),
-        replication: copies,
+        replication,
         configs: topic.configs().clone(),
     })
 }
@@ -136,19 +143,20 @@ mod tests {
     use super::*;
     use crate::metadata::plan::Planner;
 
-    fn ask(image: &mut Image, request: &AdminRequest) -> AdminReply {
-        let around = (&[][..], &Observed::default());
+    fn ask/*>plan*/(image: &mut Image, request: &AdminRequest) -> AdminReply {
+        let observed = Observed::default();
         let drawn = std::cell::Cell::new(image.topics().count() as u64);
         let random = || drawn.replace(drawn.get() + 1);
-        Planner::plan(image, request.clone(), around, &random).answer
+        Planner::plan(image, request.clone(), &[], &observed, &random).answer
     }
 
-    /// Asks, loses the answer, and asks again. `before` is what the node knew at first.
-    fn check_again(image: &mut Image, request: &AdminRequest, before: &Image) -> [AdminReply; 2] {
-        let open = open_parts(request, before);
+    /// Plans a request and then its retry, and returns both replies. `before` is the node's image
+    /// before the first attempt.
+    fn check_again/*>plan_twice*/(image: &mut Image, request: &AdminRequest, before: &Image) -> [AdminReply; 2] {
+        let to_do = open_parts(request, before);
         let first = ask(image, request);
         let second = ask(image, request);
-        [first, judge(second, request, &open, image)]
+        [first, judge(second, request, &to_do, image)]
     }
 
     fn one_node() -> Image {
@@ -181,11 +189,11 @@ mod tests {
         let blank = image.clone();
         let [first, second] = check_again(&mut image, &create, &blank);
         assert!(
-            matches!(&first, AdminReply::Created(all) if all[0].is_ok()),
+            matches!(&first, AdminReply::Created(outcomes) if outcomes[0].is_ok()),
             "{first:?}"
         );
         assert_eq!(second, first);
-        // It was there before, or somebody else made another one.
+        // The topic existed before, or another client has created a different one.
         let known = image.clone();
         let other = |spec| AdminRequest::CreateTopics {
             topics: vec![spec],
@@ -200,11 +208,11 @@ mod tests {
             ..spec
         });
         for (request, before) in [(&create, &known), (&larger, &blank), (&compacted, &blank)] {
-            let [_, told] = check_again(&mut image, request, before);
-            let AdminReply::Created(all) = told else {
+            let [_, reply] = check_again(&mut image, request, before);
+            let AdminReply::Created(outcomes) = reply else {
                 panic!("topics are created");
             };
-            assert!(is(all[0].as_ref().unwrap_err(), Kind::TopicExists));
+            assert!(is(outcomes[0].as_ref().unwrap_err(), Kind::TopicExists));
         }
     }
 
@@ -241,7 +249,7 @@ mod tests {
         }
         let unknown = AdminRequest::DeleteTopics(vec![TopicId([9; 16])]);
         let [first, second] = check_again(&mut image, &unknown, &known);
-        assert!(matches!(&first, AdminReply::Done(all) if all[0].is_err()));
+        assert!(matches!(&first, AdminReply::Done(outcomes) if outcomes[0].is_err()));
         assert_eq!(second, first);
     }
 }

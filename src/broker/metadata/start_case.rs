@@ -1,60 +1,68 @@
-//! One table from the facts at a replica's start to its case.
+//! The decision table for how a replica starts.
 
 use corelog_consensus::StateLoss;
 
-/// What the scan has found of the replica.
+/// The state in which the startup scan has found a replica's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Found {
-    Nothing,
-    Sound,
-    /// Sound, and its record says that an earlier start has found its state lost.
+pub(crate) enum Found/*>ScannedLog*/ {
+    Nothing/*>Missing*/,
+    Sound/*>Valid*/,
+    /// The log is valid, but records that an earlier start has found the replica's state lost.
     Recovering,
     Corrupt,
 }
 
-/// The worst that has happened to the data directory while it had this replica.
+/// The worst loss that the data directory has suffered while it held a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Directory {
+pub(crate) enum Directory/*>DirectoryState*/ {
     Intact,
     /// The power has failed, and this replica acknowledges before it flushes.
     Unflushed,
     /// The journals have lost frames that may have named groups.
     LostNames,
-    /// Both of these.
+    /// Both unflushed records and the names of groups may be lost.
     UnflushedAndLostNames,
-    /// It is not the directory that made the node's last promises.
+    /// The directory was replaced or restored, so it may lack the node's latest votes and
+    /// acknowledgements.
     LostState,
 }
 
+/// The inputs of the table that decides how a replica starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Facts {
-    pub(crate) found: Found,
+pub(crate) struct Facts/*>StartFacts*/ {
+    pub(crate) found/*>log*/: Found,
     pub(crate) directory: Directory,
-    /// The partition has no other replica.
-    pub(crate) is_only: bool,
+    /// Whether the partition has no other replica.
+    pub(crate) is_only/*>is_only_replica*/: bool,
 }
 
+/// How a replica starts, depending on what it may have lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Case {
-    /// It has promised nothing yet.
+pub(crate) enum Case/*>StartCase*/ {
+    /// The replica has never voted or acknowledged anything.
     New,
-    /// It has all that it has promised, or all that anybody has.
+    /// The replica has all that it has acknowledged, or at least all that any replica has.
     Intact,
-    /// It has its votes, and may lack the last records. Its vote counts if all voters agree.
+    /// The replica has its votes, and may lack its last records. Its vote counts only if all voters
+    /// agree.
     Unflushed,
-    /// It waits for a leader, or for `corelog cluster recover`.
+    /// The replica may have lost its votes. It waits for a leader, or for
+    /// `corelog cluster recover`.
     LostState,
-    /// It waits for a leader's snapshot. An only replica is read only.
+    /// The log is corrupt, and the replica waits for a leader's snapshot. An only replica is read
+    /// only.
     Corrupt,
 }
 
-type Row = (
+/// A start case, and the values of each field of [`Facts`] to which it applies.
+type Row/*>DecisionRow*/ = (
     Case,
     &'static [Found],
     &'static [Directory],
     &'static [bool],
 );
 
+/// Matches every state of the directory in the decision table.
 const ANY: &[Directory] = &[
     Directory::Intact,
     Directory::Unflushed,
@@ -62,11 +70,13 @@ const ANY: &[Directory] = &[
     Directory::UnflushedAndLostNames,
     Directory::LostState,
 ];
+/// Matches a replica in the decision table, whether or not it is the only one.
 const EITHER: &[bool] = &[false, true];
 
-/// Case, what was found, the directory, whether it is the only replica.
+/// Maps the facts of a replica's start to exactly one case. The columns are the case, the log, the
+/// directory, and whether the replica is the only one.
 #[rustfmt::skip]
-const TABLE: [Row; 9] = {
+const TABLE/*>DECISION_TABLE*/: [Row; 9] = {
     use Directory::{Intact, LostNames, LostState, Unflushed, UnflushedAndLostNames as Both};
     use Found::{Corrupt, Nothing, Recovering, Sound};
     [
@@ -76,7 +86,7 @@ const TABLE: [Row; 9] = {
         (Case::Intact,    &[Sound],          &[Intact, LostNames], EITHER),
         (Case::Intact,    &[Sound],          &[Unflushed, Both],   &[true]),
         (Case::Unflushed, &[Sound],          &[Unflushed, Both],   &[false]),
-        // However few replicas there are: an empty or old log must not give out offsets again.
+        // This holds for an only replica too: an empty or old log must not assign offsets again.
         (Case::LostState, &[Nothing, Sound], &[LostState],         EITHER),
         (Case::LostState, &[Recovering],     ANY,                  EITHER),
         (Case::LostState, &[Nothing],        &[LostNames, Both],   &[false]),
@@ -86,29 +96,32 @@ const TABLE: [Row; 9] = {
 };
 
 impl Directory {
-    /// Replicas may have made promises of which it has no trace.
-    pub(crate) fn has_lost_promises(self) -> bool {
+    /// Whether replicas may have voted or acknowledged without leaving a trace in this directory.
+    pub(crate) fn has_lost_promises/*>may_have_lost_votes*/(self) -> bool {
         !matches!(self, Self::Intact | Self::Unflushed)
     }
 }
 
 impl Facts {
-    pub(crate) fn case(self) -> Case {
+    /// Looks up how the replica starts in the decision table.
+    pub(crate) fn case/*>start_case*/(self) -> Case {
         self.cases().next().expect("the table is complete")
     }
 
-    fn cases(self) -> impl Iterator<Item = Case> {
-        let meets = move |(_, found, directory, is_only): &Row| {
-            found.contains(&self.found)
-                && directory.contains(&self.directory)
+    /// Returns the cases of all table rows that match. A test shows that there is exactly one.
+    fn cases/*>matching_cases*/(self) -> impl Iterator<Item = Case> {
+        let is_match = move |(_, logs, directories, is_only): &Row| {
+            logs.contains(&self.found)
+                && directories.contains(&self.directory)
                 && is_only.contains(&self.is_only)
         };
-        TABLE.into_iter().filter(meets).map(|(case, ..)| case)
+        TABLE.into_iter().filter(is_match).map(|(case, ..)| case)
     }
 }
 
 impl Case {
-    pub(crate) fn forgot(self) -> StateLoss {
+    /// Returns what consensus must assume that the replica has lost.
+    pub(crate) fn forgot/*>state_loss*/(self) -> StateLoss {
         match self {
             Self::New | Self::Intact => StateLoss::Nothing,
             Self::Unflushed => StateLoss::Records,
@@ -122,19 +135,19 @@ impl Case {
 mod tests {
     use super::*;
 
-    fn all() -> impl Iterator<Item = Facts> {
-        let found = [
+    fn all/*>all_facts*/() -> impl Iterator<Item = Facts> {
+        let logs = [
             Found::Nothing,
             Found::Sound,
             Found::Recovering,
             Found::Corrupt,
         ];
-        let pairs = found
+        let pairs = logs
             .into_iter()
-            .flat_map(|f| ANY.iter().map(move |d| (f, *d)));
-        pairs.flat_map(|(found, directory)| {
+            .flat_map(|log| ANY.iter().map(move |directory| (log, *directory)));
+        pairs.flat_map(|(log, directory)| {
             [false, true].map(|is_only| Facts {
-                found,
+                found: log,
                 directory,
                 is_only,
             })

@@ -1,9 +1,10 @@
-//! What the log says of changes that the controller makes by itself.
+//! Log lines for the changes that the controller makes automatically.
 
 use corelog_cluster::Record;
 
-/// Members of the cluster change seldom, and people want to know when.
-pub(super) fn log_step(record: &Record) {
+/// Writes a log line if a record changes the controller quorum, the nodes or the feature level.
+/// These changes are rare, and operators want to know when they happened.
+pub(super) fn log_step/*>log_automatic_change*/(record: &Record) {
     match record {
         Record::Voters(voters) => {
             let nodes: Vec<i32> = voters.iter().map(|voter| voter.node.0).collect();

@@ -1,10 +1,12 @@
-//! Repairs large batches that a start has found corrupt before they were settled.
+//! Repairs large batches that were found corrupt at startup, before they were settled.
 //!
-//! Consensus and the producers' state need every unsettled entry, so such a replica starts as a corrupt one. It fetches
-//! the batches from the other replicas, and starts again with all of its state. That needs no leader, and the others may
-//! be corrupt in other batches. A leader's snapshot replaces the log only if the first tries have failed.
+//! Consensus and the producer state need every unsettled entry, so such a replica starts as
+//! corrupt. It fetches the batches from the other replicas, and restarts with all of its state.
+//! This needs no leader, and works even if the others have different corrupt batches. A leader's
+//! snapshot replaces the log only if the first attempts fail.
 //!
-//! An only voter gives the batches up instead. They become a corrupt part of their segment, and the partition goes on.
+//! A replica that is the only voter gives the batches up instead. They become a corrupt part of
+//! their segment, and the partition continues.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,44 +23,53 @@ use crate::replica::checkpoint_without;
 use crate::replica::condition::Condition;
 use crate::step::job::{Job, RepairBatchesJob};
 
-/// How often a snapshot looks whether it has to wait any longer.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often a waiting snapshot checks whether the first repair attempts have ended.
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(100);
 
-/// A replica starts with a corrupt log. `may_go_on` says that it would simply start if that log were sound.
-pub(crate) fn start(cx: &mut Cx<'_>, placed: &Placed, found: &RestoredGroup, may_go_on: bool) {
-    let corrupt = cx.log.corrupt_batches(found.group);
+/// The number of failed attempts after which an only voter stops waiting for its learners, and
+/// gives the corrupt batches up.
+const LEARNER_ATTEMPTS_MAX: u32 = 3 * TRIES_MAX;
+
+/// Queues the repair of a starting replica's corrupt batches, if it has any. `is_otherwise_intact`
+/// means that the replica would start normally without them. If it has lost more, the repair is
+/// forbidden instead.
+pub(crate) fn start/*>start_repair*/(cx: &mut Cx<'_>, placement: &Placed, restored: &RestoredGroup, is_otherwise_intact: bool) {
+    let corrupt = cx.log.corrupt_batches(restored.group);
     if corrupt.is_empty() {
         return;
     }
-    if !may_go_on || found.has_lost_state || placed.survives() {
-        // The next start may not know any more what else this replica has lost.
-        return cx.log.forbid_batch_repair(found.group);
+    if !is_otherwise_intact || restored.has_lost_state || placement.survives() {
+        // Forbid the repair, because the next start may be unable to detect this replica's other
+        // losses.
+        return cx.log.forbid_batch_repair(restored.group);
     }
-    let has_only_learners = placed.is_first_alone() && voters_elsewhere(found, cx.view.node) == 0;
-    cx.state.fetching_batches.insert(found.group);
+    let has_only_learners = placement.is_first_alone() && voters_elsewhere(restored, cx.view.node) == 0;
+    cx.state.fetching_batches.insert(restored.group);
     cx.fx
         .jobs
         .push(Job::RepairBatches(Box::new(RepairBatchesJob {
-            found: found.clone(),
+            found: restored.clone(),
             corrupt,
-            others: placed.others.iter().map(|member| member.node).collect(),
-            is_only_voter: placed.others.is_empty() || has_only_learners,
+            others: placement.others.iter().map(|member| member.node).collect(),
+            is_only_voter: placement.others.is_empty() || has_only_learners,
         })));
 }
 
-/// Waits until the first tries to fetch a group's batches have ended. A snapshot costs the whole log and its votes.
-pub(super) async fn first_tries(core: &impl Driver, group: GroupId) {
+/// Waits until the first attempts to fetch a group's corrupt batches have ended. A snapshot waits
+/// for this, because it costs the replica its whole log and its votes.
+pub(super) async fn first_tries/*>wait_for_first_attempts*/(core: &impl Driver, group: GroupId) {
     while !core.is_stopping() && core.repair(|cx| cx.state.fetching_batches.contains(&group)) {
         core.rt().sleep(LOOK_EVERY).await;
     }
 }
 
-/// Until the replica goes on, has another log, or has left.
-pub(crate) async fn run(core: &impl Driver, job: &RepairBatchesJob) {
+/// Fetches a replica's corrupt batches from the other replicas. Retries until the replica restarts,
+/// gets another log, or leaves this core.
+pub(crate) async fn run/*>run_repair*/(core: &impl Driver, job: &RepairBatchesJob) {
     let group = job.found.group;
     let partition = core.repair(|cx| cx.view.label(group));
     let mut fetched = BTreeMap::new();
-    let mut tries = 0;
+    let mut attempts = 0;
     while !core.is_stopping() && core.repair(|cx| is_wanted(cx, job)) {
         for node in &job.others {
             for batch in &job.corrupt {
@@ -76,17 +87,19 @@ pub(crate) async fn run(core: &impl Driver, job: &RepairBatchesJob) {
             core.repair(|cx| restore(cx, job, fetched.into_values().collect()));
             break;
         }
-        // A learner may have them, and may not answer while this node starts.
-        if job.is_only_voter && (job.others.is_empty() || tries >= 3 * TRIES_MAX) {
+        // Wait for learners first: one may have the batches, and may not respond while this node
+        // starts.
+        if job.is_only_voter && (job.others.is_empty() || attempts >= LEARNER_ATTEMPTS_MAX) {
             give_up(core, job, &partition).await;
             break;
         }
-        tries += 1;
-        if tries == TRIES_MAX {
+        attempts += 1;
+        if attempts == TRIES_MAX {
             tracing::warn!(
                 partition,
-                "no other replica has given the corrupt batches yet"
+                "cannot fetch the corrupt batches from any other replica yet"
             );
+            // Let a snapshot go ahead, but keep trying.
             core.repair(|cx| cx.state.fetching_batches.remove(&group));
         }
         core.rt().sleep(RETRY).await;
@@ -94,8 +107,9 @@ pub(crate) async fn run(core: &impl Driver, job: &RepairBatchesJob) {
     core.repair(|cx| cx.state.fetching_batches.remove(&group));
 }
 
-/// Whether the replica is as it has started. One that has left consensus is getting a snapshot.
-fn is_waiting(cx: &Cx<'_>, group: GroupId) -> bool {
+/// Whether the replica is still corrupt or read only, as it started. False once it has left
+/// consensus to install a snapshot.
+fn is_waiting/*>awaits_repair*/(cx: &Cx<'_>, group: GroupId) -> bool {
     match cx.view.conditions.of(group) {
         Condition::ReadOnly => true,
         Condition::Corrupt => cx.view.consensus.configuration(group).is_some(),
@@ -103,19 +117,24 @@ fn is_waiting(cx: &Cx<'_>, group: GroupId) -> bool {
     }
 }
 
-fn is_wanted(cx: &Cx<'_>, job: &RepairBatchesJob) -> bool {
+/// Whether the replica still waits for exactly the batches that this job repairs.
+fn is_wanted/*>is_still_needed*/(cx: &Cx<'_>, job: &RepairBatchesJob) -> bool {
     let group = job.found.group;
     is_waiting(cx, group) && cx.log.corrupt_batches(group) == job.corrupt
 }
 
-enum Fetched {
-    Sound(Entry),
-    /// That replica lacks it, has it corrupt, or has another batch there.
+/// The result of fetching a corrupt batch from one other replica.
+enum Fetched/*>BatchFetchOutcome*/ {
+    /// The fetched bytes are the expected batch.
+    Sound/*>Valid*/(Entry),
+    /// The other replica lacks the batch, has it corrupt, or has a different batch at that offset.
     Missing,
-    NoAnswer,
+    /// The node did not respond in time, or this core is stopping.
+    NoAnswer/*>NoResponse*/,
 }
 
-async fn fetch(core: &impl Driver, node: NodeId, group: GroupId, batch: &CorruptBatch) -> Fetched {
+/// Fetches one batch from `node`, piece by piece, and verifies it.
+async fn fetch/*>fetch_batch*/(core: &impl Driver, node: NodeId, group: GroupId, batch: &CorruptBatch) -> Fetched {
     let mut data = BytesMut::new();
     while (data.len() as u64) < batch.bytes {
         if core.is_stopping() {
@@ -142,26 +161,32 @@ async fn fetch(core: &impl Driver, node: NodeId, group: GroupId, batch: &Corrupt
         .map_or(Fetched::Missing, Fetched::Sound)
 }
 
-fn restore(cx: &mut Cx<'_>, job: &RepairBatchesJob, entries: Vec<Entry>) {
-    let mut found = job.found.clone();
-    if !is_waiting(cx, found.group) || !cx.log.restore_batches(found.group, &entries) {
+/// Puts the fetched entries back into the log, and has the shard restart the replica. Does nothing
+/// if the replica no longer waits for them.
+fn restore/*>restore_batches*/(cx: &mut Cx<'_>, job: &RepairBatchesJob, entries: Vec<Entry>) {
+    let mut restored = job.found.clone();
+    if !is_waiting(cx, restored.group) || !cx.log.restore_batches(restored.group, &entries) {
         return;
     }
-    let partition = cx.view.label(found.group);
-    for range in std::mem::take(&mut found.corruption) {
+    let partition = cx.view.label(restored.group);
+    for range in std::mem::take(&mut restored.corruption) {
         let from = range.base_offset;
-        let upto = range.next_offset;
-        tracing::info!(partition, "offsets {from} to {upto} are repaired");
+        let end = range.next_offset;
+        tracing::info!(partition, "offsets {from} to {end} are repaired");
     }
-    found.entries.extend(entries);
-    found.entries.cold_sort_by_key(|entry| entry.index);
-    cx.news.push(News::Repaired(Box::new(found)));
+    restored.entries.extend(entries);
+    restored.entries.cold_sort_by_key(|entry| entry.index);
+    cx.news.push(News::Repaired(Box::new(restored)));
 }
 
-/// All that an only voter has flushed counts as committed, because nobody could have decided otherwise.
-async fn give_up(core: &impl Driver, job: &RepairBatchesJob, partition: &str) {
+/// Gives up an only voter's corrupt batches, and restarts the replica after them. The partition
+/// stays read only if a transaction marker may be among them.
+///
+/// All that an only voter has flushed counts as committed, because no other replica could have
+/// decided otherwise.
+async fn give_up/*>give_up_batches*/(core: &impl Driver, job: &RepairBatchesJob, partition: &str) {
     let group = job.found.group;
-    let mut found = job.found.clone();
+    let mut restored = job.found.clone();
     let lost = job.corrupt.iter().map(|batch| {
         let end = Position {
             index: batch.index,
@@ -172,7 +197,7 @@ async fn give_up(core: &impl Driver, job: &RepairBatchesJob, partition: &str) {
     });
     let lost: Vec<(Position, u64)> = lost.collect();
     let (Some(checkpoint), Some(&(last, _))) = (
-        checkpoint_without(&found, &lost, core.rt().wall()),
+        checkpoint_without(&restored, &lost, core.rt().wall()),
         lost.last(),
     ) else {
         return tracing::error!(
@@ -180,30 +205,31 @@ async fn give_up(core: &impl Driver, job: &RepairBatchesJob, partition: &str) {
             "partition takes no writes: the end of a transaction may be lost"
         );
     };
-    let mut is_told = false;
+    let mut has_warned = false;
     while let Err(error) = core.log().give_up_batches(group, checkpoint.clone()).await {
         if core.is_stopping() || !core.repair(|cx| is_wanted(cx, job)) {
             return;
         }
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(
                 partition,
-                "cannot go on behind the corrupt batches yet: {error}"
+                "cannot skip the corrupt batches yet: {error}"
             );
         }
         core.rt().sleep(RETRY).await;
     }
-    (found.settled, found.checkpoint) = (last, Some(checkpoint));
-    found.hard_state.commit = found.hard_state.commit.max(last.index);
-    found.entries.retain(|entry| entry.index > last.index);
-    found.corruption.clear();
+    restored.settled = last;
+    restored.checkpoint = Some(checkpoint);
+    restored.hard_state.commit = restored.hard_state.commit.max(last.index);
+    restored.entries.retain(|entry| entry.index > last.index);
+    restored.corruption.clear();
     core.repair(|cx| {
         if is_waiting(cx, group) {
             tracing::info!(
                 partition,
                 "partition takes writes again: only its corrupt offsets are refused"
             );
-            cx.news.push(News::Repaired(Box::new(found)));
+            cx.news.push(News::Repaired(Box::new(restored)));
         }
     });
 }

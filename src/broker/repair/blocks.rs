@@ -1,10 +1,12 @@
-//! Block repair: corrupt records of a replica are fetched from the other replicas.
+//! Block repair: fetches a replica's corrupt records from the other replicas.
 //!
-//! Reads, the scrub and compaction find corruption, and never serve it. The other replicas have the same bytes, and the
-//! log's own checksums say whether the fetched bytes are right. A replica that stays corrupt transfers its leadership.
-//! It is rebuilt from the leader if the files of all others differ (after compaction), or if more than records is lost.
-//! That happens only while the quorum does without it.
+//! Reads, the scrub and compaction detect corruption, and never serve it. The other replicas have
+//! the same bytes, and the local log's checksums verify what is fetched. A replica that stays
+//! corrupt transfers its leadership. It is rebuilt from the leader if the files of all other
+//! replicas differ (after compaction), or if it has lost more than records. A rebuild happens only
+//! while the other voters form a quorum.
 
+use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -18,20 +20,26 @@ use crate::remote::{PeerResponse, SegmentPart, SegmentPiece};
 use crate::step::job::Job;
 use crate::view::View;
 
-/// Corrupt ranges that are remembered per partition, one in each segment. Later reads find the others again.
-const PLACES_MAX: usize = 1_024;
-/// How long another node may take for a piece.
-pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// After a try that failed.
-pub(crate) const RETRY: Duration = Duration::from_secs(1);
-/// So many tries fail until another replica leads, or this one is rebuilt.
-pub(crate) const TRIES_MAX: u32 = 3;
+/// The maximum number of corrupt ranges that are remembered per partition, with one per segment.
+/// Later reads find the others again.
+const PLACES_MAX/*>CORRUPT_RANGES_MAX*/: usize = 1_024;
+/// How long another node may take to return a piece of a segment.
+pub(crate) const ANSWER_MAX/*>FETCH_TIMEOUT*/: Duration = Duration::from_secs(5);
+/// The pause after a failed repair attempt.
+pub(crate) const RETRY/*>RETRY_DELAY*/: Duration = Duration::from_secs(1);
+/// The number of failed repair attempts after which the replica transfers its leadership, or is
+/// rebuilt.
+pub(crate) const TRIES_MAX/*>REPAIR_ATTEMPTS_MAX*/: u32 = 3;
 
-/// Something stays corrupt.
-struct Unrepaired {
-    why: String,
-    /// No bytes of another replica can repair it, now or later.
-    is_final: bool,
+/// The number of attempts after which the schedule for combining pieces from several replicas
+/// repeats. Within a period, only attempts 1, 2, 4, 8 and so on combine.
+const COMBINE_PERIOD_ATTEMPTS: u32 = 128;
+
+/// The reason why an attempt has left a range of records corrupt.
+struct Unrepaired/*>BlockRepairError*/ {
+    why/*>reason*/: String,
+    /// Whether no other replica's bytes can repair the range, now or later.
+    is_final/*>is_permanent*/: bool,
 }
 
 impl From<corelog_log::Error> for Unrepaired {
@@ -45,78 +53,81 @@ impl From<corelog_log::Error> for Unrepaired {
 }
 
 /// Whether another node has a voter of this partition. Learners don't count, because they may not have the records yet.
-pub(crate) fn has_others(view: &View<'_>, group: GroupId) -> bool {
+pub(crate) fn has_others/*>has_remote_voters*/(view: &View<'_>, group: GroupId) -> bool {
     let replica = view.replicas.get(&group);
     let is_replicated = replica.is_some_and(|replica| !replica.assigned.is_lone());
-    let is_elsewhere = |voter: &Member| voter.node != view.node;
+    let is_remote = |voter: &Member| voter.node != view.node;
     is_replicated
         && view
             .consensus
             .configuration(group)
             .is_none_or(|configuration| {
                 let mut voters = configuration.voters.iter().chain(&configuration.before);
-                voters.any(is_elsewhere)
+                voters.any(is_remote)
             })
 }
 
-/// Corruption was found in a partition that others have too.
-pub(crate) fn start(cx: &mut Cx<'_>, group: GroupId, range: Range<Offset>) {
+/// Queues a corrupt range of a replicated partition for repair, and starts the group's repair task
+/// unless it is running.
+pub(crate) fn start/*>start_repair*/(cx: &mut Cx<'_>, group: GroupId, range: Range<Offset>) {
     let is_new = !cx.state.corrupt.contains_key(&group);
-    let places = cx.state.corrupt.entry(group).or_default();
+    let ranges = cx.state.corrupt.entry(group).or_default();
     let log = cx.log;
-    let end = log.segment_end(group, range.start);
+    let segment_end = log.segment_end(group, range.start);
     // The repair of a range covers the rest of its segment.
-    let is_known = places.iter().any(|known| {
-        known.contains(&range.start)
-            || known.start < range.start && log.segment_end(group, known.start) == end
+    let is_covered = ranges.iter().any(|queued| {
+        queued.contains(&range.start)
+            || queued.start < range.start && log.segment_end(group, queued.start) == segment_end
     });
-    if !is_known && places.len() < PLACES_MAX {
-        places.push(range);
+    if !is_covered && ranges.len() < PLACES_MAX {
+        ranges.push(range);
     }
     if is_new {
         cx.fx.jobs.push(Job::RepairBlocks(group));
     }
 }
 
-/// Until nothing that was found is corrupt any more.
-pub(crate) async fn run(core: &impl Driver, group: GroupId) {
-    let mut told = None;
-    let mut tries = 0_u32;
-    let mut final_tries = 0;
+/// Repairs a group's corrupt ranges until none is left. After repeated failures it transfers the
+/// leadership, and may have the replica rebuilt.
+pub(crate) async fn run/*>run_repair*/(core: &impl Driver, group: GroupId) {
+    let mut logged_offset = None;
+    let mut failures = 0_u32;
+    let mut permanent_failures = 0;
     while let Some(range) = core.repair(|cx| next(cx, group)) {
         let partition = core.repair(|cx| cx.view.label(group));
         let from = range.start;
-        let upto = range.end;
-        if told != Some(from) {
-            told = Some(from);
+        let end = range.end;
+        if logged_offset != Some(from) {
+            logged_offset = Some(from);
             tracing::error!(
                 partition,
-                "offsets {from} to {upto} are corrupt on disk: they are fetched from the other replicas"
+                "offsets {from} to {end} are corrupt on disk: they are fetched from the other replicas"
             );
         }
-        // That takes many reads, so few tries do it.
-        let may_combine = (tries % 128).is_power_of_two();
+        // Combining takes many reads, so only a few attempts do it.
+        let may_combine = (failures % COMBINE_PERIOD_ATTEMPTS).is_power_of_two();
         match repair(core, group, &range, may_combine).await {
             Ok(()) => {
-                (tries, final_tries) = (0, 0);
-                // The rest of the segment is sound now, too.
+                failures = 0;
+                permanent_failures = 0;
+                // The rest of the segment is intact now, too.
                 let repaired = from..core.log().segment_end(group, from);
                 core.repair(|cx| forget(cx, group, &repaired));
-                tracing::info!(partition, "offsets {from} to {upto} are repaired");
+                tracing::info!(partition, "offsets {from} to {end} are repaired");
             }
             Err(_) if core.is_stopping() => return,
-            Err(Unrepaired { why, is_final }) => {
-                tries += 1;
-                final_tries += u32::from(is_final);
-                if tries == 1 {
-                    tracing::warn!(partition, "offsets {from} to {upto} stay corrupt: {why}");
+            Err(Unrepaired { why: reason, is_final: is_permanent }) => {
+                failures += 1;
+                permanent_failures += u32::from(is_permanent);
+                if failures == 1 {
+                    tracing::warn!(partition, "offsets {from} to {end} stay corrupt: {reason}");
                 }
-                if tries >= TRIES_MAX {
+                if failures >= TRIES_MAX {
                     core.repair(|cx| {
-                        let sound = in_sync_voters(&cx.view, group);
-                        cx.fx.inputs.extend(transfer(&cx.view, &sound, group));
-                        if final_tries >= TRIES_MAX {
-                            cx.fx.inputs.extend(rebuild(&cx.view, &sound, group));
+                        let in_sync = in_sync_voters(&cx.view, group);
+                        cx.fx.inputs.extend(transfer(&cx.view, &in_sync, group));
+                        if permanent_failures >= TRIES_MAX {
+                            cx.fx.inputs.extend(rebuild(&cx.view, &in_sync, group));
                         }
                     });
                 }
@@ -126,31 +137,34 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
     }
 }
 
-/// The range to repair next. None ends the task: nothing is left, or no other replica has it.
-fn next(cx: &mut Cx<'_>, group: GroupId) -> Option<Range<Offset>> {
-    let has_others = has_others(&cx.view, group);
-    let places = cx.state.corrupt.get_mut(&group);
-    let range = places.and_then(|places| {
-        places.retain(|_| has_others);
-        places.first().cloned()
+/// Returns the range to repair next, and reports to consensus whether the replica is corrupt.
+/// `None` ends the task: no range is left, or no other node has a voter.
+fn next/*>next_corrupt_range*/(cx: &mut Cx<'_>, group: GroupId) -> Option<Range<Offset>> {
+    let can_repair = has_others(&cx.view, group);
+    let ranges = cx.state.corrupt.get_mut(&group);
+    let range = ranges.and_then(|ranges| {
+        ranges.retain(|_| can_repair);
+        ranges.first().cloned()
     });
     if range.is_none() {
         cx.state.corrupt.remove(&group);
     }
-    // Said each time: the group may have another engine since.
+    // Report this every time, because the group's engine may have been replaced.
     let is_corrupt = range.is_some();
     cx.fx.inputs.push(In::Corrupt { group, is_corrupt });
     range
 }
 
-fn forget(cx: &mut Cx<'_>, group: GroupId, repaired: &Range<Offset>) {
-    if let Some(places) = cx.state.corrupt.get_mut(&group) {
-        places.retain(|known| !repaired.contains(&known.start));
+/// Removes the queued corrupt ranges that start within `repaired`.
+fn forget/*>remove_repaired_ranges*/(cx: &mut Cx<'_>, group: GroupId, repaired: &Range<Offset>) {
+    if let Some(ranges) = cx.state.corrupt.get_mut(&group) {
+        ranges.retain(|queued| !repaired.contains(&queued.start));
     }
 }
 
-/// First what was asked for, and then the rest of its segment: corruption seldom comes alone.
-async fn repair(
+/// Repairs `range` and then the rest of its segment, which is likely to be corrupt too. With
+/// `may_combine`, a hole may be assembled from several replicas.
+async fn repair/*>repair_range*/(
     core: &impl Driver,
     group: GroupId,
     range: &Range<Offset>,
@@ -161,24 +175,28 @@ async fn repair(
         for hole in holes? {
             let is_needed = hole.is_needed;
             match fill(core, group, hole, may_combine && is_needed).await {
-                // The other replicas may have removed it. The next compaction finds it again.
+                // The other replicas may have removed these records. The next compaction finds the
+                // hole again.
                 Err(_) if !is_needed && !core.is_stopping() => {}
                 filled => filled?,
             }
         }
     }
-    // Each replica divides its aborted transactions among files in its own way, so no other has the same file.
+    // The files of aborted transactions can only be checked, not fetched: each replica divides them
+    // in its own way.
     let rest = range.start..core.log().segment_end(group, range.start);
     Ok(core.log().check_aside(group, rest).await?)
 }
 
-async fn fill(
+/// Repairs one hole with the bytes of the first replica that has them. With `may_combine`, falls
+/// back on assembling them from several replicas.
+async fn fill/*>fill_hole*/(
     core: &impl Driver,
     group: GroupId,
     hole: Hole,
     may_combine: bool,
 ) -> Result<(), Unrepaired> {
-    let mut unrepaired = Unrepaired {
+    let mut failure = Unrepaired {
         why: "no other replica can be reached".to_owned(),
         is_final: false,
     };
@@ -188,62 +206,64 @@ async fn fill(
         bytes: hole.bytes,
     };
     let nodes = core.repair(|cx| others(&cx.view, group));
-    let mut differ = 0;
-    let mut refusing = Vec::new();
+    let mut differing_count = 0;
+    let mut refusing_nodes = Vec::new();
     for node in nodes.iter().copied() {
         if core.is_stopping() {
-            return Err(unrepaired);
+            return Err(failure);
         }
         let bytes = match ask(core, node, group, part).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => continue,
-            Err(refused) => {
-                unrepaired.why = format!("node {node}: {refused}");
-                refusing.push(node);
-
+            Err(refusal) => {
+                failure.why = format!("node {node}: {refusal}");
+                refusing_nodes.push(node);
                 continue;
             }
         };
         match core.log().repair_hole(hole.clone(), bytes).await {
             Ok(()) => return Ok(()),
             Err(error) if error.kind == Kind::Corrupt => {
-                unrepaired.why = format!("node {node} has other bytes there");
-                differ += 1;
+                failure.why = format!("node {node} has different bytes at these offsets");
+                differing_count += 1;
             }
             Err(error) => return Err(error.into()),
         }
     }
     if may_combine
-        && !refusing.is_empty()
-        && let Some(bytes) = combine(core, group, &hole, &refusing).await
+        && !refusing_nodes.is_empty()
+        && let Some(bytes) = combine(core, group, &hole, &refusing_nodes).await
     {
         match core.log().repair_hole(hole, bytes).await {
             Err(error) if error.kind == Kind::Corrupt => {}
             repaired => return Ok(repaired?),
         }
     }
-    unrepaired.is_final = differ > 0 && differ == nodes.len();
-    Err(unrepaired)
+    failure.is_final = differing_count > 0 && differing_count == nodes.len();
+    Err(failure)
 }
 
-/// A hole is whole chunks, and each replica may have another corrupt batch in them. This halves it until this node or one
-/// of the others can give each piece. None if nobody has some byte, or a node falls silent.
-async fn combine(
+/// Assembles the bytes of a hole from several replicas. Returns `None` if some byte is on no
+/// replica, or a node doesn't respond.
+///
+/// A hole consists of whole chunks, in which each replica may have a different corrupt batch. So
+/// the range is halved until this node or one of `nodes` can supply each piece.
+async fn combine/*>combine_from_replicas*/(
     core: &impl Driver,
     group: GroupId,
     hole: &Hole,
     nodes: &[NodeId],
 ) -> Option<Bytes> {
     let from = hole.offsets.start;
-    let mut found = Vec::new();
-    let mut pieces = vec![(hole.skip, hole.bytes)];
-    while let Some((skip, bytes)) = pieces.pop() {
-        let is_whole = |piece: &Bytes| piece.len() == bytes as usize;
-        let own = core.log().read_for_repair(group, from, skip, bytes).await;
-        let mut piece = own.ok().filter(is_whole);
+    let mut assembled = Vec::new();
+    let mut pending = vec![(hole.skip, hole.bytes)];
+    while let Some((skip, bytes)) = pending.pop() {
+        let is_complete = |piece: &Bytes| piece.len() == bytes as usize;
+        let local = core.log().read_for_repair(group, from, skip, bytes).await;
+        let mut piece = local.ok().filter(is_complete);
         for node in nodes {
             if piece.is_none()
-                && let Ok(answer) = ask(
+                && let Ok(response) = ask(
                     core,
                     *node,
                     group,
@@ -251,21 +271,23 @@ async fn combine(
                 )
                 .await
             {
-                piece = Some(answer?).filter(is_whole);
+                piece = Some(response?).filter(is_complete);
             }
         }
         let half = bytes / 2;
         match piece {
-            Some(piece) => found.extend_from_slice(&piece),
+            Some(piece) => assembled.extend_from_slice(&piece),
             None if half == 0 || core.is_stopping() => return None,
-            None => pieces.extend([(skip + u64::from(half), bytes - half), (skip, half)]),
+            // Push the first half last, so that the pieces are assembled in order.
+            None => pending.extend([(skip + u64::from(half), bytes - half), (skip, half)]),
         }
     }
-    Some(found.into())
+    Some(assembled.into())
 }
 
-/// The other nodes with a replica. The leader's comes first, because it has everything.
-fn others(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
+/// Returns the other nodes that have a replica of the group. The leader comes first, because it has
+/// all records.
+fn others/*>source_nodes*/(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
     let members = view
         .consensus
         .configuration(group)
@@ -277,22 +299,43 @@ fn others(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
     nodes
 }
 
-/// None if that node does not answer.
-pub(super) async fn ask(
+/// The reason why another node's response has no bytes for a repair.
+#[derive(Debug)]
+pub(super) enum FetchRefusal {
+    /// The node responded with an error.
+    Remote(crate::Error),
+    /// The response is of the wrong kind.
+    UnexpectedResponse,
+}
+
+impl fmt::Display for FetchRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Remote(error) => write!(f, "{error}"),
+            Self::UnexpectedResponse => f.write_str("the response has no records"),
+        }
+    }
+}
+
+/// Fetches a part of a segment from `node`. Returns `None` if the node doesn't respond in time.
+///
+/// # Errors
+/// If the node responds with anything but bytes.
+pub(super) async fn ask/*>fetch_bytes*/(
     core: &impl Driver,
     node: NodeId,
     group: GroupId,
     part: SegmentPart,
-) -> Result<Option<Bytes>, String> {
+) -> Result<Option<Bytes>, FetchRefusal> {
     match core.fetch_part(node, group, part, ANSWER_MAX).await {
         Some(PeerResponse::Segment(Ok(SegmentPiece::Data(bytes)))) => Ok(Some(bytes)),
-        Some(PeerResponse::Segment(Err(error))) => Err(error.to_string()),
-        Some(_) => Err("the answer has no records".to_owned()),
+        Some(PeerResponse::Segment(Err(error))) => Err(FetchRefusal::Remote(error)),
+        Some(_) => Err(FetchRefusal::UnexpectedResponse),
         None => Ok(None),
     }
 }
 
-/// The voters on other nodes that are reachable and in sync.
+/// Returns the voters on other nodes that are reachable and in sync.
 fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<Member> {
     let voters = view
         .consensus
@@ -303,27 +346,31 @@ fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<Member> {
     let nodes: Vec<NodeId> = voters.iter().map(|voter| voter.node).collect();
     let missing = view.status.missing(group, &nodes);
     voters.retain(|voter| {
-        voter.node != view.node && missing.iter().all(|behind| behind.node != voter.node)
+        voter.node != view.node && missing.iter().all(|lagging| lagging.node != voter.node)
     });
     voters
 }
 
-/// Consumers and followers may wait for what cannot be read here, so another replica is to lead.
-fn transfer(view: &View<'_>, sound: &[Member], group: GroupId) -> Option<In> {
-    let next = sound.first().filter(|_| view.leads(group))?;
-    Some(In::Transfer { group, to: next.id })
+/// Returns the input that transfers the leadership to the first in-sync voter, if this replica
+/// leads. Consumers and followers may be waiting for records that it can't read.
+fn transfer/*>transfer_input*/(view: &View<'_>, in_sync: &[Member], group: GroupId) -> Option<In> {
+    let successor = in_sync.first().filter(|_| view.leads(group))?;
+    Some(In::Transfer { group, to: successor.id })
 }
 
-/// No other replica has the same bytes. This one gives up its log and is rebuilt, if the quorum does without it.
-fn rebuild(view: &View<'_>, sound: &[Member], group: GroupId) -> Option<In> {
+/// Returns the input that discards this follower's log, so that it is rebuilt from the leader.
+/// Returns `None` unless the in-sync voters form a quorum without it.
+///
+/// This is the last resort when no other replica has the same bytes.
+fn rebuild/*>rebuild_input*/(view: &View<'_>, in_sync: &[Member], group: GroupId) -> Option<In> {
     let configuration = view.consensus.configuration(group)?;
     let leader = view.leadership(group).leader?;
     let is_safe = leader != view.node
-        && configuration.has_quorum(|voter| sound.contains(voter))
+        && configuration.has_quorum(|voter| in_sync.contains(voter))
         && !configuration.is_joint()
         && !view.conditions.of(group).is_recovering();
-    let why = "its log is corrupt, and is rebuilt from the leader".to_owned();
-    is_safe.then_some(In::DiscardLog { group, why })
+    let reason = "its log is corrupt, and is rebuilt from the leader".to_owned();
+    is_safe.then_some(In::DiscardLog { group, why: reason })
 }
 
 #[cfg(test)]

@@ -37,29 +37,30 @@ fn entry(index: u64) -> Entry {
     }
 }
 
-/// A replica with a chunk that is corrupt in its first segment. Gives that chunk as it was.
-async fn damaged(bench: &Bench) -> (GroupId, Bytes) {
+/// Creates a replica whose first segment has a corrupt chunk. Returns its group and the chunk's
+/// original bytes.
+async fn damaged/*>corrupt_replica*/(bench: &Bench) -> (GroupId, Bytes) {
     let group = bench.create_replicated("t").1.group;
-    let here = &bench.here;
+    let core = &bench.here;
     let config = GroupConfig {
         segment_bytes_max: 1 << 20,
         ..GroupConfig::default()
     };
-    here.log.configure(group, config);
+    core.log.configure(group, config);
     let entries = (1..=ENTRIES).map(entry).collect();
-    here.log.append(group, entries, None).unwrap();
-    here.rt.sleep(Duration::from_secs(1)).await;
-    here.log.commit(group, LogIndex(ENTRIES));
-    here.rt.sleep(Duration::from_secs(1)).await;
-    let sound = here.rt.host().disk(|disk| {
+    core.log.append(group, entries, None).unwrap();
+    core.rt.sleep(Duration::from_secs(1)).await;
+    core.log.commit(group, LogIndex(ENTRIES));
+    core.rt.sleep(Duration::from_secs(1)).await;
+    let original = core.rt.host().disk(|disk| {
         let is_first = |path: &PathBuf| path.ends_with("00000000000000000000.log");
         let mut files = disk.files().into_iter().map(|(path, _)| path);
-        let path = files.find(is_first).expect("it is settled");
-        let sound = disk.peek(&path).unwrap();
+        let path = files.find(is_first).expect("the first segment is settled");
+        let original = disk.peek(&path).unwrap();
         disk.flip(&path, 70_000, 1);
-        sound
+        original
     });
-    (group, Bytes::from(sound).slice(1 << 16..2 << 16))
+    (group, Bytes::from(original).slice(1 << 16..2 << 16))
 }
 
 fn follow_node_2(bench: &Bench, group: GroupId) {
@@ -67,23 +68,23 @@ fn follow_node_2(bench: &Bench, group: GroupId) {
         leader: Some(NodeId(2)),
         epoch: LeaderEpoch(4),
     };
-    let news = Frame::Leaders(vec![LeaderNews { group, leadership }]);
-    inbox::peer_frame(&bench.here, NodeId(2), news.encode().concat().into());
+    let frame = Frame::Leaders(vec![LeaderNews { group, leadership }]);
+    inbox::peer_frame(&bench.here, NodeId(2), frame.encode().concat().into());
 }
 
-/// Whether a replica gives its log up if the others say this.
-fn check_answers(says: fn(NodeId) -> Option<PeerResponse>, is_given_up: bool) {
+/// Checks whether a corrupt replica gives up its log when the other nodes respond with `respond`.
+fn check_answers/*>check_responses*/(respond: fn(NodeId) -> Option<PeerResponse>, is_given_up: bool) {
     check(3, move |bench| async move {
         let (group, _) = damaged(&bench).await;
-        let here = &bench.here;
+        let core = &bench.here;
         follow_node_2(&bench, group);
-        here.repair(|cx| start(cx, group, Offset(3)..Offset(4)));
+        core.repair(|cx| start(cx, group, Offset(3)..Offset(4)));
         for _ in 0..600 {
-            here.rt.sleep(Duration::from_millis(100)).await;
-            bench.answer(says);
+            core.rt.sleep(Duration::from_millis(100)).await;
+            bench.answer(respond);
         }
-        let has_forgotten = here.view(|view| view.conditions.of(group).is_recovering());
-        assert_eq!(has_forgotten, is_given_up);
+        let is_recovering = core.view(|view| view.conditions.of(group).is_recovering());
+        assert_eq!(is_recovering, is_given_up);
     });
 }
 
@@ -96,47 +97,47 @@ fn other_bytes() -> Option<PeerResponse> {
 fn a_chunk_with_another_corrupt_batch_on_each_replica_is_repaired() {
     check(3, |bench| async move {
         let (group, _) = damaged(&bench).await;
-        let here = &bench.here;
-        // Here the batch at offset 2 is corrupt, and on the others the next one.
-        let says = |_, question: &PeerRequest| {
-            let PeerRequest::Segment(_, SegmentPart::Records { from, skip, bytes }) = *question
+        let core = &bench.here;
+        // The batch at offset 2 is corrupt on this node, and the next batch on the other nodes.
+        let respond = |_, request: &PeerRequest| {
+            let PeerRequest::Segment(_, SegmentPart::Records { from, skip, bytes }) = *request
             else {
                 return None;
             };
-            let sound =
+            let original =
                 Vec::from_iter((from.0..3).flat_map(|offset| entry(offset as u64 + 1).data));
-            let piece = sound.get(skip as usize..skip as usize + bytes as usize);
+            let piece = original.get(skip as usize..skip as usize + bytes as usize);
             let piece = piece.map(|piece| SegmentPiece::Data(Bytes::copy_from_slice(piece)));
             Some(PeerResponse::Segment(piece.ok_or(Error::TimedOut)))
         };
         follow_node_2(&bench, group);
         let holes = async || {
-            here.log
+            core.log
                 .holes(group, Offset(0)..Offset(9))
                 .await
                 .unwrap()
                 .len()
         };
         assert_eq!(holes().await, 1);
-        here.repair(|cx| start(cx, group, Offset(3)..Offset(4)));
+        core.repair(|cx| start(cx, group, Offset(3)..Offset(4)));
         for _ in 0..600 {
-            here.rt.sleep(Duration::from_millis(10)).await;
-            bench.answer_each(says);
+            core.rt.sleep(Duration::from_millis(10)).await;
+            bench.answer_each(respond);
         }
         assert_eq!(holes().await, 0);
     });
 }
 
 #[test]
-fn a_copy_is_given_up_only_if_all_others_have_other_bytes() {
+fn a_copy_is_given_up_only_if_all_others_have_other_bytes/*>a_replica_is_given_up_only_if_all_others_have_other_bytes*/() {
     check_answers(|_| None, false);
     check_answers(|_| Some(PeerResponse::Segment(Err(Error::Stopping))), false);
     check_answers(|node| other_bytes().filter(|_| node == NodeId(2)), false);
     check_answers(|_| other_bytes(), true);
 }
 
-/// Tells a replica of a transaction at offsets 0 and 1, which was aborted and is listed in a file that is not there.
-fn lose_list(bench: &Bench, group: GroupId) {
+/// Gives a replica an aborted transaction at offsets 0 and 1, which is listed in a missing file.
+fn lose_list/*>lose_aborted_list*/(bench: &Bench, group: GroupId) {
     let id = ProducerId(5);
     let epoch = ProducerEpoch(0);
     let mut builder = BatchBuilder::new(Codec::None);
@@ -160,8 +161,8 @@ fn lose_list(bench: &Bench, group: GroupId) {
     let entries: Vec<Entry> = entries.collect();
     let first = Offset(0);
     let last = Offset(1);
-    bench.here.run(|shard, fx| {
-        shard.with(group, fx, |replica, cx| {
+    bench.here.run(|shard, effects| {
+        shard.with(group, effects, |replica, cx| {
             replica.committed(&entries, false, cx);
             replica.put_aside(Some(Aside { first, last }));
             let checkpoint = replica.partition().producers().checkpoint();
@@ -170,35 +171,35 @@ fn lose_list(bench: &Bench, group: GroupId) {
     });
 }
 
-/// Its segments are sound, and no other replica has the same file.
+/// The replica's segments are intact, and no other replica has the same file.
 #[test]
 fn a_replica_that_has_lost_a_list_of_aborted_transactions_is_rebuilt() {
     check(3, |bench| async move {
         let group = bench.create_replicated("t").1.group;
-        let here = &bench.here;
+        let core = &bench.here;
         lose_list(&bench, group);
         follow_node_2(&bench, group);
-        here.repair(|cx| start(cx, group, Offset(0)..Offset(2)));
-        here.rt.sleep(2 * TRIES_MAX * RETRY).await;
-        let condition = here.view(|view| view.conditions.of(group));
+        core.repair(|cx| start(cx, group, Offset(0)..Offset(2)));
+        core.rt.sleep(2 * TRIES_MAX * RETRY).await;
+        let condition = core.view(|view| view.conditions.of(group));
         assert!(condition.is_recovering(), "{condition:?}");
     });
 }
 
-/// The drive takes the bytes and finds out at the flush that it cannot keep them there.
+/// The drive accepts the write, and reports only at the flush that it can't store the bytes.
 #[test]
-fn a_place_that_keeps_nothing_does_not_stop_the_core() {
+fn a_place_that_keeps_nothing_does_not_stop_the_core/*>a_failed_flush_of_repaired_bytes_does_not_stop_the_core*/() {
     check(3, |bench| async move {
-        let (group, sound) = damaged(&bench).await;
+        let (group, original) = damaged(&bench).await;
         let log = &bench.here.log;
-        let set = |rt: &Runtime, ppm| rt.host().disk(|disk| disk.faults.flush_errors_ppm = ppm);
+        let set_flush_errors = |rt: &Runtime, ppm| rt.host().disk(|disk| disk.faults.flush_errors_ppm = ppm);
         let holes = log.holes(group, Offset(0)..Offset(ENTRIES as i64)).await;
         let [hole] = <[Hole; 1]>::try_from(holes.unwrap()).unwrap();
-        set(&bench.here.rt, 1_000_000);
-        let mended = log.repair_hole(hole.clone(), sound.clone()).await;
-        set(&bench.here.rt, 0);
-        assert_eq!(mended.unwrap_err().kind, Kind::Io);
-        log.repair_hole(hole, sound).await.unwrap();
+        set_flush_errors(&bench.here.rt, 1_000_000);
+        let repaired = log.repair_hole(hole.clone(), original.clone()).await;
+        set_flush_errors(&bench.here.rt, 0);
+        assert_eq!(repaired.unwrap_err().kind, Kind::Io);
+        log.repair_hole(hole, original).await.unwrap();
         log.append(group, vec![entry(ENTRIES + 1)], None).unwrap();
     });
 }

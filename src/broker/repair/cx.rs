@@ -1,4 +1,5 @@
-//! What a step of repair works with and leaves, and what its tasks need of their core.
+//! The context and the events of a repair step, and the interface through which repair tasks use
+//! their core.
 
 use std::time::Duration;
 
@@ -17,58 +18,68 @@ use crate::remote::{PeerResponse, SegmentPart};
 use crate::replication;
 use crate::view::View;
 
-pub(crate) struct Cx<'a> {
+/// The context of one repair step: a read-only view of the shard, the state that the step may
+/// change, and its outputs.
+pub(crate) struct Cx/*>RepairContext*/<'a> {
     pub(crate) view: View<'a>,
     pub(crate) log: &'a Log,
     pub(crate) state: &'a mut Repairs,
     pub(crate) findings: &'a mut Findings,
-
-    pub(crate) news: &'a mut Vec<News>,
-    pub(crate) fx: &'a mut Effects,
+    /// The events that the shard handles after the step, in order.
+    pub(crate) news/*>events*/: &'a mut Vec<News>,
+    pub(crate) fx/*>effects*/: &'a mut Effects,
 }
 
-/// What the shard must do to a replica after the step, in this order.
-pub(crate) enum News {
+/// An event of a repair step, for which the shard must start, suspend or update a replica.
+pub(crate) enum News/*>RepairEvent*/ {
     /// The log starts inside a batch. The leader commits the start again, so that the rebuilt follower learns it.
     StartInsideBatch(GroupId),
-    /// A snapshot is about to replace the replica's log: the replica takes nothing until then.
+    /// A snapshot is about to replace the replica's log. The replica accepts nothing until then.
     Suspended(GroupId, StateLoss),
-    /// The snapshot with this number is outdated. The replica goes on with its old log, and waits for another one.
-    Postponed(GroupId, u64),
-    /// The same, but the old log is given up already.
-    Abandoned(Box<RestoredGroup>),
+    /// The snapshot with this number is outdated. The replica keeps its old log, and waits for
+    /// another snapshot.
+    Postponed/*>SnapshotPostponed*/(GroupId, u64),
+    /// The snapshot is outdated, but the old log is given up already. The replica rejoins its group
+    /// without a usable log, and waits for another snapshot.
+    Abandoned/*>SnapshotAbandoned*/(Box<RestoredGroup>),
     /// The snapshot is installed: the replica starts with this log.
-    Installed(Box<RestoredGroup>, StateLoss),
-    /// The log that was corrupt at the start takes entries again: the replica starts with it, and with all of its state.
-    Repaired(Box<RestoredGroup>),
-    /// The files of a replica that has left are out of the way, so its partition may come back.
-    Removed(GroupId, PartitionKey),
+    Installed/*>SnapshotInstalled*/(Box<RestoredGroup>, StateLoss),
+    /// A log that was corrupt at startup accepts entries again. The replica restarts with it, and
+    /// keeps all of its state.
+    Repaired/*>BatchesRepaired*/(Box<RestoredGroup>),
+    /// The files of a former replica are deleted or set aside, so the partition may return to this
+    /// node.
+    Removed/*>FilesRemoved*/(GroupId, PartitionKey),
 }
 
-/// The core that runs a task. None of these calls may be made inside a step.
-pub(crate) trait Driver: replication::Driver {
-    /// Runs one step, and then its news and its effects.
+/// The interface through which an asynchronous repair task uses its core. No method may be called
+/// inside a step.
+pub(crate) trait Driver/*>RepairDriver*/: replication::Driver {
+    /// Runs one repair step on the shard, and then handles its events and its effects.
     fn repair<O>(&self, step: impl FnOnce(&mut Cx<'_>) -> O) -> O;
 
-    /// A stop waits for the work that holds a pass of this gate.
+    /// Returns the core's shutdown gate. Shutdown waits for all work that has entered the gate.
     fn gate(&self) -> &Gate;
 
     /// Whether the metadata remembers that this topic was deleted.
-    fn is_deleted(&self, topic: TopicId) -> bool;
+    fn is_deleted/*>is_topic_deleted*/(&self, topic: TopicId) -> bool;
 
-    /// Asks the replica on a node, which may be this one. None if the node can't say.
-    async fn inspect(
+    /// Requests the state of a group's replica on `node`, which may be this node. Returns `None` if
+    /// the node can't report it.
+    async fn inspect/*>inspect_replica*/(
         &self,
         node: NodeId,
         group: GroupId,
         inspection: Inspection,
     ) -> Option<Inspected>;
 
-    /// Takes a group out of consensus, so that a snapshot can replace its log. Gives the hard state and the lost state
-    /// that the new log must record. None if the snapshot is of no use any more.
-    fn detach(&self, job: &InstallSnapshotJob) -> Option<(HardState, StateLoss)>;
+    /// Takes a group out of consensus, so that a snapshot can replace its log. Returns the hard
+    /// state and the state loss that the new log must record, or `None` if the snapshot is
+    /// obsolete.
+    fn detach/*>detach_for_snapshot*/(&self, job: &InstallSnapshotJob) -> Option<(HardState, StateLoss)>;
 
-    /// Asks another node's replica for a part of its files. None if no answer comes within `limit`.
+    /// Requests a part of a replica's files from another node. Returns `None` if no response
+    /// arrives within `limit`.
     async fn fetch_part(
         &self,
         node: NodeId,

@@ -1,4 +1,5 @@
-//! Forced reconfiguration: a partition has lost its quorum for good, and an operator lets it go on with one replica.
+//! Forced reconfiguration: a partition has permanently lost its quorum, and an operator lets it
+//! continue with one replica.
 
 use corelog_base::{GroupId, LeaderEpoch, Member, Term};
 use corelog_consensus::{Configuration, In};
@@ -11,69 +12,75 @@ use crate::replica::site::Site;
 use crate::view::View;
 use crate::{Error, Result};
 
-/// Makes a replica the only voter of its group, under its new id, if the metadata says so. Doing that twice changes
-/// nothing. The log records the id before any entry that the new member writes. `known` is the last leader epoch that
-/// this core has heard of.
+/// Gives a replica its new id, and returns the input that makes it the only voter of its group.
+/// Returns `None` unless the metadata names it as the survivor.
+///
+/// The call is idempotent. The log records the id before any entry that the new member writes.
+/// `last_epoch` is the latest leader epoch known on this core.
 pub(crate) fn reconfigure(
     replica: &mut Replica,
-    placed: &Placed,
-    known: LeaderEpoch,
+    placement: &Placed,
+    last_epoch: LeaderEpoch,
     site: &Site,
 ) -> Option<In> {
-    if !placed.survives() {
+    if !placement.survives() {
         return None;
     }
-    let group = placed.group;
-    let me = placed.me;
-    replica.assigned.me = me.id;
-    // Ids are given out in ascending order.
-    site.log.backdate_members(group, |said| {
-        Configuration::read(said)
-            .is_some_and(|said| said.members().iter().all(|member| member.id < me.id))
+    let group = placement.group;
+    let survivor = placement.me;
+    replica.assigned.me = survivor.id;
+    // Ids are assigned in ascending order, so a configuration with only lower ids is older than
+    // this recovery.
+    site.log.backdate_members(group, |encoded| {
+        Configuration::read(encoded)
+            .is_some_and(|stored| stored.members().iter().all(|member| member.id < survivor.id))
     });
-    site.log.set_replica(group, me.id);
+    site.log.set_replica(group, survivor.id);
 
     let log = site.log.clone();
-    let key = placed.key;
-    // A mark that stays only keeps this log for longer, once it is set aside.
+    let key = placement.key;
+    // Ignore a failure: a mark that stays only keeps this log for longer, once it is set aside.
     site.rt
         .spawn(async move { drop(log.unmark_forked(key.topic, key.partition).await) });
-    let known = Term(u64::try_from(known.0).unwrap_or(0));
-    let term = term_of_recovery(site.rt.wall(), known);
-    Some(In::Force { group, me, term })
+    let last_term = Term(u64::try_from(last_epoch.0).unwrap_or(0));
+    let term = term_of_recovery(site.rt.wall(), last_term);
+    Some(In::Force { group, me: survivor, term })
 }
 
-/// What this core's replica of a partition holds. None while it is rebuilt, and if its log is corrupt.
+/// Describes the log of this core's replica of a partition, so that a survivor can be chosen.
+/// Returns `None` while the replica is rebuilt, and if its log is corrupt.
 ///
 /// # Errors
-/// `TimedOut` if no answer can be given, because a replica with fewer records must not be chosen in this one's place:
-/// - This node still starts, so the replica may not be up yet.
-/// - The group is another core's. The asker may not know yet on how many cores this node runs.
+/// `TimedOut` in the following cases, so that a replica with fewer records is not chosen instead:
+/// - This node is still starting, so the replica may not be running yet.
+/// - Another core owns the group. The requester may have an outdated core count for this node.
 /// - The replica is corrupt and the only voter.
-pub(crate) fn remains(view: &View<'_>, log: &Log, id: GroupId) -> Result<Option<RemainingReplica>> {
-    let is_read_only = view.replicas.get(&id).is_some_and(|replica| {
-        let leads = replica.partition().leading().is_some();
-        leads && replica.assigned.is_lone() && replica.check_health().is_err()
+pub(crate) fn remains/*>remaining_replica*/(view: &View<'_>, log: &Log, group: GroupId) -> Result<Option<RemainingReplica>> {
+    let is_read_only = view.replicas.get(&group).is_some_and(|replica| {
+        let is_leader = replica.partition().leading().is_some();
+        is_leader && replica.assigned.is_lone() && replica.check_health().is_err()
     });
-    if view.boot.is_complete() && view.owns(id) && !is_read_only {
-        Ok(replica_left(view, log, id))
+    if view.boot.is_complete() && view.owns(group) && !is_read_only {
+        Ok(replica_left(view, log, group))
     } else {
         Err(Error::TimedOut)
     }
 }
 
-fn replica_left(view: &View<'_>, log: &Log, id: GroupId) -> Option<RemainingReplica> {
-    let replica = view.replicas.get(&id)?;
+/// Returns the log range and the configuration of a local replica, or `None` if it is missing or
+/// has failed.
+fn replica_left/*>describe_replica*/(view: &View<'_>, log: &Log, group: GroupId) -> Option<RemainingReplica> {
+    let replica = view.replicas.get(&group)?;
     replica.check_health().ok()?;
-    let log = log.stats(id)?;
+    let stats = log.stats(group)?;
     Some(RemainingReplica {
         replica: Member {
             node: view.node,
             id: replica.assigned.me,
         },
-        last: view.consensus.last(id)?,
-        offsets: log.start..log.end,
-        is_whole: !view.conditions.of(id).is_recovering() && view.consensus.refused(id).is_none(),
-        configuration: view.consensus.configuration(id)?.clone(),
+        last: view.consensus.last(group)?,
+        offsets: stats.start..stats.end,
+        is_whole: !view.conditions.of(group).is_recovering() && view.consensus.refused(group).is_none(),
+        configuration: view.consensus.configuration(group)?.clone(),
     })
 }

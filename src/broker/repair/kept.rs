@@ -1,11 +1,12 @@
-//! Kept logs: the log of a replica that has left this node or was rebuilt is set aside, and not deleted at once.
+//! Kept logs: the log of a replica that has left this node or was rebuilt is set aside, and not
+//! deleted at once.
 //!
-//! Such a log is deleted once a quorum of the partition's replicas says that it has committed the same records and
-//! knows of no corruption, or that its log starts behind them. Until then the log stays, and health names it.
+//! Such a log is deleted once a quorum of the partition's replicas confirms it. A replica confirms
+//! if it has committed the same records and has found no corruption, or if its log starts after
+//! them. Until then the log stays, and the health report names it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-
 use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId, TopicId};
@@ -14,33 +15,35 @@ use corelog_log::{KeptLog, LogEnd};
 use super::cx::{Driver, News};
 use crate::api::{Inspection, PartitionKey};
 use crate::coordinators::label;
-
 use crate::status::findings::{Finding, FindingKind, Subject};
 use crate::step::job::RemoveJob;
 use crate::step::message::METADATA_CORE;
-
 use crate::view::View;
 
+/// The health warning for a log that stays on disk because no quorum has confirmed its records.
 const KEPT_LOG: FindingKind = FindingKind::warning("kept_log");
 
-/// After a partition's files could not be removed, and between two looks for new kept logs.
-const AGAIN: Duration = Duration::from_secs(1);
-/// The replicas are asked about a log that stays at longer and longer intervals, up to this one.
-const AGAIN_MAX: Duration = Duration::from_secs(16);
+/// The pause between two checks for new kept logs, and after a failure to remove a partition's
+/// files.
+const AGAIN/*>POLL_INTERVAL*/: Duration = Duration::from_secs(1);
+/// The longest pause between two attempts to confirm a kept log. The pause doubles up to this
+/// value.
+const AGAIN_MAX/*>SWEEP_INTERVAL_MAX*/: Duration = Duration::from_secs(16);
 
-/// A replica has left this node, or its topic is deleted. Until its files are out of the way, its partition can't come
-/// back.
-pub(crate) async fn remove(core: &impl Driver, job: RemoveJob) {
+/// Deletes the log of a deleted topic's partition, or sets aside the log of a replica that has left
+/// this node. Retries until it succeeds, because the partition can't return to this node before.
+pub(crate) async fn remove/*>remove_replica_files*/(core: &impl Driver, job: RemoveJob) {
     let RemoveJob { group, key } = job;
     let PartitionKey { topic, partition } = key;
     let log = core.log();
-    let mut told = String::new();
+    let mut last_warning = String::new();
     loop {
-        // The cluster has never heard of a topic that a fork has made.
+        // A topic that a fork has created is not in the image either, but its log must be kept.
         let is_deleted = core.repair(|cx| cx.view.image.topic(topic).is_none())
             && (core.is_deleted(topic)
                 || matches!(log.is_forked(topic, partition).await, Ok(false)));
-        // Asking first needs no room, which matters on a full disk that is being drained.
+        // Try to confirm the log first. That needs no disk space, which matters on a full disk that
+        // is being drained.
         let confirmed = match log.end(group) {
             Some(end) if !is_deleted && is_confirmed(core, key, end).await => Some(end),
             _ => None,
@@ -54,13 +57,13 @@ pub(crate) async fn remove(core: &impl Driver, job: RemoveJob) {
         let Err(error) = outcome else {
             break;
         };
-        let why = error.to_string();
-        if why != told {
+        let message = error.to_string();
+        if message != last_warning {
             let partition = core.repair(|cx| label(cx.view.image, key));
-            tracing::warn!(partition, "remove a partition's files: {why}");
-            told = why;
+            tracing::warn!(partition, "remove a partition's files: {message}");
+            last_warning = message;
         }
-        // The next start does it.
+        // The next start removes the files.
         if core.is_stopping() {
             return;
         }
@@ -69,8 +72,9 @@ pub(crate) async fn remove(core: &impl Driver, job: RemoveJob) {
     core.repair(|cx| cx.news.push(News::Removed(group, key)));
 }
 
-/// A fork may have made the same partition as another group, on any core. That log is set aside first.
-pub(crate) async fn await_folder(core: &impl Driver, RemoveJob { group, key }: RemoveJob) {
+/// Waits until no forked log occupies a partition's directory, and then lets the new replica start.
+/// A fork may have created the same partition as another group, on any core.
+pub(crate) async fn await_folder/*>wait_for_partition_dir*/(core: &impl Driver, RemoveJob { group, key }: RemoveJob) {
     while !matches!(
         core.log().is_forked(key.topic, key.partition).await,
         Ok(false)
@@ -83,9 +87,12 @@ pub(crate) async fn await_folder(core: &impl Driver, RemoveJob { group, key }: R
     core.repair(|cx| cx.news.push(News::Removed(group, key)));
 }
 
-/// The group of a partition, and the nodes that may speak for it. While its replicas change, nobody may: the only one
-/// that is left after a recovery may be corrupt without knowing.
-fn speakers(view: &View<'_>, key: PartitionKey) -> Option<(GroupId, Vec<NodeId>)> {
+/// Returns a partition's group and the nodes that may confirm a kept log of it, or `None` if the
+/// partition is unknown.
+///
+/// The list is empty during a reassignment, because the only replica that is left after a recovery
+/// may have undetected corruption.
+fn speakers/*>confirming_nodes*/(view: &View<'_>, key: PartitionKey) -> Option<(GroupId, Vec<NodeId>)> {
     let (group, members) = match key.topic {
         TopicId::METADATA => (GroupId::METADATA, view.image.voters()),
         topic => {
@@ -100,52 +107,56 @@ fn speakers(view: &View<'_>, key: PartitionKey) -> Option<(GroupId, Vec<NodeId>)
     Some((group, members.iter().map(|member| member.node).collect()))
 }
 
-/// Whether a log of a partition that ends there holds nothing that its replicas lack.
-async fn is_confirmed(core: &impl Driver, key: PartitionKey, end: LogEnd) -> bool {
+/// Whether a majority of a partition's replicas confirms that it has all records of a log that ends
+/// at `end`. An empty log needs no confirmation.
+async fn is_confirmed/*>is_confirmed_by_quorum*/(core: &impl Driver, key: PartitionKey, end: LogEnd) -> bool {
     if end.offset.0 == 0 {
         return true;
     }
     let Some((group, nodes)) = core.repair(|cx| speakers(&cx.view, key)) else {
         return false;
     };
-    let mut have = 0;
+    let mut confirmations = 0;
     for node in &nodes {
-        let told = core.inspect(*node, group, Inspection::Holds(end)).await;
-        have += usize::from(told.is_some_and(|told| told.holds));
-        if 2 * have > nodes.len() {
+        let report = core.inspect(*node, group, Inspection::Holds(end)).await;
+        confirmations += usize::from(report.is_some_and(|report| report.holds));
+        if 2 * confirmations > nodes.len() {
             return true;
         }
     }
     false
 }
 
-/// The kept logs that one core looks after.
+/// The state of the task that deletes one core's kept logs once they are confirmed.
 #[derive(Default)]
-struct Sweeper {
-    /// Their topics, and whether the metadata has had each since this start.
+struct Sweeper/*>KeptLogSweeper*/ {
+    /// The topics that have kept logs, each with whether it has been in the image since this node
+    /// started.
     topics: BTreeMap<TopicId, bool>,
-    /// What health says of them.
-    told: BTreeSet<Subject>,
+    /// The subjects that currently have a `kept_log` warning.
+    told/*>reported*/: BTreeSet<Subject>,
 }
 
-/// Deletes kept logs as they are confirmed, from the time when the metadata is complete.
+/// Runs the task that deletes kept logs as they are confirmed, until the core stops. It must start
+/// only once the metadata is current.
 pub(crate) async fn sweep(core: &impl Driver) {
     let mut sweeper = Sweeper::default();
-    let all = loop {
+    let kept_logs = loop {
         match core.log().kept_logs(None).await {
-            Ok(all) => break all,
+            Ok(kept_logs) => break kept_logs,
             Err(error) => tracing::warn!("look for kept logs: {error}"),
         }
         core.rt().sleep(AGAIN_MAX).await;
     };
-    let mut new: Vec<TopicId> = all.iter().map(|kept| kept.topic).collect();
+    let mut new_topics: Vec<TopicId> = kept_logs.iter().map(|kept| kept.topic).collect();
     let mut pause = AGAIN;
     let mut due = core.rt().now();
     loop {
-        new.extend(core.log().take_kept_topics());
-        for topic in new.drain(..) {
+        new_topics.extend(core.log().take_kept_topics());
+        for topic in new_topics.drain(..) {
             sweeper.topics.entry(topic).or_default();
-            (pause, due) = (AGAIN, core.rt().now());
+            pause = AGAIN;
+            due = core.rt().now();
         }
         if !sweeper.topics.is_empty() && core.rt().now() >= due {
             let Some(_pass) = core.gate().enter() else {
@@ -160,20 +171,22 @@ pub(crate) async fn sweep(core: &impl Driver) {
 }
 
 impl Sweeper {
-    async fn round(&mut self, core: &impl Driver) {
-        let mut stay: BTreeMap<Subject, Vec<PathBuf>> = BTreeMap::new();
+    /// Tries to delete each kept log, and replaces the health warnings with those for the logs that
+    /// remain.
+    async fn round/*>sweep_once*/(&mut self, core: &impl Driver) {
+        let mut remaining: BTreeMap<Subject, Vec<PathBuf>> = BTreeMap::new();
         for (topic, was_known) in std::mem::take(&mut self.topics) {
             let is_known = core.repair(|cx| cx.view.image.topic(topic).is_some());
             let is_deleted = core.is_deleted(topic) || was_known && !is_known;
-            let found = core.log().kept_logs(Some(topic)).await;
-            let mut stays = found.is_err();
-            for kept in found.unwrap_or_default() {
+            let listed = core.log().kept_logs(Some(topic)).await;
+            let mut must_revisit = listed.is_err();
+            for kept in listed.unwrap_or_default() {
                 if let Some(subject) = look_at(core, &kept, is_deleted).await {
-                    stay.entry(subject).or_default().push(kept.path);
-                    stays = true;
+                    remaining.entry(subject).or_default().push(kept.path);
+                    must_revisit = true;
                 }
             }
-            if stays {
+            if must_revisit {
                 self.topics.insert(topic, was_known || is_known);
             }
         }
@@ -181,7 +194,7 @@ impl Sweeper {
             for subject in std::mem::take(&mut self.told) {
                 cx.findings.clear(KEPT_LOG, subject);
             }
-            for (subject, paths) in stay {
+            for (subject, paths) in remaining {
                 cx.findings.set(KEPT_LOG, subject, finding(&paths));
                 self.told.insert(subject);
             }
@@ -189,15 +202,17 @@ impl Sweeper {
     }
 }
 
-/// Deletes a kept log if it may go. Gives under what health names it if it stays, and is this core's matter.
-async fn look_at(core: &impl Driver, kept: &KeptLog, is_deleted: bool) -> Option<Subject> {
+/// Deletes a kept log if its topic is deleted or a quorum confirms it. Returns the subject of the
+/// health warning if the log remains, and this core is responsible for it.
+async fn look_at/*>try_delete*/(core: &impl Driver, kept: &KeptLog, is_deleted: bool) -> Option<Subject> {
     let key = PartitionKey {
         topic: kept.topic,
         partition: kept.partition,
     };
     let group = core.repair(|cx| speakers(&cx.view, key));
     let Some((group, _)) = group else {
-        // The metadata of a recovered node may never have heard of the topic.
+        // An unknown topic need not be deleted: the metadata of a recovered node may never have had
+        // it.
         let is_gone = is_deleted && core.log().delete_kept(kept, None).await.is_ok();
         return (!is_gone && core.rt().core() == METADATA_CORE).then_some(Subject::Node);
     };
@@ -214,12 +229,14 @@ async fn look_at(core: &impl Driver, kept: &KeptLog, is_deleted: bool) -> Option
     (!is_gone).then_some(Subject::Group(group))
 }
 
-fn finding(paths: &[PathBuf]) -> Finding {
-    let why = "an earlier log stays on the disk, because no quorum has confirmed that it has the same records. \
-               `corelog log salvage` takes them out of the stopped node. To give them up, delete its folders";
+/// Builds the health warning for the kept logs at `paths`, with the shell command that deletes
+/// them.
+fn finding/*>kept_log_finding*/(paths: &[PathBuf]) -> Finding {
+    let message = "an earlier log stays on the disk, because no quorum has confirmed that it has the same records. \
+               `corelog log salvage` extracts them while the node is stopped. To give them up, delete the log's directories";
     let quoted = paths.iter().map(|path| {
         let path = path.to_string_lossy().replace('\'', r"'\''");
         format!("'{path}'")
     });
-    Finding::new(why).with_command(format!("rm -r {}", quoted.collect::<Vec<_>>().join(" ")))
+    Finding::new(message).with_command(format!("rm -r {}", quoted.collect::<Vec<_>>().join(" ")))
 }

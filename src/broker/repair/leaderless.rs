@@ -1,4 +1,5 @@
-//! A partition without a leader: what its replicas hold, and which of them it could go on with.
+//! Compares the replicas of a partition without a leader, and chooses the survivor for a forced
+//! reconfiguration.
 
 use std::cmp::Reverse;
 
@@ -7,87 +8,95 @@ use corelog_consensus::StateLoss;
 
 use crate::api::{Inspected, RemainingReplica};
 
-/// What is left of a partition that nobody leads.
+/// The remaining replicas of a partition without a leader, ranked for an unclean leader election.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Leaderless {
-    /// Those of nodes that answer: first the sound ones, and of them the one with most. Empty ones come last.
-    pub copies: Vec<RemainingReplica>,
-    /// The nodes whose records are given up if the partition goes on with the first replica: they can't be reached, or
-    /// their replicas are corrupt or have lost their state.
-    pub lost: Vec<NodeId>,
-    /// Nodes that can be reached, and don't say what they have. It may be the most.
-    pub silent: Vec<NodeId>,
-    /// The replicas that have their state, by their ids.
-    with_state: Vec<u64>,
+pub struct Leaderless/*>LeaderlessPartition*/ {
+    /// The replicas of the nodes that responded, best first: intact before corrupt, and then by the
+    /// most recent log. Empty replicas come last.
+    pub copies/*>replicas*/: Vec<RemainingReplica>,
+    /// The nodes whose records are given up if the partition continues with the first replica. They
+    /// are unreachable, or their replicas are corrupt or have lost their state.
+    pub lost/*>lost_nodes*/: Vec<NodeId>,
+    /// The reachable nodes that did not report their replica. One of them may have the most
+    /// records.
+    pub silent/*>silent_nodes*/: Vec<NodeId>,
+    /// The ids of the replicas that have not lost their state.
+    with_state/*>ids_with_state*/: Vec<u64>,
 }
 
 impl Leaderless {
-    /// The replica that the partition can go on with, if the majority is lost for good.
+    /// Returns the best replica to continue with if the majority is permanently lost. Returns
+    /// `None` if a reachable node has not reported, or a normal election is possible.
     pub fn survivor(&self) -> Option<&RemainingReplica> {
         let is_lost = self.silent.is_empty() && !self.can_elect();
         self.copies.first().filter(|_| is_lost)
     }
 
-    /// No replica is left that the partition could go on with.
+    /// Whether no replica is left with which the partition could continue.
     pub fn is_empty(&self) -> bool {
         self.copies.is_empty() && self.silent.is_empty()
     }
 
-    /// It gets a leader by itself, with the members that the most recent candidate knows. A learner may know later
-    /// ones, but it never campaigns, and it votes for no shorter log.
+    /// Whether the remaining replicas can elect a leader without a forced reconfiguration.
+    ///
+    /// This uses the configuration of the voter with the most recent log. A learner may have a
+    /// later configuration, but it never campaigns, and it doesn't vote for a shorter log.
     pub fn can_elect(&self) -> bool {
-        let has_state = |copy: &RemainingReplica| self.with_state.contains(&copy.replica.id);
-        let lost = |voter: &Member, candidate: &RemainingReplica| {
-            let copy = self.copies.iter().find(|copy| copy.replica == *voter)?;
-            let refuses = has_state(copy) && copy.last > candidate.last;
-            (!refuses).then(|| lost_by(copy, has_state(copy)))
+        let has_state = |remaining: &RemainingReplica| self.with_state.contains(&remaining.replica.id);
+        // Gives `None` for a voter that is missing, or would refuse the candidate its vote.
+        let voter_loss = |voter: &Member, candidate: &RemainingReplica| {
+            let remaining = self.copies.iter().find(|remaining| remaining.replica == *voter)?;
+            let refuses = has_state(remaining) && remaining.last > candidate.last;
+            (!refuses).then(|| lost_by(remaining, has_state(remaining)))
         };
-        let votes = |copy: &RemainingReplica| {
-            let known = &copy.configuration;
-            known.voters.contains(&copy.replica) || known.before.contains(&copy.replica)
+        let is_voter = |remaining: &RemainingReplica| {
+            let configuration = &remaining.configuration;
+            configuration.voters.contains(&remaining.replica) || configuration.before.contains(&remaining.replica)
         };
-        let known = self
+        let candidates = self
             .copies
             .iter()
-            .filter(|copy| has_state(copy) && votes(copy));
-        known
-            .max_by_key(|copy| copy.last)
-            .is_some_and(|known| known.configuration.can_elect(|voter| lost(voter, known)))
+            .filter(|remaining| has_state(remaining) && is_voter(remaining));
+        candidates
+            .max_by_key(|remaining| remaining.last)
+            .is_some_and(|best| best.configuration.can_elect(|voter| voter_loss(voter, best)))
     }
 
-    /// Takes the replicas that have answered.
-    pub(crate) fn weigh(&mut self, mut found: Vec<(RemainingReplica, Inspected)>) {
-        found.cold_sort_by_key(|(copy, told)| {
-            // A new disk is sound only because it has nothing.
-            let is_empty = copy.last.1.0 == 0;
-            let most = Reverse((copy.last, told.has_state));
-            (is_empty, told.is_corrupt, most)
+    /// Adds the replicas that have responded, best first, and notes the nodes whose records would
+    /// be given up.
+    pub(crate) fn weigh/*>rank_replicas*/(&mut self, mut responses: Vec<(RemainingReplica, Inspected)>) {
+        responses.cold_sort_by_key(|(remaining, report)| {
+            // An empty replica comes last: a new disk is intact only because it has nothing.
+            let is_empty = remaining.last.1.0 == 0;
+            let most_recent = Reverse((remaining.last, report.has_state));
+            (is_empty, report.is_corrupt, most_recent)
         });
-        for (place, (copy, told)) in found.into_iter().enumerate() {
-            if !told.has_state || told.is_corrupt && place > 0 {
-                self.lost.push(copy.replica.node);
+        for (rank, (remaining, report)) in responses.into_iter().enumerate() {
+            if !report.has_state || report.is_corrupt && rank > 0 {
+                self.lost.push(remaining.replica.node);
             }
             self.with_state
-                .extend(told.has_state.then_some(copy.replica.id));
-            self.copies.push(copy);
+                .extend(report.has_state.then_some(remaining.replica.id));
+            self.copies.push(remaining);
         }
         self.lost.sort_unstable();
     }
 }
 
-/// What a replica has lost, as the election rule asks for it.
-pub(crate) fn lost_by(copy: &RemainingReplica, has_state: bool) -> StateLoss {
-    match (copy.is_whole, has_state) {
+/// Returns what a replica has lost, in the form that the election rule takes.
+pub(crate) fn lost_by/*>state_loss_of*/(remaining: &RemainingReplica, has_state: bool) -> StateLoss {
+    match (remaining.is_whole, has_state) {
         (true, _) => StateLoss::Nothing,
         (false, true) => StateLoss::Records,
         (false, false) => StateLoss::Votes,
     }
 }
 
-/// Version 0.1.0 says no more of a replica than this, and can't be asked to read it.
-pub(crate) fn as_told_by_level_4(copy: &RemainingReplica) -> Inspected {
+/// Derives the inspection result for a replica on version 0.1.0 (feature level 4), which reports
+/// nothing more and can't scrub on request.
+pub(crate) fn as_told_by_level_4/*>inspection_at_level_4*/(remaining: &RemainingReplica) -> Inspected {
     Inspected {
-        has_state: copy.is_whole,
+        has_state: remaining.is_whole,
         is_corrupt: false,
         is_read: true,
         holds: false,
@@ -108,8 +117,8 @@ mod tests {
         }
     }
 
-    /// A replica of a partition that has three.
-    fn copy(id: u64) -> RemainingReplica {
+    /// Returns an intact replica of a partition with three voters.
+    fn copy/*>replica*/(id: u64) -> RemainingReplica {
         RemainingReplica {
             replica: member(id),
             last: (Term(1), LogIndex(9)),
@@ -123,16 +132,16 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_goes_on_with_a_copy_only_if_no_node_is_there_that_may_have_more() {
-        let check = |copies: &[u64], silent: &[i32], expected: Option<u64>| {
-            let left = Leaderless {
-                copies: copies.iter().copied().map(copy).collect(),
+    fn a_partition_goes_on_with_a_copy_only_if_no_node_is_there_that_may_have_more/*>a_survivor_is_chosen_only_if_no_reachable_node_may_have_more*/() {
+        let check = |replicas: &[u64], silent: &[i32], expected: Option<u64>| {
+            let partition = Leaderless {
+                copies: replicas.iter().copied().map(copy).collect(),
                 lost: vec![NodeId(3)],
                 silent: silent.iter().copied().map(NodeId).collect(),
-                with_state: copies.to_vec(),
+                with_state: replicas.to_vec(),
             };
-            let survivor = left.survivor().map(|copy| copy.replica.id);
-            assert_eq!(survivor, expected, "{copies:?}, {silent:?}");
+            let survivor = partition.survivor().map(|chosen| chosen.replica.id);
+            assert_eq!(survivor, expected, "{replicas:?}, {silent:?}");
         };
         check(&[1], &[], Some(1));
         check(&[1], &[2], None);
@@ -142,63 +151,63 @@ mod tests {
 
     #[test]
     fn what_only_a_learner_knows_elects_nobody() {
-        let mut copies = vec![copy(3), copy(2), copy(1)];
-        for copy in &mut copies {
-            copy.configuration.learners = copy.configuration.voters.split_off(2);
+        let mut replicas = vec![copy(3), copy(2), copy(1)];
+        for remaining in &mut replicas {
+            remaining.configuration.learners = remaining.configuration.voters.split_off(2);
         }
-        copies[0].last.1 = LogIndex(11);
-        copies[1].configuration.before = vec![member(1)];
-        copies[2].is_whole = false;
-        let left = Leaderless {
-            copies,
+        replicas[0].last.1 = LogIndex(11);
+        replicas[1].configuration.before = vec![member(1)];
+        replicas[2].is_whole = false;
+        let partition = Leaderless {
+            copies: replicas,
             with_state: vec![2, 3],
             ..Leaderless::default()
         };
-        assert_eq!(left.survivor().map(|copy| copy.replica.id), Some(3));
+        assert_eq!(partition.survivor().map(|remaining| remaining.replica.id), Some(3));
     }
 
     #[test]
     fn a_removed_voter_with_a_longer_log_elects_nobody() {
-        let mut copies = vec![copy(2), copy(3), copy(1)];
-        copies[0].last.1 = LogIndex(11);
-        copies[0].configuration.voters = vec![member(1)];
-        copies[2].is_whole = false;
-        let left = Leaderless {
-            copies,
+        let mut replicas = vec![copy(2), copy(3), copy(1)];
+        replicas[0].last.1 = LogIndex(11);
+        replicas[0].configuration.voters = vec![member(1)];
+        replicas[2].is_whole = false;
+        let partition = Leaderless {
+            copies: replicas,
             with_state: vec![2, 3],
             ..Leaderless::default()
         };
-        assert_eq!(left.survivor().map(|copy| copy.replica.id), Some(2));
+        assert_eq!(partition.survivor().map(|chosen| chosen.replica.id), Some(2));
     }
 
-    /// Each replica with its last index, and `w`hole, `u`nflushed, `l`ost or `c`orrupt. Expected are the replica to go
-    /// on with, and the nodes that are given up.
+    /// Checks which replica is `chosen`, and which nodes are `lost`. Each replica is its id, its
+    /// last index, and `w`hole, `u`nflushed, `l`ost or `c`orrupt.
     #[track_caller]
-    fn check_choice(copies: &[(u64, u64, char)], chosen: Option<u64>, lost: &[i32]) {
-        let told = |&(id, last, state): &(u64, u64, char)| {
-            let copy = RemainingReplica {
+    fn check_choice(replicas: &[(u64, u64, char)], chosen: Option<u64>, lost: &[i32]) {
+        let response = |&(id, last, state): &(u64, u64, char)| {
+            let remaining = RemainingReplica {
                 last: (Term(1), LogIndex(last)),
                 is_whole: "wc".contains(state),
                 ..copy(id)
             };
-            let told = Inspected {
+            let report = Inspected {
                 has_state: state != 'l',
                 is_corrupt: state == 'c',
-                ..as_told_by_level_4(&copy)
+                ..as_told_by_level_4(&remaining)
             };
-            (copy, told)
+            (remaining, report)
         };
-        let mut left = Leaderless::default();
-        left.weigh(copies.iter().map(told).collect());
-        assert_eq!(left.survivor().map(|copy| copy.replica.id), chosen);
+        let mut partition = Leaderless::default();
+        partition.weigh(replicas.iter().map(response).collect());
+        assert_eq!(partition.survivor().map(|remaining| remaining.replica.id), chosen);
         assert_eq!(
-            left.lost,
+            partition.lost,
             lost.iter().copied().map(NodeId).collect::<Vec<_>>()
         );
     }
 
     #[test]
-    fn the_sound_replica_with_most_is_chosen_and_those_that_are_given_up_are_named() {
+    fn the_sound_replica_with_most_is_chosen_and_those_that_are_given_up_are_named/*>the_longest_intact_replica_is_chosen_and_those_that_are_given_up_are_named*/() {
         check_choice(&[(1, 0, 'l'), (2, 0, 'l'), (3, 5, 'w')], Some(3), &[1, 2]);
         check_choice(&[(1, 9, 'l'), (2, 5, 'w')], Some(1), &[1]);
         check_choice(&[(1, 9, 'c'), (2, 5, 'u')], Some(2), &[1]);

@@ -1,24 +1,27 @@
-//! Brings back replicas whose logs are corrupt, lost or too old, and partitions that have lost their quorum.
+//! Repairs replicas whose logs are corrupt, lost or too old, and partitions that have lost their
+//! quorum.
 //!
 //! | file | job |
 //! |---|---|
 //! | `blocks` | fetches corrupt blocks from other replicas |
-//! | `batches` | the same for large batches that a start finds corrupt before they are settled |
+//! | `batches` | fetches large unsettled batches that were found corrupt at startup |
 //! | `snapshot` | rebuilds a replica from its leader |
-//! | `segments` | fetches and serves the compacted segments that belong to a snapshot |
+//! | `segments` | fetches and serves the segments that belong to a snapshot |
 //! | `scrub` | reads and verifies a whole replica, when an operator is about to rely on it |
-//! | `force`, `leaderless` | force-reconfigure a partition to one replica, and choose that replica |
-//! | `kept` | deletes the logs of replicas that have left, once a quorum confirms that it has their records |
-//! | `recovery` | force-reconfigures all groups of a stopped node, when the controller quorum is lost |
+//! | `force` | force-reconfigures a partition to one replica |
+//! | `leaderless` | chooses that replica |
+//! | `kept_logs` | deletes the logs of former replicas, once a quorum confirms their records |
+//! | `recovery` | force-reconfigures a stopped node's groups when the controller quorum is lost |
 //!
-//! A step reads the shard through a `View`, changes only [`Repairs`], findings and the log, and leaves effects and
-//! [`News`]. A task that waits reaches its core through a [`Driver`]. Nothing here starts or stops a replica.
+//! A step reads the shard through a [`View`](crate::view::View). It changes only [`Repairs`],
+//! findings and the log, and leaves effects and events ([`News`]). An asynchronous task reaches its
+//! core through a [`Driver`]. This module never starts or stops a replica.
 
 pub(crate) mod batches;
 pub(crate) mod blocks;
 mod cx;
 pub(crate) mod force;
-pub(crate) mod kept;
+pub(crate) mod kept/*>kept_logs*/;
 pub(crate) mod leaderless;
 pub(crate) mod recovery;
 pub(crate) mod scrub;

@@ -1,9 +1,11 @@
-//! A node goes on alone with what it has, because the majority of its cluster is lost for good.
+//! Offline recovery: turns a stopped node into a single-node cluster, after the majority of its
+//! cluster is permanently lost.
 //!
-//! Nothing of this runs in a broker. Each log of a stopped node gets one more entry, which says that its group has no
-//! other member. The metadata's log gets a record with everything that stood there, in a cluster with another id and
-//! with one node. All of it is settled, so the next start finds nothing unusual. The term of these entries is higher
-//! than any that the lost nodes can have reached: clients go by it.
+//! None of this runs in a broker. Each log gets one more entry, which makes the local replica the
+//! only member of its group. The metadata log also gets a record with all the metadata, in a
+//! cluster with a new id and one node. Everything is settled, so the next start finds nothing
+//! unusual. Clients compare leader epochs, so the term of these entries is higher than any that the
+//! lost nodes can have reached.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,45 +25,49 @@ use corelog_rt::{BoxFuture, Runtime};
 use crate::metadata::{Deleted, apply_entry, term_of_recovery};
 use crate::replica::{Kept, Restored};
 
-/// Of the metadata's log, at once.
-const READ_BYTES: u32 = 4 << 20;
+/// The maximum size of one read from the metadata log.
+const READ_BYTES/*>METADATA_READ_BYTES_MAX*/: u32 = 4 << 20;
 
-/// What a node has of a partition.
+/// The records of one partition that a stopped node would keep in an offline recovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Left {
+pub struct Left/*>RecoverablePartition*/ {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// None if it has no replica: the partition would start empty.
+    /// The offsets in the node's replica. `None` if it has no replica, so that the partition would
+    /// start empty.
     pub offsets: Option<Range<Offset>>,
-    /// Some of them are corrupt, and it would be read only. Without offsets: it has had a replica, which may be lost with a
-    /// corrupt journal.
+    /// Whether some records are corrupt, so that the partition would be read only. Without
+    /// `offsets`, it means that the node had a replica, which may have been lost with a corrupt
+    /// journal.
     pub is_corrupt: bool,
-    /// Other nodes that have a replica.
-    pub others: Vec<NodeId>,
+    /// The other nodes that have a replica of the partition.
+    pub others/*>other_nodes*/: Vec<NodeId>,
 }
 
-/// What is left of a cluster on one stopped node.
+/// The metadata and the logs of a stopped node, from which it can be recovered as a single-node
+/// cluster.
 #[derive(Clone, Debug)]
-pub struct Remains {
+pub struct Remains/*>RecoverableNode*/ {
     node: NodeId,
     image: Image,
-    /// Of their entries only the last one is here, without its data.
+    /// The node's logs. Each keeps only its last entry here, without the entry's data.
     groups: BTreeMap<GroupId, RestoredGroup>,
-    /// There may have been more groups, whose names are corrupt.
+    /// Whether there may have been more groups, whose names were lost to corruption.
     is_incomplete: bool,
-    /// Of entries that are in no segment yet.
+    /// The total size of the entries that are not in a segment yet.
     pub unsettled_bytes: u64,
-    /// The metadata is a restored copy that was its own quorum. It may not know the other nodes.
+    /// Whether the metadata log is a restored backup that was its own quorum. It may not list the
+    /// other nodes.
     pub is_forked: bool,
 }
 
 impl Remains {
-    /// Reads what these journals and the segments have, and changes nothing. What is not known to be committed
-    /// counts, too: others may have acknowledged it.
+    /// Reads a stopped node's journals and segments, without changing them. Entries that are not
+    /// known to be committed count too, because other nodes may have acknowledged them.
     ///
     /// # Errors
-    /// What is missing or could not be read, in words.
-    pub fn look<'a>(
+    /// A message for the operator, if the metadata is lost or the files can't be read.
+    pub fn look/*>read*/<'a>(
         rt: &'a Runtime,
         node: NodeId,
         options: Options,
@@ -70,19 +76,19 @@ impl Remains {
         Box::pin(async move {
             let peeked = Log::peek(rt.clone(), options, journals).await;
             let (groups, log, is_incomplete) = peeked.map_err(|error| error.to_string())?;
-            let metadata = groups.iter().find(|g| g.group == GroupId::METADATA);
+            let metadata = groups.iter().find(|restored| restored.group == GroupId::METADATA);
             let image = image(&log, metadata).await?;
             let is_forked = log
                 .is_forked(TopicId::METADATA, PartitionIndex(0))
                 .await
                 .map_err(|error| error.to_string())?;
-            let entries = groups.iter().flat_map(|found| &found.entries);
+            let entries = groups.iter().flat_map(|restored| &restored.entries);
             let unsettled_bytes = entries.map(|entry| entry.data.len() as u64).sum();
-            let without_data = |mut found: RestoredGroup| {
-                let before = found.entries.len().saturating_sub(1);
-                found.entries = found.entries.split_off(before);
-                found.entries.iter_mut().for_each(|last| last.data.clear());
-                (found.group, found)
+            let without_data = |mut restored: RestoredGroup| {
+                let last_position = restored.entries.len().saturating_sub(1);
+                restored.entries = restored.entries.split_off(last_position);
+                restored.entries.iter_mut().for_each(|last| last.data.clear());
+                (restored.group, restored)
             };
             Ok(Self {
                 node,
@@ -95,58 +101,63 @@ impl Remains {
         })
     }
 
-    /// All members by the metadata's log.
+    /// Returns the cluster's members according to the metadata log.
     pub fn members(&self) -> Vec<corelog_cluster::MetadataReplica> {
         self.image.metadata_replicas()
     }
 
-    /// By topic and partition.
-    pub fn list(&self) -> Vec<Left> {
+    /// Returns what the node has of each partition, ordered by topic and partition.
+    pub fn list/*>partitions*/(&self) -> Vec<Left> {
         let topics = self.image.topics();
-        let all = topics.flat_map(|topic| topic.partitions().iter().map(move |one| (topic, one)));
-        let left = all.map(|(topic, partition)| {
-            let copy = self.groups.get(&partition.group);
+        let partitions = topics.flat_map(|topic| topic.partitions().iter().map(move |partition| (topic, partition)));
+        let recoverable = partitions.map(|(topic, partition)| {
+            let local_log = self.groups.get(&partition.group);
             let nodes = || partition.members().map(|member| member.node);
             let may_be_lost = || self.is_incomplete && nodes().any(|node| node == self.node);
             Left {
                 topic: topic.name.clone(),
                 partition: partition.index,
-                offsets: copy.map(|found| found.start.offset..found.last().next_offset),
-                is_corrupt: copy.map_or_else(may_be_lost, |found| !found.corruption.is_empty()),
+                offsets: local_log.map(|restored| restored.start.offset..restored.last().next_offset),
+                is_corrupt: local_log.map_or_else(may_be_lost, |restored| !restored.corruption.is_empty()),
                 others: nodes().filter(|node| *node != self.node).collect(),
             }
         });
-        left.collect()
+        recoverable.collect()
     }
 
-    /// From the next start on, this node has everything alone, in a cluster with this id. `me` is its replica of the
-    /// metadata. `shares` are from a scan of the same files. Killed meanwhile, or failed, it can be done again;
-    /// until then the node must not start.
+    /// Rewrites the logs, so that the node next starts as the only member of a cluster with the id
+    /// `cluster`.
+    ///
+    /// `local_member` is the node's metadata replica. `shares` come from a scan of the same files.
+    /// A recovery that failed or was killed can be repeated, and the node must not start until
+    /// then.
     ///
     /// # Errors
-    /// What failed, in words.
-    pub fn go_on_alone<'a>(
+    /// A message for the operator, if a log can't be opened, written or closed.
+    pub fn go_on_alone/*>recover_as_single_node*/<'a>(
         &'a self,
         rt: &'a Runtime,
-        (cluster, me): (ClusterId, Member),
+        cluster: ClusterId,
+        local_member: Member,
         options: Options,
         shares: Vec<Share>,
     ) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let mut logs = Vec::new();
             for share in shares {
-                let known = Known {
+                let checkpoints = Known {
                     groups: share
                         .groups()
                         .iter()
-                        .map(|g| (g.group, whole(g)))
+                        .map(|restored| (restored.group, whole(restored)))
                         .collect_tree(),
                     now: rt.wall(),
                 };
-                let log = Log::open(rt.clone(), options.clone(), share, Box::new(known)).await;
+                let log = Log::open(rt.clone(), options.clone(), share, Box::new(checkpoints)).await;
                 logs.push(log.map_err(|error| error.to_string())?);
             }
-            let written = self.write(&logs, (cluster, me), rt.wall()).await;
+            let written = self.write(&logs, cluster, local_member, rt.wall()).await;
+            // Close the logs even if the write has failed.
             for log in &logs {
                 log.close().await.map_err(|error| error.to_string())?;
             }
@@ -154,167 +165,183 @@ impl Remains {
         })
     }
 
-    async fn write(
+    /// Makes the local replica the only member of each partition's group, and then of the metadata
+    /// group. Creates empty logs for the partitions that had no replica on this node.
+    async fn write/*>write_recovery_entries*/(
         &self,
         logs: &[Log],
-        (cluster, me): (ClusterId, Member),
+        cluster: ClusterId,
+        local_member: Member,
         now: TimestampMs,
     ) -> Result<(), corelog_log::Error> {
-        let rosters = self.groups.values().filter_map(|g| g.members.as_ref());
-        let epochs = rosters.filter_map(|(_, members)| Some(Configuration::read(members)?.epoch));
+        let configurations = self.groups.values().filter_map(|restored| restored.members.as_ref());
+        let epochs = configurations.filter_map(|(_, members)| Some(Configuration::read(members)?.epoch));
         let replica_of = |group| Some(self.groups.get(&group)?.replica).filter(|id| *id != 0);
         let metadata = self
             .image
-            .alone(cluster, me, epochs.max().unwrap_or(0), replica_of);
+            .alone(cluster, local_member, epochs.max().unwrap_or(0), replica_of);
         let mut image = Image::default();
         let _ = image.apply(&metadata);
-        let terms = self.groups.values().map(|found| found.hard_state.term.0);
-        let alone = Alone {
+        let terms = self.groups.values().map(|restored| restored.hard_state.term.0);
+        let writer = Alone {
             logs,
             groups: &self.groups,
             term: Term(term_of_recovery(now, Term(terms.max().unwrap_or(0))).0 + 1),
             epoch: image.members_epoch(),
         };
-        alone.set_unknown_aside(&image).await?;
-        let mut sound = Vec::new();
+        writer.set_unknown_aside(&image).await?;
+        let mut intact_groups = Vec::new();
         for topic in image.topics() {
             for partition in topic.partitions() {
-                if alone.groups.get(&partition.group).is_none() {
-                    let log = alone.log(partition.group);
+                if writer.groups.get(&partition.group).is_none() {
+                    let log = writer.log(partition.group);
                     let config = GroupConfig::default();
                     log.create_group(partition.group, topic.id, partition.index, config)?;
                 }
-                alone
+                writer
                     .log(partition.group)
                     .unmark_forked(topic.id, partition.index)
                     .await?;
-                if alone.take(partition)? {
-                    sound.push(partition.group);
+                if writer.take(partition)? {
+                    intact_groups.push(partition.group);
                 }
             }
         }
-        alone.settle(&sound).await?;
-        // Last: until it is there, a second try finds what the first one has found.
-        let log = alone.log(GroupId::METADATA);
+        writer.settle(&intact_groups).await?;
+        // Write the metadata last, so that a repeated recovery starts from the same image as this
+        // one.
+        let log = writer.log(GroupId::METADATA);
         log.set_lost_state(GroupId::METADATA, false);
-        alone.append(GroupId::METADATA, me, Some(&metadata))?;
-        alone.settle(&[GroupId::METADATA]).await?;
+        writer.append(GroupId::METADATA, local_member, Some(&metadata))?;
+        writer.settle(&[GroupId::METADATA]).await?;
         log.unmark_forked(TopicId::METADATA, PartitionIndex(0))
             .await
     }
 }
 
-/// As the log has it, to its last entry.
-async fn image(log: &Log, found: Option<&RestoredGroup>) -> Result<Image, String> {
-    let lost = || {
-        "this node's replica of the metadata is lost or corrupt: take another node that is left, or take the records out with \
+/// Builds the image from all entries of the metadata log, committed or not.
+///
+/// # Errors
+/// If that log is missing, corrupt or unreadable.
+async fn image/*>replay_metadata*/(log: &Log, restored: Option<&RestoredGroup>) -> Result<Image, String> {
+    let lost_message = || {
+        "this node's replica of the metadata is lost or corrupt: recover another remaining node, or extract the records with \
          `corelog log salvage`"
             .to_owned()
     };
-    let found = found.filter(|found| found.corruption.is_empty());
-    let found = found.ok_or_else(lost)?;
+    let restored = restored.filter(|restored| restored.corruption.is_empty());
+    let restored = restored.ok_or_else(lost_message)?;
     let mut image = Image::default();
     let mut deleted = Deleted::default();
-    let end = found.last().index.next();
-    let mut next = found.start.index;
+    let end = restored.last().index.next();
+    let mut next = restored.start.index;
     while next < end {
         let entries = log.entries(GroupId::METADATA, next, end, READ_BYTES);
         let entries = match entries.map_err(|error| error.to_string())? {
             Entries::Ready(entries) => entries,
             Entries::Disk(plan) => plan.run(log).await.map_err(|error| error.to_string())?,
         };
-        next = entries.last().ok_or_else(lost)?.index.next();
+        next = entries.last().ok_or_else(lost_message)?.index.next();
         for entry in &entries {
             apply_entry(&mut image, &mut deleted, entry)?;
         }
     }
-    // A corrupt log is rebuilt, and may have got nothing from the leader since.
-    image.cluster_id().ok_or_else(lost)?;
+    // The log may be empty, because it was being rebuilt and had received nothing from the leader
+    // yet.
+    image.cluster_id().ok_or_else(lost_message)?;
     Ok(image)
 }
 
-/// The logs of a node, and what their groups are to get.
-struct Alone<'a> {
-    /// By core.
+/// Writes the entries that make the local replica the only member of each of a node's groups.
+struct Alone/*>RecoveryWriter*/<'a> {
+    /// The open logs, indexed by core.
     logs: &'a [Log],
     groups: &'a BTreeMap<GroupId, RestoredGroup>,
+    /// The term of the new entries.
     term: Term,
-    /// No member follows an older target.
+    /// The epoch of the new configurations. No member follows a target with an older epoch.
     epoch: u32,
 }
 
 impl Alone<'_> {
+    /// Returns the log of the core that owns `group`.
     fn log(&self, group: GroupId) -> &Log {
-        let cores = u16::try_from(self.logs.len()).expect("cores are counted so");
+        let cores = u16::try_from(self.logs.len()).expect("the number of cores fits a u16");
         &self.logs[usize::from(core_of(group, cores).0)]
     }
 
-    /// The metadata here may end before a partition was created: it was being rebuilt, or its end was not flushed. That
-    /// group's id will be given out again. A new topic would then get the old log, or a start would delete it.
+    /// Sets aside the logs whose group ids `image` has not assigned yet.
+    ///
+    /// The local metadata may end before a partition was created, because it was being rebuilt or
+    /// its end was not flushed. That group's id will be assigned again. A new topic would then get
+    /// the old log, or a start would delete it.
     async fn set_unknown_aside(&self, image: &Image) -> Result<(), corelog_log::Error> {
-        for (group, found) in self.groups.range(image.next_group()..) {
+        for (group, restored) in self.groups.range(image.next_group()..) {
             let log = self.log(*group);
-            log.set_group_aside(*group, found.topic, found.partition, None)
+            log.set_group_aside(*group, restored.topic, restored.partition, None)
                 .await?;
         }
         Ok(())
     }
 
-    /// False if its log is corrupt: it is read only then.
-    fn take(&self, partition: &Partition) -> Result<bool, corelog_log::Error> {
+    /// Makes the local replica the only member of a partition. Returns `false` if its log is
+    /// corrupt, which leaves the partition read only.
+    fn take/*>recover_partition*/(&self, partition: &Partition) -> Result<bool, corelog_log::Error> {
         let group = partition.group;
-        let me = partition.replicas[0];
+        let local_member = partition.replicas[0];
         let log = self.log(group);
-        log.set_replica(group, me.id);
+        log.set_replica(group, local_member.id);
         log.set_lost_state(group, false);
-        let found = self.groups.get(&group);
-        if let Some(found) = found.filter(|found| !found.corruption.is_empty()) {
-            let members = self.configuration(me).encode();
-            log.amend(group, self.term, (behind_members(found), members));
+        let restored = self.groups.get(&group);
+        if let Some(restored) = restored.filter(|restored| !restored.corruption.is_empty()) {
+            let members = self.configuration(local_member).encode();
+            log.amend(group, self.term, (behind_members(restored), members));
             return Ok(false);
         }
-        self.append(group, me, None).map(|()| true)
+        self.append(group, local_member, None).map(|()| true)
     }
 
-    fn configuration(&self, me: Member) -> Configuration {
+    /// Returns the Raft configuration in which `local_member` is the only voter.
+    fn configuration/*>sole_voter_configuration*/(&self, local_member: Member) -> Configuration {
         Configuration {
-            voters: vec![me],
+            voters: vec![local_member],
             epoch: self.epoch,
             is_final: true,
             ..Configuration::default()
         }
     }
 
-    /// The group's only member is this one from here on.
-    fn append(
+    /// Appends and commits an entry that makes `local_member` the group's only member, followed by
+    /// the `metadata` record if there is one.
+    fn append/*>append_configuration*/(
         &self,
         group: GroupId,
-        me: Member,
+        local_member: Member,
         metadata: Option<&Record>,
     ) -> Result<(), corelog_log::Error> {
-        let found = self.groups.get(&group);
-        let last = found.map_or(Position::default(), RestoredGroup::last);
-        let members = Entry {
+        let restored = self.groups.get(&group);
+        let last = restored.map_or(Position::default(), RestoredGroup::last);
+        let members_entry = Entry {
             index: last.index.next(),
             term: self.term,
             kind: EntryKind::Members,
             base_offset: last.next_offset,
             next_offset: last.next_offset,
-            data: self.configuration(me).encode(),
+            data: self.configuration(local_member).encode(),
         };
-        let records = metadata.map(|record| Entry {
-            index: members.index.next(),
+        let metadata_entry = metadata.map(|record| Entry {
+            index: members_entry.index.next(),
             kind: EntryKind::Metadata,
             next_offset: last.next_offset.plus(1),
             data: corelog_cluster::encode(std::slice::from_ref(record)),
-            ..members.clone()
+            ..members_entry.clone()
         });
-        let entries: Vec<Entry> = [members].into_iter().chain(records).collect();
-        let end = last.index.0 + entries.len() as u64;
+        let entries: Vec<Entry> = [members_entry].into_iter().chain(metadata_entry).collect();
+        let last_index = last.index.0 + entries.len() as u64;
         let hard_state = HardState {
             term: self.term,
             vote: 0,
-            commit: LogIndex(end),
+            commit: LogIndex(last_index),
         };
         let log = self.log(group);
         log.backdate_members(group, |_| true);
@@ -324,7 +351,8 @@ impl Alone<'_> {
         Ok(())
     }
 
-    async fn settle(&self, groups: &[GroupId]) -> Result<(), corelog_log::Error> {
+    /// Flushes all journals, and writes all entries of `groups` to their segments.
+    async fn settle/*>flush_and_settle*/(&self, groups: &[GroupId]) -> Result<(), corelog_log::Error> {
         for log in self.logs {
             if !log.flush().await {
                 return Err(corelog_log::Error::new(corelog_log::Kind::Fenced, "flush"));
@@ -337,35 +365,39 @@ impl Alone<'_> {
     }
 }
 
-/// From here on, other members count than those that the log knows. It may know of a change that it has lost.
-fn behind_members(found: &RestoredGroup) -> LogIndex {
-    let known = found.members.as_ref().map(|(index, _)| *index);
-    found.last().index.max(known.unwrap_or_default()).next()
+/// Returns the index at which a new configuration overrides all that a corrupt log has. It lies
+/// after the last entry and after the stored configuration, whose entry may be lost.
+fn behind_members/*>next_configuration_index*/(restored: &RestoredGroup) -> LogIndex {
+    let stored_index = restored.members.as_ref().map(|(index, _)| *index);
+    restored.last().index.max(stored_index.unwrap_or_default()).next()
 }
 
-/// All that a log has counts as committed, because nobody could say anything else.
-fn whole(found: &RestoredGroup) -> RestoredGroup {
-    let mut whole = found.clone();
-    whole.hard_state.commit = found.last().index;
-    whole
+/// Returns a copy of a restored log in which every entry counts as committed. No other member is
+/// left that could contradict it.
+fn whole/*>with_all_committed*/(restored: &RestoredGroup) -> RestoredGroup {
+    let mut committed = restored.clone();
+    committed.hard_state.commit = restored.last().index;
+    committed
 }
 
-/// What is settled takes the state of producers along.
-struct Known {
+/// Supplies the producer state that the log stores when it settles entries during an offline
+/// recovery.
+struct Known/*>RecoveryCheckpoints*/ {
     groups: BTreeMap<GroupId, RestoredGroup>,
     now: TimestampMs,
 }
 
 impl Checkpoints for Known {
     fn checkpoint(&self, group: GroupId) -> Option<Checkpoint> {
-        let found = self.groups.get(&group);
-        let found = found.filter(|_| group != GroupId::METADATA)?;
-        // Producers may have written more, which others had.
-        Some(Restored::of(found, Kept::Unsure, self.now).checkpoint())
+        let restored = self.groups.get(&group);
+        let restored = restored.filter(|_| group != GroupId::METADATA)?;
+        // Producers may have written more records, which only the lost nodes had.
+        Some(Restored::of(restored, Kept::Unsure, self.now).checkpoint())
     }
 
-    /// Only compaction asks, which no group is configured for.
-    fn aborted(&self, _group: GroupId, _from: Offset, _upto: Offset) -> Vec<AbortedRange> {
+    /// Returns nothing. Only compaction calls this, and no group is configured for it during a
+    /// recovery.
+    fn aborted(&self, _group: GroupId, _from: Offset, _end: Offset) -> Vec<AbortedRange> {
         Vec::new()
     }
 

@@ -1,4 +1,4 @@
-//! What a node that goes on alone makes of its logs.
+//! Tests of how an offline recovery rewrites a node's logs.
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, LeaderEpoch, ProducerEpoch, TopicId};
@@ -14,7 +14,7 @@ use crate::metadata::empty_log;
 const GROUP: GroupId = GroupId(1);
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
-fn found() -> RestoredGroup {
+fn found/*>empty_group*/() -> RestoredGroup {
     let key = PartitionKey {
         topic: TopicId([1; 16]),
         partition: PartitionIndex(0),
@@ -22,7 +22,7 @@ fn found() -> RestoredGroup {
     empty_log(GROUP, key, Term(1))
 }
 
-/// With one record.
+/// Returns the entry at `index` for a batch with one record.
 fn entry(index: u64, mut data: BytesMut) -> Entry {
     let base_offset = Offset(index as i64 - 1);
     corelog_record::stamp(&mut data, base_offset, LeaderEpoch(1));
@@ -36,9 +36,9 @@ fn entry(index: u64, mut data: BytesMut) -> Entry {
     }
 }
 
-/// The next start reads nothing that is settled, and nobody knows what was committed.
+/// The next start doesn't read settled entries, and the real commit index is unknown.
 #[test]
-fn what_is_settled_tells_of_aborted_transactions() {
+fn what_is_settled_tells_of_aborted_transactions/*>the_settled_checkpoint_lists_aborted_transactions*/() {
     let producer = ProducerState {
         id: ProducerId(7),
         epoch: ProducerEpoch(0),
@@ -53,13 +53,13 @@ fn what_is_settled_tells_of_aborted_transactions() {
         coordinator_epoch: 3,
     };
     let marker = marker.batch(producer.id, producer.epoch, NOW);
-    let mut found = found();
-    found.entries = vec![entry(1, batch.finish()), entry(2, marker)];
-    let known = Known {
-        groups: BTreeMap::from([(GROUP, whole(&found))]),
+    let mut restored = found();
+    restored.entries = vec![entry(1, batch.finish()), entry(2, marker)];
+    let checkpoints = Known {
+        groups: BTreeMap::from([(GROUP, whole(&restored))]),
         now: NOW,
     };
-    let checkpoint = known.checkpoint(GROUP).unwrap();
+    let checkpoint = checkpoints.checkpoint(GROUP).unwrap();
     assert_eq!(checkpoint.index, LogIndex(2));
     let producers = Producers::restore(&checkpoint.data, NOW).unwrap();
     let records = Records::restore(Offset(0), Offset(2), Epochs::default(), producers);
@@ -68,8 +68,8 @@ fn what_is_settled_tells_of_aborted_transactions() {
 }
 
 #[test]
-fn a_copy_that_a_damaged_journal_may_have_had_is_not_just_missing() {
-    let on = |group: i32, node| Partition {
+fn a_copy_that_a_damaged_journal_may_have_had_is_not_just_missing/*>a_replica_that_a_corrupt_journal_may_have_had_is_not_just_missing*/() {
+    let partition_on = |group: i32, node| Partition {
         index: PartitionIndex(group - 1),
         group: GroupId(group.unsigned_abs().into()),
         replicas: vec![Member {
@@ -82,10 +82,10 @@ fn a_copy_that_a_damaged_journal_may_have_had_is_not_just_missing() {
     let _ = image.apply(&Record::TopicCreated(TopicCreated {
         id: TopicId([1; 16]),
         name: "t".into(),
-        partitions: vec![on(1, 1), on(2, 2)],
+        partitions: vec![partition_on(1, 1), partition_on(2, 2)],
         configs: BTreeMap::new(),
     }));
-    let mut remains = Remains {
+    let mut recoverable = Remains {
         node: NodeId(1),
         image,
         groups: BTreeMap::new(),
@@ -93,17 +93,17 @@ fn a_copy_that_a_damaged_journal_may_have_had_is_not_just_missing() {
         unsettled_bytes: 0,
         is_forked: false,
     };
-    let damaged = |remains: &Remains| {
-        let left = remains.list().into_iter().map(|left| left.is_corrupt);
-        left.collect::<Vec<_>>()
+    let corrupt_flags = |recoverable: &Remains| {
+        let partitions = recoverable.list().into_iter();
+        partitions.map(|partition| partition.is_corrupt).collect::<Vec<_>>()
     };
-    assert_eq!(damaged(&remains), [false, false]);
-    remains.is_incomplete = true;
-    assert_eq!(damaged(&remains), [true, false]);
+    assert_eq!(corrupt_flags(&recoverable), [false, false]);
+    recoverable.is_incomplete = true;
+    assert_eq!(corrupt_flags(&recoverable), [true, false]);
 }
 
 #[test]
-fn metadata_that_has_just_begun_anew_is_lost() {
+fn metadata_that_has_just_begun_anew_is_lost/*>metadata_whose_rebuild_has_just_begun_is_lost*/() {
     let sim = Sim::new(7, SimOptions::default());
     let host = sim.add_host();
     let rt = host.runtime(CoreId(0));
@@ -111,18 +111,18 @@ fn metadata_that_has_just_begun_anew_is_lost() {
         let options = Options::default();
         rt.create_dir_all(&options.dir).await.unwrap();
         let (_, log, _) = Log::peek(rt, options, &[]).await.unwrap();
-        let begun = RestoredGroup {
+        let empty = RestoredGroup {
             group: GroupId::METADATA,
             ..found()
         };
-        let why = image(&log, Some(&begun)).await.unwrap_err();
-        assert!(why.contains("lost or corrupt"), "{why}");
+        let message = image(&log, Some(&empty)).await.unwrap_err();
+        assert!(message.contains("lost or corrupt"), "{message}");
     });
     sim.shut_down();
 }
 
 #[test]
-fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id() {
+fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id/*>a_log_that_is_not_in_the_metadata_is_kept_and_frees_its_group_id*/() {
     let sim = Sim::new(7, SimOptions::default());
     let host = sim.add_host();
     let rt = host.runtime(CoreId(0));
@@ -139,16 +139,16 @@ fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id() {
         let open = async |mut shares: Vec<Share>| {
             let groups = BTreeMap::new();
             let now = NOW;
-            let known = Box::new(Known { groups, now });
-            let log = Log::open(rt.clone(), options.clone(), shares.remove(0), known);
+            let checkpoints = Box::new(Known { groups, now });
+            let log = Log::open(rt.clone(), options.clone(), shares.remove(0), checkpoints);
             log.await.unwrap()
         };
         let log = open(shares(&[], 1).await).await;
         let topic = found().topic;
         let partition = found().partition;
         for (group, topic) in [(GroupId::METADATA, TopicId::METADATA), (GROUP, topic)] {
-            let made = log.create_group(group, topic, partition, GroupConfig::default());
-            made.unwrap();
+            let created = log.create_group(group, topic, partition, GroupConfig::default());
+            created.unwrap();
         }
         let mut batch = BatchBuilder::new(Codec::None);
         batch.push(NOW, None, None, &[]).unwrap();
@@ -156,12 +156,12 @@ fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id() {
         log.append(GROUP, entries, Some(found().hard_state))
             .unwrap();
         assert!(log.flush().await);
-        let me = Member {
+        let local_member = Member {
             node: NodeId(1),
             id: 1,
         };
-        let remains = Remains {
-            node: me.node,
+        let recoverable = Remains {
+            node: local_member.node,
             image: Image::default(),
             groups: BTreeMap::from([(GROUP, found())]),
             is_incomplete: false,
@@ -169,7 +169,7 @@ fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id() {
             is_forked: false,
         };
         let logs = [log];
-        let written = remains.write(&logs, (ClusterId([6; 16]), me), NOW).await;
+        let written = recoverable.write(&logs, ClusterId([6; 16]), local_member, NOW).await;
         written.unwrap();
         logs[0].close().await.unwrap();
 
@@ -186,13 +186,13 @@ fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id() {
 }
 
 #[test]
-fn members_that_a_damaged_log_knows_count_no_more() {
-    let mut found = found();
-    found.settled.index = LogIndex(100);
-    assert_eq!(behind_members(&found), LogIndex(101));
-    found.members = Some((LogIndex(70), Bytes::new()));
-    assert_eq!(behind_members(&found), LogIndex(101));
-    // The corruption has taken the entry itself.
-    found.members = Some((LogIndex(150), Bytes::new()));
-    assert_eq!(behind_members(&found), LogIndex(151));
+fn members_that_a_damaged_log_knows_count_no_more/*>the_new_configuration_overrides_that_of_a_corrupt_log*/() {
+    let mut restored = found();
+    restored.settled.index = LogIndex(100);
+    assert_eq!(behind_members(&restored), LogIndex(101));
+    restored.members = Some((LogIndex(70), Bytes::new()));
+    assert_eq!(behind_members(&restored), LogIndex(101));
+    // The entry with the configuration is itself lost.
+    restored.members = Some((LogIndex(150), Bytes::new()));
+    assert_eq!(behind_members(&restored), LogIndex(151));
 }

@@ -19,24 +19,28 @@ use super::segments::{self, Missed, is_over};
 use crate::api::PartitionKey;
 use crate::step::job::{InstallSnapshotJob, Job, SendSnapshotJob};
 
-/// After a try that failed. It takes twice as long each time, up to the last.
-const RETRY: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(60);
-/// While the disk stays full. The snapshot may be outdated by then, and its segments take space.
-const STUCK_RETRY: Duration = Duration::from_secs(600);
+/// The pause after the first failed attempt to install a snapshot. It doubles with each further
+/// failure.
+const RETRY/*>RETRY_DELAY_MIN*/: Duration = Duration::from_secs(1);
+/// The longest pause between two attempts to install a snapshot.
+const RETRY_MAX/*>RETRY_DELAY_MAX*/: Duration = Duration::from_secs(60);
+/// How long an install waits for a full disk before it retries anyway. The snapshot may be outdated
+/// by then, and its segments take space.
+const STUCK_RETRY/*>FULL_DISK_WAIT_MAX*/: Duration = Duration::from_secs(600);
 
-/// Sends a snapshot to a follower. If it gets lost, consensus asks for another one.
+/// Builds a snapshot, and has consensus send it to a follower. If it gets lost, consensus requests
+/// another one.
 pub(crate) async fn send(core: &impl Driver, job: SendSnapshotJob) {
     let SendSnapshotJob { group, to } = job;
-    let found = match core.log().behind_sealed(group).await {
-        Some(found) => Ok(found),
+    let boundary = match core.log().behind_sealed(group).await {
+        Some(boundary) => Ok(boundary),
         None => core.log().offset_at_start(group).await,
     };
-    let (start, next_offset) = match found {
-        Ok(found) => found,
+    let (start, next_offset) = match boundary {
+        Ok(boundary) => boundary,
         Err(error) => {
             let partition = core.repair(|cx| cx.view.label(group));
-            return tracing::warn!(partition, "cannot make a snapshot for a follower: {error}");
+            return tracing::warn!(partition, "cannot create a snapshot for a follower: {error}");
         }
     };
     core.repair(|cx| {
@@ -65,7 +69,8 @@ pub(crate) async fn send(core: &impl Driver, job: SendSnapshotJob) {
     });
 }
 
-/// Consensus goes on with the old log until the new one is there.
+/// Queues the job that installs a snapshot from the leader. Consensus keeps using the old log until
+/// the new one is ready.
 pub(crate) fn receive(cx: &mut Cx<'_>, job: InstallSnapshotJob) {
     let partition = cx.view.label(job.group);
     let index = job.beginning.start.index;
@@ -76,15 +81,17 @@ pub(crate) fn receive(cx: &mut Cx<'_>, job: InstallSnapshotJob) {
     cx.fx.jobs.push(Job::InstallSnapshot(job));
 }
 
-/// Takes the group out of consensus until its new log is in place. False if the snapshot is of no use any more.
+/// Takes the group out of consensus and suspends its replica, until the new log is in place.
+/// Returns `false` if the snapshot is obsolete.
 fn detach(core: &impl Driver, job: &mut InstallSnapshotJob) -> bool {
     if job.is_detached {
         return true;
     }
-    let Some(kept) = core.detach(job) else {
+    let Some((hard_state, state_loss)) = core.detach(job) else {
         return false;
     };
-    (job.hard_state, job.forgot) = kept;
+    job.hard_state = hard_state;
+    job.forgot = state_loss;
     job.is_detached = true;
     let group = job.group;
     core.repair(|cx| {
@@ -98,11 +105,12 @@ fn detach(core: &impl Driver, job: &mut InstallSnapshotJob) -> bool {
     true
 }
 
-/// Puts the new log in the place of the old one, and joins the group again. The old log stays until then.
+/// Installs a snapshot: replaces the replica's log, and rejoins the group. The old log stays until
+/// then. Retries with back-off until the snapshot is installed or obsolete.
 pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
     let group = job.group;
     let label = || core.repair(|cx| cx.view.label(group));
-    let mut told = String::new();
+    let mut last_logged = String::new();
     let mut pause = RETRY;
     batches::first_tries(core, group).await;
     while !core.is_stopping() {
@@ -110,29 +118,30 @@ pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
             Ok(()) => return core.repair(|cx| finish(cx, &job)),
             Err(Missed::Gone) => return,
             Err(Missed::Moved) => {
-                // The next snapshot has no use for these segments, and doesn't start before this one has ended.
+                // Discard the copied segments. The next snapshot can't use them, and doesn't start
+                // before this one has ended.
                 if !core.repair(|cx| is_over(&cx.view, &job)) {
                     drop(core.log().begin_copy(group).await);
                 }
                 return core.repair(|cx| give_up(cx, &job));
             }
-            Err(Missed::Refused(why)) => {
-                if why != told {
+            Err(Missed::Refused(reason)) => {
+                if reason != last_logged {
                     let partition = label();
                     let leader = job.leader;
                     tracing::warn!(
                         partition,
-                        "node {leader} can't give all of its segments, and is asked again: {why}"
+                        "cannot fetch all segments from node {leader}, retrying: {reason}"
                     );
-                    told = why;
+                    last_logged = reason;
                 }
             }
             Err(Missed::Failed(error)) => {
-                let why = error.to_string();
-                if why != told {
+                let reason = error.to_string();
+                if reason != last_logged {
                     let partition = label();
-                    tracing::error!(partition, "cannot install the snapshot yet: {why}");
-                    told = why;
+                    tracing::error!(partition, "cannot install the snapshot yet: {reason}");
+                    last_logged = reason;
                 }
                 wait_for_disk(core, &job).await;
             }
@@ -142,16 +151,20 @@ pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
     }
 }
 
-/// A full disk would fetch the same segments again and again, and each try delays the leader's compaction.
+/// Waits while the disk is stuck, for at most [`STUCK_RETRY`], if the snapshot has segments.
+/// Otherwise a node with a full disk would fetch the same segments repeatedly, and each attempt
+/// delays the leader's compaction.
 async fn wait_for_disk(core: &impl Driver, job: &InstallSnapshotJob) {
-    let until = core.rt().now() + STUCK_RETRY;
-    let asks_for_segments = job.beginning.start.offset < job.beginning.next_offset;
+    let deadline = core.rt().now() + STUCK_RETRY;
+    let has_segments = job.beginning.start.offset < job.beginning.next_offset;
     let is_wanted = || !core.is_stopping() && !core.repair(|cx| is_over(&cx.view, job));
-    while asks_for_segments && core.log().is_stuck() && is_wanted() && core.rt().now() < until {
+    while has_segments && core.log().is_stuck() && is_wanted() && core.rt().now() < deadline {
         core.rt().sleep(RETRY).await;
     }
 }
 
+/// Makes one attempt to install a snapshot: fetches its segments, detaches the group from
+/// consensus, and replaces the log.
 async fn replace_log(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result<(), Missed> {
     let group = job.group;
     let start = job.beginning.start;
@@ -164,56 +177,58 @@ async fn replace_log(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result
     }
     if !core.log().has_copied(group, &job.copied) {
         job.copied.clear();
-        return Err(Missed::Refused("something else was copied".to_owned()));
+        return Err(Missed::Refused("the copied segments do not match the snapshot".to_owned()));
     }
     if !detach(core, job) {
         return Err(Missed::Moved);
     }
     let state = (group != GroupId::METADATA).then(|| job.beginning.state.clone());
-    let begun = core
+    let installed = core
         .log()
-        .install_snapshot(group, start, next_offset, job.hard_state, state);
-    let begun = begun.await;
-    // If that has failed, it has taken along what was copied.
+        .install_snapshot(group, start, next_offset, job.hard_state, state)
+        .await;
+    // Even a failed install consumes the copied segments.
     job.copied.clear();
-    begun.map_err(|error| match error.kind {
+    installed.map_err(|error| match error.kind {
         Kind::NoSuchGroup | Kind::Closed => Missed::Gone,
         _ => Missed::Failed(error),
     })
 }
 
-/// The snapshot is outdated. The leader has to send another one.
-fn give_up(cx: &mut Cx<'_>, job: &InstallSnapshotJob) {
-    let news = if job.is_detached {
+/// Gives up an outdated snapshot, so that the replica waits for another one from the leader.
+fn give_up/*>abandon_snapshot*/(cx: &mut Cx<'_>, job: &InstallSnapshotJob) {
+    let event = if job.is_detached {
         new_log(cx, job).map(News::Abandoned)
     } else {
         Some(News::Postponed(job.group, job.number))
     };
-    cx.news.extend(news);
+    cx.news.extend(event);
 }
 
-fn finish(cx: &mut Cx<'_>, job: &InstallSnapshotJob) {
+/// Has the shard restart the replica with its newly installed log.
+fn finish/*>finish_install*/(cx: &mut Cx<'_>, job: &InstallSnapshotJob) {
     let key = PartitionKey {
         topic: TopicId::METADATA,
         partition: Default::default(),
     };
-    let found = if job.group == GroupId::METADATA {
+    let installed = if job.group == GroupId::METADATA {
         Some(Box::new(restored(cx.log, job, key)))
     } else {
         new_log(cx, job)
     };
     cx.news
-        .extend(found.map(|found| News::Installed(found, job.forgot)));
+        .extend(installed.map(|installed| News::Installed(installed, job.forgot)));
 }
 
-/// The new log of a partition. None if the replica that it was meant for has left.
-fn new_log(cx: &Cx<'_>, job: &InstallSnapshotJob) -> Option<Box<RestoredGroup>> {
+/// Describes a partition's log after the snapshot. Returns `None` if the replica that the snapshot
+/// was meant for has left.
+fn new_log/*>new_partition_log*/(cx: &Cx<'_>, job: &InstallSnapshotJob) -> Option<Box<RestoredGroup>> {
     let key = cx.view.replicas.get(&job.group)?.assigned.key;
     (!is_over(&cx.view, job)).then(|| Box::new(restored(cx.log, job, key)))
 }
 
-/// The new log, as a start would find it.
-fn restored(log: &Log, job: &InstallSnapshotJob, key: PartitionKey) -> RestoredGroup {
+/// Describes the log after the snapshot, in the form in which the startup scan would find it.
+fn restored/*>describe_new_log*/(log: &Log, job: &InstallSnapshotJob, key: PartitionKey) -> RestoredGroup {
     let group = job.group;
     let settled = job.settled();
 

@@ -6,48 +6,55 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, Monotonic, Offset};
 
-/// The outcome of a scrub counts for so long: an operator looks at it, and gives the next command.
+/// How long the outcome of a scrub stays valid. This gives an operator time to read it and run the
+/// next command.
 const SCRUB_VALID_FOR: Duration = Duration::from_secs(600);
 
+/// The block repairs, batch repairs and scrubs of one core.
 #[derive(Default)]
-pub(crate) struct Repairs {
-    /// Corrupt offsets that are being fetched from other replicas. A group is here for as long as its task runs.
-    pub(super) corrupt: BTreeMap<GroupId, Vec<Range<Offset>>>,
+pub(crate) struct Repairs/*>RepairState*/ {
+    /// The corrupt offsets that are being fetched from other replicas. A group has an entry for as
+    /// long as its repair task runs.
+    pub(super) corrupt/*>corrupt_ranges*/: BTreeMap<GroupId, Vec<Range<Offset>>>,
     /// Groups whose snapshots wait, because their corrupt batches are being fetched.
     pub(super) fetching_batches: BTreeSet<GroupId>,
+    /// The running and the finished scrubs that were requested by inspections.
     pub(super) scrubs: BTreeMap<GroupId, Scrub>,
 }
 
+/// The progress of a scrub, which verifies all segments of one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Scrub {
-    UnderWay,
-    /// `is_sound` is false if it has found corruption that no other replica can repair.
+pub(super) enum Scrub/*>ScrubStatus*/ {
+    UnderWay/*>Running*/,
     Done {
-        at: Monotonic,
-        is_sound: bool,
+        at/*>finished_at*/: Monotonic,
+        /// False if the scrub has found corruption that no other replica can repair.
+        is_sound/*>is_intact*/: bool,
     },
 }
 
 impl Repairs {
+    /// Whether a block repair is running for `group`.
     pub(crate) fn is_repairing(&self, group: GroupId) -> bool {
         self.corrupt.contains_key(&group)
     }
 
-    /// The groups whose blocks are being repaired, each with the offsets that come next.
-    pub(crate) fn under_way(&self) -> impl Iterator<Item = (GroupId, &Range<Offset>)> {
-        let all = self.corrupt.iter();
-        all.filter_map(|(group, ranges)| Some((*group, ranges.first()?)))
+    /// Returns the groups whose blocks are being repaired, each with its next corrupt range.
+    pub(crate) fn under_way/*>block_repairs*/(&self) -> impl Iterator<Item = (GroupId, &Range<Offset>)> {
+        self.corrupt
+            .iter()
+            .filter_map(|(group, ranges)| Some((*group, ranges.first()?)))
     }
 
-    /// The group has another log from now on, or none.
+    /// Discards a group's scrub status. Called when its log is replaced or removed.
     pub(crate) fn forget_scrub(&mut self, group: GroupId) {
         self.scrubs.remove(&group);
     }
 
-    /// The scrub of a group that is under way, or recent.
-    pub(super) fn scrub(&mut self, group: GroupId, now: Monotonic) -> Option<Scrub> {
+    /// Returns the status of a group's running or recent scrub. An expired outcome is discarded.
+    pub(super) fn scrub/*>scrub_status*/(&mut self, group: GroupId, now: Monotonic) -> Option<Scrub> {
         let scrub = *self.scrubs.get(&group)?;
-        if matches!(scrub, Scrub::Done { at, .. } if now.since(at) > SCRUB_VALID_FOR) {
+        if matches!(scrub, Scrub::Done { at: finished_at, .. } if now.since(finished_at) > SCRUB_VALID_FOR) {
             self.forget_scrub(group);
             return None;
         }

@@ -1,4 +1,4 @@
-//! The parts of a shard that its core feeds or reads directly, outside of a step.
+//! The parts of a shard that its core updates or reads directly, outside of a step.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,37 +27,42 @@ impl Shard {
         &mut self.leaders
     }
 
-    /// See [`Leaders::hear_node`].
-    pub(crate) fn hear_leaders_of_node(
+    /// Records which partitions another node announces that it leads. Returns the changes to pass
+    /// on to the other cores. See [`Leaders::hear_node`].
+    pub(crate) fn hear_leaders_of_node/*>update_leaders_from_node*/(
         &mut self,
-        news: &[LeaderNews],
+        updates: &[LeaderNews],
     ) -> Vec<(GroupId, Leadership)> {
-        self.leaders.hear_node(&self.image, news)
+        self.leaders.hear_node(&self.image, updates)
     }
 
-    /// See [`Leaders::hear_core`].
-    pub(crate) fn hear_leaders_of_core(&mut self, news: Vec<(GroupId, Leadership)>) {
-        self.leaders.hear_core(&self.image, news);
+    /// Records the leaders that another core of this node reports. See [`Leaders::hear_core`].
+    pub(crate) fn hear_leaders_of_core/*>update_leaders_from_core*/(&mut self, updates: Vec<(GroupId, Leadership)>) {
+        self.leaders.hear_core(&self.image, updates);
     }
 
-    /// Takes what a leader says of its ISR, and gives what was news. A leader that was cut off may say it late. The
-    /// leader that has replaced it knows better, and doesn't repeat itself.
-    pub(crate) fn hear_isr(&mut self, from: NodeId, mut news: IsrNews) -> IsrNews {
-        news.retain(|(group, behind)| {
+    /// Records the ISR updates that the node `from` has announced, and returns those that changed
+    /// something.
+    ///
+    /// An update is ignored if another node is known to lead. It may come late from a leader that
+    /// was cut off, and the new leader doesn't repeat its own announcement.
+    pub(crate) fn hear_isr/*>update_isr*/(&mut self, from: NodeId, mut updates: IsrNews) -> IsrNews {
+        updates.retain(|(group, out_of_sync)| {
             let leader = self.leaders.of(*group).leader;
-            leader.is_none_or(|leader| leader == from) && self.status.hear(*group, behind)
+            leader.is_none_or(|leader| leader == from) && self.status.hear(*group, out_of_sync)
         });
-        news
+        updates
     }
 
-    /// The metadata's core says whether a node can be reached. It knows first, because it always talks to the voters.
-    pub(crate) fn hear_reach(&mut self, node: NodeId, reached: Reached) {
-        let is_new = self.image.admitted().any(|admitted| admitted.node == node);
-        // A node that has left the cluster stops after that.
-        if self.boot.is_complete() && self.image.node(node).is_none() && !is_new {
+    /// Records whether a node is reachable. The metadata core reports this: it notices first,
+    /// because it is always in contact with the voters.
+    pub(crate) fn hear_reach/*>update_reachability*/(&mut self, node: NodeId, reachability: Reached) {
+        let is_joining = self.image.admitted().any(|admitted| admitted.node == node);
+        // A removed node is expected to stop, so don't track it as unreachable.
+        if self.boot.is_complete() && self.image.node(node).is_none() && !is_joining {
             self.status.forget(&[node], &[])
         } else {
-            self.status.reach(node, reached)
+            self.status.reach(node, reachability)
         }
         self.leaders.changes().note();
         if let Some(controller) = &mut self.controller {
@@ -65,17 +70,19 @@ impl Shard {
                 .observer_mut()
                 .hear_reach(node, self.status.lost_since(node).is_none());
         }
-        if !reached.is_reachable {
-            self.leaders.lose_node(node, |group, known| {
+        if !reachability.is_reachable {
+            // Forget the node's leaderships, except those whose end consensus on this core will
+            // report.
+            self.leaders.lose_node(node, |group, leadership| {
                 let replica = self.replicas.get(&group);
-                replica.is_some_and(|replica| elected(replica) == known)
+                replica.is_some_and(|replica| elected(replica) == leadership)
                     || group == GroupId::METADATA && self.controller.is_some()
             });
         }
     }
 
-    /// A node says how full its disk is.
-    pub(crate) fn hear_disk(&mut self, node: NodeId, report: &DiskReport) {
+    /// Passes a node's disk report to the controller, if this core has it.
+    pub(crate) fn hear_disk/*>update_disk_usage*/(&mut self, node: NodeId, report: &DiskReport) {
         if let Some(controller) = &mut self.controller {
             controller
                 .observer_mut()
@@ -83,7 +90,8 @@ impl Shard {
         }
     }
 
-    /// The data directory, and how much of its disk records must leave free.
+    /// Returns the data directory, and the number of bytes that records must leave free on its
+    /// disk.
     pub(crate) fn data_dir(&self) -> (PathBuf, u64) {
         (self.site.dir.clone(), self.site.disk_reserve_bytes)
     }
@@ -112,55 +120,60 @@ impl Shard {
         &self.image
     }
 
-    pub(crate) fn deleted(&self) -> &Deleted {
+    pub(crate) fn deleted/*>deleted_topics*/(&self) -> &Deleted {
         &self.deleted
     }
 
-    /// When the flush loop must run, if nothing happens before.
+    /// Returns the time at which the flush loop must next poll consensus, unless an input arrives
+    /// earlier.
     pub(crate) fn flush_due(&self) -> Option<Monotonic> {
         self.raft.due()
     }
 
-    /// The wall clock without its jumps ahead.
-    pub(crate) fn clock(&self) -> TimestampMs {
+    /// Returns the wall-clock time without its forward jumps.
+    pub(crate) fn clock/*>steady_time*/(&self) -> TimestampMs {
         self.site.steady()
     }
 
-    pub(crate) fn told_time(&self) -> Told {
+    /// Returns the steady time and the wall-clock time, which this node reports in a quorum read.
+    pub(crate) fn told_time/*>time_to_report*/(&self) -> Told {
         Told {
             steady: self.clock(),
             wall: self.site.rt.wall(),
         }
     }
 
+    /// Returns this core's runtime, log, clock and node settings.
     pub(crate) fn site(&self) -> &Site {
         &self.site
     }
 
-    pub(crate) fn lease_mut(&mut self) -> &mut Lease {
+    pub(crate) fn lease_mut/*>name_lease_mut*/(&mut self) -> &mut Lease {
         &mut self.lease
     }
 
-    /// The last entry of the metadata that the controller on this core has applied; 0 on other cores.
-    pub(crate) fn metadata_applied(&self) -> LogIndex {
+    /// Returns the index of the last metadata entry that the controller on this core has applied,
+    /// or 0 on other cores.
+    pub(crate) fn metadata_applied/*>metadata_applied_index*/(&self) -> LogIndex {
         self.controller
             .as_ref()
             .map_or(LogIndex(0), Controller::applied)
     }
 
-    /// All findings of this core.
-    pub(crate) fn report(&self) -> Vec<Reported> {
-        let log = self.site.log.core_stats();
+    /// Returns all health findings of this core: the recorded ones, and those derived from its
+    /// current state.
+    pub(crate) fn report/*>collect_findings*/(&self) -> Vec<Reported> {
+        let log_stats = self.site.log.core_stats();
         let view = self.view();
-        let mut found = self.findings.clone();
+        let mut findings = self.findings.clone();
         if let Some(controller) = self.controller.as_ref().filter(|_| view.leads_metadata()) {
-            health::drains::find(view.image, controller.observed(), &mut found);
+            health::drains::find(view.image, controller.observed(), &mut findings);
         }
-        health::report(&view, &log, &self.repairs, &found)
+        health::report(&view, &log_stats, &self.repairs, &findings)
     }
 
-    /// How this core is, without its links.
-    pub(crate) fn own_report(&self) -> Report {
+    /// Returns this core's health report. The list of broken links is left empty.
+    pub(crate) fn own_report/*>health_report*/(&self) -> Report {
         let is_full = self.site.log.core_stats().disk_full;
         Report {
             findings: merge(self.report().into_iter().map(Summary::from)),
@@ -171,9 +184,9 @@ impl Shard {
         }
     }
 
-    /// A fetch does not wait here any more.
-    pub(crate) fn disarm(&mut self, wait: u64) {
-        self.waiting.fetches.disarm(wait, &mut self.replicas);
+    /// Cancels a fetch's wait for more bytes on this core.
+    pub(crate) fn disarm/*>disarm_fetch*/(&mut self, wait_id: u64) {
+        self.waiting.fetches.disarm(wait_id, &mut self.replicas);
     }
 
     #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What the log asks of a shard while it settles and compacts.
+//! Supplies the producer state and the aborted transactions that the log needs while it settles and
+//! compacts.
 
 use corelog_base::{GroupId, Offset, ProducerId, TimestampMs};
 use corelog_log::{AbortedRange, AsideFile, Checkpoint, Checkpoints, LastOf};
@@ -7,8 +8,10 @@ use corelog_rt::{Shared, WeakShared};
 
 use super::shard::Shard;
 
-/// Gives the log the committed producer state of its groups. Empty until the shard is made, and
-/// once it is gone: the shard owns the log, so the log may not own the shard.
+/// The log's handle to the committed producer state of a shard's partitions.
+///
+/// It is a weak reference, because the shard owns the log. It is empty before the shard is created
+/// and after it is dropped.
 pub(crate) struct CheckpointSource(Shared<Option<WeakShared<Shard>>>);
 
 impl Default for CheckpointSource {
@@ -18,13 +21,17 @@ impl Default for CheckpointSource {
 }
 
 impl CheckpointSource {
+    /// Connects this handle and all its clones to the shard. Must be called before the log first
+    /// settles.
     pub(crate) fn attach(&self, shard: &Shared<Shard>) {
         self.0.with(|source| *source = Some(shard.downgrade()));
     }
 
-    fn look<O>(&self, group: GroupId, look: impl FnOnce(&Partition) -> O) -> Option<O> {
+    /// Calls `read` with a group's partition state. Returns `None` if the shard or the replica
+    /// doesn't exist.
+    fn look/*>with_partition*/<O>(&self, group: GroupId, read: impl FnOnce(&Partition) -> O) -> Option<O> {
         let shard = self.0.with(|shard| shard.clone())?.upgrade()?;
-        shard.with(|shard| Some(look(shard.replicas.get(&group)?.partition())))
+        shard.with(|shard| Some(read(shard.replicas.get(&group)?.partition())))
     }
 }
 
@@ -36,31 +43,33 @@ impl Clone for CheckpointSource {
 
 impl Checkpoints for CheckpointSource {
     fn checkpoint(&self, group: GroupId) -> Option<Checkpoint> {
-        // Without an answer the log settles new entries under its old checkpoint. The next start would not know their
-        // transactions, and would serve their records as committed.
+        // Panic rather than return `None`, with which the log would settle new entries under its
+        // old checkpoint. The next start would miss their transactions, and serve their records as
+        // committed.
         let shard = self.0.with(|shard| shard.clone());
         let shard = shard.expect("the shard is attached before the log settles");
         let shard = shard.upgrade()?;
         shard.with(|shard| match shard.reader(group) {
             Ok(replica) => Some(replica.checkpoint()),
+            // The replica may not have started yet.
             Err(_) => shard.boot.checkpoint(group, shard.site.log.stamp()),
         })
     }
 
-    fn aborted(&self, group: GroupId, from: Offset, upto: Offset) -> Vec<AbortedRange> {
-        let aborted = self.look(group, |partition| partition.aborted(from, upto));
+    fn aborted(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AbortedRange> {
+        let aborted = self.look(group, |partition| partition.aborted(from, end));
         let aborted = aborted.unwrap_or_default().into_iter();
         aborted.map(aborted_range).collect()
     }
 
-    fn aborted_aside(&self, group: GroupId, from: Offset, upto: Offset) -> Vec<AsideFile> {
-        let files = self.look(group, |partition| files(partition.producers(), from, upto));
+    fn aborted_aside(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AsideFile> {
+        let files = self.look(group, |partition| files(partition.producers(), from, end));
         files.unwrap_or_default()
     }
 
-    fn read_aborted(&self, aside: &[u8], from: Offset, upto: Offset) -> Vec<AbortedRange> {
-        let found = Aborted::read(aside, from, upto).into_iter();
-        found.map(aborted_range).collect()
+    fn read_aborted(&self, aside: &[u8], from: Offset, end: Offset) -> Vec<AbortedRange> {
+        let aborted = Aborted::read(aside, from, end).into_iter();
+        aborted.map(aborted_range).collect()
     }
 
     fn last_of(&self, group: GroupId, producer: ProducerId) -> Option<LastOf> {
@@ -70,22 +79,24 @@ impl Checkpoints for CheckpointSource {
     }
 }
 
-/// The files of aborted transactions that a partition's checkpoint names. None if it is malformed: a start says so.
+/// Returns the files of aborted transactions that a partition's checkpoint names. Returns none for
+/// a malformed checkpoint, which startup reports.
 pub fn aside_files(checkpoint: &[u8]) -> Vec<AsideFile> {
-    let known = Producers::restore(checkpoint, TimestampMs(0));
-    known.map_or(Vec::new(), |known| {
-        files(&known, Offset(0), Offset(i64::MAX))
+    let producers = Producers::restore(checkpoint, TimestampMs(0));
+    producers.map_or(Vec::new(), |producers| {
+        files(&producers, Offset(0), Offset(i64::MAX))
     })
 }
 
-fn files(producers: &Producers, from: Offset, upto: Offset) -> Vec<AsideFile> {
-    let files = producers.aborted().files_within(from, upto);
+/// Returns the files that list aborted transactions within the offsets `from..end`.
+fn files/*>aborted_files_within*/(producers: &Producers, from: Offset, end: Offset) -> Vec<AsideFile> {
+    let files = producers.aborted().files_within(from, end);
     files
         .map(|Aside { first, last }| AsideFile { first, last })
         .collect()
 }
 
-fn aborted_range(aborted: Aborted) -> AbortedRange {
+fn aborted_range/*>to_aborted_range*/(aborted: Aborted) -> AbortedRange {
     AbortedRange {
         producer: aborted.producer,
         first: aborted.first,

@@ -1,4 +1,5 @@
-//! Keeps a core's believed time up to date, and warns of a host's clock that differs.
+//! Keeps a core's steady clock up to date, and warns if the host's clock differs from it or from
+//! the cluster's time.
 
 use std::ops::Range;
 
@@ -9,51 +10,61 @@ use crate::metadata::quorum_read::{SKEW_MS_MAX, Witness, compare, members};
 use crate::status::findings::{Finding, FindingKind, Subject};
 use crate::step::message::METADATA_CORE;
 
-const CLOCK: FindingKind = FindingKind::warning("clock");
+/// The health warning for a host clock that differs from the cluster's time.
+const CLOCK/*>CLOCK_SKEW*/: FindingKind = FindingKind::warning("clock");
+/// The health warning for a host clock that has jumped away from the node's steady time.
 const CLOCK_JUMP: FindingKind = FindingKind::warning("clock_jump");
 
-/// To be called once a second.
-pub(super) fn look(shard: &mut Shard) {
+const MS_PER_MINUTE: u64 = 60_000;
+/// The smallest clock difference that is shown in hours.
+const SHOW_HOURS_FROM_MINUTES: u64 = 120;
+
+/// Updates the steady clock from the host's clock, and sets or clears the warning about a jump.
+/// Called once per second.
+pub(super) fn look/*>check_host_clock*/(shard: &mut Shard) {
     if !shard.view().has_peers() {
         shard.site.clock.forget_peers();
         shard.findings.clear(CLOCK, Subject::Node);
     }
     shard.site.look_at_clock();
-    // The other nodes may yet confirm the clock of a node that starts.
+    // Don't warn during startup, because the other nodes may still confirm the clock.
     if shard.site.core() != METADATA_CORE || !shard.boot.is_ready() {
         return;
     }
     let rt = &shard.site.rt;
-    let why = shard.site.clock.jump_ms(rt.now(), rt.wall()).map(|ahead_ms| {
+    let message = shard.site.clock.jump_ms(rt.now(), rt.wall()).map(|ahead_ms| {
         format!(
-            "its clock is {} the time that it believes: the clock has jumped, or the node was stopped for long. It follows \
-             the clock within an hour, and deletes by it from then on. If the clock is wrong, set it right before",
+            "its clock is {} the time that the node uses: the clock has jumped, or the node was stopped for a long time. \
+             The node adopts the clock within an hour, and then uses it for retention. If the clock is wrong, correct it before then",
             skew(ahead_ms)
         )
     });
-    if let (Some(why), None) = (&why, shard.findings.why(CLOCK_JUMP, Subject::Node)) {
-        tracing::warn!(node = shard.site.node.0, "{why}");
+    if let (Some(message), None) = (&message, shard.findings.why(CLOCK_JUMP, Subject::Node)) {
+        tracing::warn!(node = shard.site.node.0, "{message}");
     }
     shard
         .findings
-        .put(CLOCK_JUMP, Subject::Node, why.map(Finding::new));
+        .put(CLOCK_JUMP, Subject::Node, message.map(Finding::new));
 }
 
-/// `own` is what the wall clock said before and after the others were asked.
-pub(crate) fn hear(shard: &mut Shard, witnesses: &[Witness], own: Range<TimestampMs>) {
-    let Some(compared) = compare(&members(&shard.image), witnesses) else {
+/// Adjusts the steady clock to the times in the responses to a quorum read, and sets or clears the
+/// warning about skew. `local_wall` is the local wall-clock time before and after the read.
+pub(crate) fn hear/*>update_cluster_time*/(shard: &mut Shard, responses: &[Witness], local_wall: Range<TimestampMs>) {
+    let Some(comparison) = compare(&members(&shard.image), responses) else {
         return;
     };
     let site = &mut shard.site;
-    site.clock.hear(compared, site.rt.now(), site.rt.wall());
+    site.clock.hear(comparison, site.rt.now(), site.rt.wall());
     site.look_at_clock();
-    let Some(reached) = compared.reached.filter(|_| site.core() == METADATA_CORE) else {
+    let Some(cluster_time) = comparison.reached.filter(|_| site.core() == METADATA_CORE) else {
         return;
     };
-    let ahead_ms = own.start.0.saturating_sub(reached.0);
-    let behind_ms = reached.0.saturating_sub(own.end.0);
-    let (ahead_ms, outcome) = if ahead_ms > behind_ms {
-        (ahead_ms, "age goes by that time")
+    // The other clocks were read at some point during the quorum read, so only a difference beyond
+    // that interval counts.
+    let ahead_ms = local_wall.start.0.saturating_sub(cluster_time.0);
+    let behind_ms = cluster_time.0.saturating_sub(local_wall.end.0);
+    let (ahead_ms, consequence) = if ahead_ms > behind_ms {
+        (ahead_ms, "the age of records is measured by the cluster's time")
     } else {
         (
             behind_ms.saturating_neg(),
@@ -63,16 +74,18 @@ pub(crate) fn hear(shard: &mut Shard, witnesses: &[Witness], own: Range<Timestam
     let finding = (ahead_ms.saturating_abs() > SKEW_MS_MAX).then(|| {
         let skew = skew(ahead_ms);
         Finding::new(format!(
-            "its clock is {skew} the time that a majority of the nodes believes; {outcome}"
+            "its clock is {skew} the cluster's time; {consequence}"
         ))
     });
     shard.findings.put(CLOCK, Subject::Node, finding);
 }
 
-fn skew(ahead_ms: i64) -> String {
+/// Formats a clock difference for a message, such as "5 min behind" or "3 h ahead of".
+fn skew/*>format_skew*/(ahead_ms: i64) -> String {
     let side = if ahead_ms < 0 { "behind" } else { "ahead of" };
-    match ahead_ms.unsigned_abs() / 60_000 {
-        minutes @ ..120 => format!("{minutes} min {side}"),
+    match ahead_ms.unsigned_abs() / MS_PER_MINUTE {
+        minutes @ ..SHOW_HOURS_FROM_MINUTES => format!("{minutes} min {side}"),
+        // Round to the nearest hour.
         minutes => format!("{} h {side}", (minutes + 30) / 60),
     }
 }

@@ -1,4 +1,4 @@
-//! Fetches that wait on this core for more bytes. One may wait for several partitions.
+//! Fetches that wait on this core for more bytes. A fetch may wait for several partitions.
 
 use corelog_base::{GroupId, IdMap};
 
@@ -8,18 +8,24 @@ use crate::replica::Replicas;
 use crate::step::effects::Effects;
 use crate::step::message::{Arm, Reply, ReplyTo};
 
-/// By wait id. Each replica that a wait is armed at knows its id, too.
+/// The fetches that wait on this core for more bytes, by wait id. Each replica that a fetch waits
+/// for also stores that id.
 #[derive(Default)]
-pub(super) struct Waits(IdMap<u64, Wait>);
+pub(super) struct Waits/*>FetchWaits*/(IdMap<u64, Wait>);
 
-struct Wait {
-    fire: ReplyTo,
+/// A fetch that waits until enough new bytes are readable in its partitions.
+struct Wait/*>FetchWait*/ {
+    /// The requester to notify once enough bytes are readable.
+    fire/*>notify*/: ReplyTo,
     isolation: Isolation,
-    missing: u64,
+    /// The number of bytes that must still become readable.
+    missing/*>missing_bytes*/: u64,
+    /// The partitions at which this wait is registered.
     groups: Few<GroupId>,
 }
 
 impl Waits {
+    /// Registers a fetch that waits for `arm.bytes` more bytes in the partitions of `items`.
     pub(super) fn arm(
         &mut self,
         arm: Arm,
@@ -27,11 +33,11 @@ impl Waits {
         items: &[FetchItem],
         replicas: &mut Replicas,
     ) {
-        let id = arm.fire.wait_id();
+        let wait_id = arm.fire.wait_id();
         let mut groups = Few::new();
         for item in items {
             if let Some(replica) = replicas.get_mut(&item.group) {
-                replica.readers().arm(id);
+                replica.readers().arm(wait_id);
                 groups.push(item.group);
             }
         }
@@ -41,41 +47,42 @@ impl Waits {
             missing: arm.bytes,
             groups,
         };
-        self.0.insert(id, wait);
+        self.0.insert(wait_id, wait);
     }
 
-    /// The asker has gone, or has what it wanted. Fine if it has fired already.
-    pub(super) fn disarm(&mut self, id: u64, replicas: &mut Replicas) -> Option<ReplyTo> {
-        let wait = self.0.remove(&id)?;
+    /// Removes a wait whose requester has gone or has enough bytes, and returns the requester's
+    /// address. Returns `None` if the wait has fired already.
+    pub(super) fn disarm(&mut self, wait_id: u64, replicas: &mut Replicas) -> Option<ReplyTo> {
+        let wait = self.0.remove(&wait_id)?;
         for group in &wait.groups {
             if let Some(replica) = replicas.get_mut(group) {
-                replica.readers().disarm(id);
+                replica.readers().disarm(wait_id);
             }
         }
         Some(wait.fire)
     }
 
-    /// `bytes` more can be read from a partition by readers of this kind: waits that have enough now
-    /// fire.
-    pub(super) fn fire(
+    /// Counts `bytes` that have become readable in a partition at this isolation level, and wakes
+    /// the fetches that have enough now.
+    pub(super) fn fire/*>notify_readable*/(
         &mut self,
-        at: GroupId,
+        group: GroupId,
         isolation: Isolation,
         bytes: u64,
         replicas: &mut Replicas,
-        fx: &mut Effects,
+        effects: &mut Effects,
     ) {
-        let readers = replicas.get_mut(&at).map(|replica| replica.readers());
+        let readers = replicas.get_mut(&group).map(|replica| replica.readers());
         let armed: Few<u64> = readers.map_or_else(Few::new, |readers| readers.ids().collect());
-        for id in armed {
-            let Some(wait) = self.0.get_mut(&id).filter(|w| w.isolation == isolation) else {
+        for wait_id in armed {
+            let Some(wait) = self.0.get_mut(&wait_id).filter(|wait| wait.isolation == isolation) else {
                 continue;
             };
             wait.missing = wait.missing.saturating_sub(bytes);
             if wait.missing == 0
-                && let Some(to) = self.disarm(id, replicas)
+                && let Some(reply_to) = self.disarm(wait_id, replicas)
             {
-                fx.reply(to, Reply::Fired);
+                effects.reply(reply_to, Reply::Fired);
             }
         }
     }

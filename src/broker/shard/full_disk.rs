@@ -1,5 +1,6 @@
-//! A follower whose disk is full gets no batches, and so none of the log starts behind them. It goes by the start that
-//! its leader names instead. See `full_disk.rs` of consensus.
+//! Lets a follower with a full disk free space. Such a follower receives no batches, and so none of
+//! the log start entries that follow them. It uses the log start in its leader's heartbeats
+//! instead. See `full_disk.rs` of consensus.
 
 use corelog_base::{GroupId, Offset};
 use corelog_consensus::PeerMessage;
@@ -10,8 +11,9 @@ use crate::replica::condition::Condition;
 use crate::replica::follow_start;
 use crate::step::effects::Effects;
 
-/// A follower says that it is full, and a leader where its log starts.
-pub(super) fn tell(shard: &Shard, message: &mut PeerMessage) {
+/// Adds to an outgoing Raft message whether a follower's disk is full, or where a leader's log
+/// starts.
+pub(super) fn tell/*>annotate_message*/(shard: &Shard, message: &mut PeerMessage) {
     if shard.site.log.fill() > Fill::Free {
         message.set_full();
     }
@@ -19,22 +21,22 @@ pub(super) fn tell(shard: &Shard, message: &mut PeerMessage) {
     message.set_log_start(|| Some(shard.replicas.get(&group)?.partition().log_start()));
 }
 
-/// Takes the log start that a heartbeat names.
-pub(crate) fn hear(shard: &mut Shard, message: &PeerMessage, fx: &mut Effects) {
+/// Deletes the records below the log start in a leader's heartbeat, if the local disk is full.
+pub(crate) fn hear/*>apply_leader_log_start*/(shard: &mut Shard, message: &PeerMessage, effects: &mut Effects) {
     let group = message.group();
     if let Some(start) = shard.raft.consensus.leaders_start(message) {
-        trim(shard, group, start, fx);
+        trim(shard, group, start, effects);
     }
 }
 
 /// Deletes the committed records below the leader's start, if the disk is full.
-pub(super) fn trim(shard: &mut Shard, group: GroupId, start: Offset, fx: &mut Effects) {
+pub(super) fn trim/*>trim_if_full*/(shard: &mut Shard, group: GroupId, start: Offset, effects: &mut Effects) {
     if shard.site.log.fill() > Fill::Free
         && matches!(
             shard.conditions.of(group),
             Condition::Serving | Condition::Recovering(_)
         )
     {
-        shard.with(group, fx, |replica, cx| follow_start(replica, start, cx));
+        shard.with(group, effects, |replica, cx| follow_start(replica, start, cx));
     }
 }

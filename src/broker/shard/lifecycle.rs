@@ -1,4 +1,5 @@
-//! Starts, configures and stops replicas as the metadata says. A core takes the new image first, and then its replicas.
+//! Starts, configures and stops replicas according to the metadata. A core switches to the new
+//! image first, and then updates its replicas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,59 +29,68 @@ use crate::step::effects::Effects;
 use crate::step::job::{Job, RemoveJob};
 use crate::step::message::{METADATA_CORE, MetadataUpdate, Step};
 
-/// How long a change waits for leaders of the partitions that it makes. Nodes that would elect them
-/// may be down; the client that made the partitions learns of the leaders as all others do.
-const START_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How long a metadata change waits for the partitions that it creates to elect leaders. Their
+/// voters may be down. After this time, the creating client discovers the leaders like any other
+/// client.
+const START_WAIT_MAX/*>ELECTION_WAIT_MAX*/: Duration = Duration::from_secs(3);
 
-/// Core 0 at a start: takes the replayed image and brings up the metadata's group. The other cores
-/// learn the image as the first update.
-pub(crate) fn start_controller(shard: &mut Shard, replay: &Replay, fx: &mut Effects) {
+/// Creates the controller from the replayed metadata, and starts the metadata's Raft group. Runs on
+/// core 0 at startup. The other cores receive the image as their first update.
+pub(crate) fn start_controller(shard: &mut Shard, replay: &Replay, effects: &mut Effects) {
     let node = shard.site.node;
     let cores = shard.site.cores;
     let voters = shard.boot.metadata_voters.clone();
-    let (controller, first) = Controller::new(node, cores, voters, replay);
+    let (controller, initial_updates) = Controller::new(node, cores, voters, replay);
     shard.controller = Some(controller);
-    publish(shard, first, fx);
-    let found = replay.restored.as_ref();
-    let (spec, wish) = metadata_spec(shard);
-    let forgot = if shard.boot.has_peers() {
+    publish(shard, initial_updates, effects);
+    let restored = replay.restored.as_ref();
+    let (spec, target) = metadata_spec(shard);
+    let state_loss = if shard.boot.has_peers() {
+        // The start case depends only on whether there is more than one replica.
+        let replica_count = 2;
         shard
             .boot
-            .case((spec.me, TopicId::METADATA), found, 2)
+            .case(spec.me, TopicId::METADATA, restored, replica_count)
             .forgot()
     } else {
-        // A cluster of one has nobody to wait for: it has refused the start, or somebody has recovered it.
+        // A single node has no leader to wait for. After a loss it has either refused to start, or
+        // an operator has recovered it.
         StateLoss::Nothing
     };
-    if found.is_none() {
+    if restored.is_none() {
         create_metadata_log(&shard.site);
     }
-    if forgot != StateLoss::Everything {
+    if state_loss != StateLoss::Everything {
         let log = &shard.site.log;
-        log.set_lost_state(GroupId::METADATA, forgot.is_state());
+        log.set_lost_state(GroupId::METADATA, state_loss.is_state());
     }
-    shard.start_engine(spec, wish, (found, forgot), fx);
+    shard.start_engine(spec, target, restored, state_loss, effects);
 }
 
-/// The members of the metadata's group as far as this node knows, and their target if they are changing.
-pub(super) fn metadata_spec(shard: &Shard) -> (Spec, Option<TargetConfiguration>) {
+/// Returns the members of the metadata group as known at startup, and the target configuration from
+/// the image.
+pub(super) fn metadata_spec/*>metadata_group_spec*/(shard: &Shard) -> (Spec, Option<TargetConfiguration>) {
     let voters = shard.boot.metadata_voters.clone();
     let learners = shard.boot.metadata_learners.clone();
-    let mut all = voters.iter().chain(&learners);
-    let me = all.find(|member| member.node == shard.site.node);
-    let me = me.expect("each node has a replica of the metadata").id;
+    let replica_id = voters
+        .iter()
+        .chain(&learners)
+        .find(|member| member.node == shard.site.node)
+        .expect("each node has a replica of the metadata")
+        .id;
     let group = GroupId::METADATA;
     let spec = Spec {
         group,
-        me,
+        me: replica_id,
         voters,
         learners,
     };
     (spec, metadata_wish(&shard.image))
 }
 
-/// None until the members have changed for the first time.
-fn metadata_wish(image: &Image) -> Option<TargetConfiguration> {
+/// Returns the target configuration of the metadata group, or `None` if its members have never
+/// changed.
+fn metadata_wish/*>metadata_target*/(image: &Image) -> Option<TargetConfiguration> {
     let epoch = image.members_epoch();
     (epoch > 0).then(|| TargetConfiguration {
         voters: image.voters().to_vec(),
@@ -89,58 +99,60 @@ fn metadata_wish(image: &Image) -> Option<TargetConfiguration> {
     })
 }
 
-/// This node follows, and has what its leader had when it was asked.
-pub(crate) fn caught_up(shard: &mut Shard, fx: &mut Effects) {
+/// Notifies all cores that the metadata is current. Called once this follower has applied all that
+/// was committed when it queried the leader.
+pub(crate) fn caught_up/*>handle_caught_up*/(shard: &mut Shard, effects: &mut Effects) {
     if let Some(controller) = &mut shard.controller {
         let updates = controller.caught_up();
-        publish(shard, updates, fx);
+        publish(shard, updates, effects);
     }
 }
 
-/// Every core takes these updates, this one first.
-pub(crate) fn publish(shard: &mut Shard, updates: Vec<Published>, fx: &mut Effects) {
-    for Published { version, fresh } in updates {
-        let step = fresh.step(&shard.image);
+/// Applies the controller's updates on this core, and queues them for all other cores.
+pub(crate) fn publish/*>publish_updates*/(shard: &mut Shard, updates: Vec<Published>, effects: &mut Effects) {
+    for Published { version, fresh: content } in updates {
+        let step = content.step(&shard.image);
         let update = Arc::new(MetadataUpdate { version, step });
-        fx.metadata.push(Arc::clone(&update));
-        apply_metadata(shard, METADATA_CORE, &update, fx);
+        effects.metadata.push(Arc::clone(&update));
+        apply_metadata(shard, METADATA_CORE, &update, effects);
     }
 }
 
-/// What is committed reaches this core.
+/// Applies a committed metadata update on this core. It is acknowledged to the core `from` once the
+/// groups that it creates have started.
 pub(crate) fn apply_metadata(
     shard: &mut Shard,
     from: CoreId,
     update: &MetadataUpdate,
-    fx: &mut Effects,
+    effects: &mut Effects,
 ) {
     let mut starting = BTreeSet::new();
     match &update.step {
-        Step::Image(image, news) => {
+        Step::Image(image, delta) => {
             let members_epoch = shard.image.members_epoch();
             if shard.image.acls().revision() != image.acls().revision() {
                 shard.coordinators.note_acls();
             }
             shard.image = Arc::clone(image);
             shard.leaders.changes().note();
-            for (topic, name) in &news.deleted {
+            for (topic, name) in &delta.deleted {
                 shard.deleted.note(*topic, name);
             }
-            fx.nodes.extend(news.nodes.iter().cloned());
-            fx.removed.extend(news.removed.iter().copied());
-            for change in &news.changes {
+            effects.nodes.extend(delta.nodes.iter().cloned());
+            effects.removed.extend(delta.removed.iter().copied());
+            for change in &delta.changes {
                 if shard.boot.is_complete() {
-                    take_change(shard, change, &mut starting, fx)
+                    take_change(shard, change, &mut starting, effects)
                 } else {
-                    replay_change(shard, change, fx)
+                    replay_change(shard, change, effects)
                 }
                 shard.coordinators.note(change);
             }
             if shard.image.members_epoch() != members_epoch && shard.site.core() == METADATA_CORE {
                 let group = GroupId::METADATA;
-                let wish = metadata_wish(&shard.image);
-                fx.inputs
-                    .extend(wish.map(|wish| In::TargetConfiguration { group, wish }));
+                let target = metadata_wish(&shard.image);
+                effects.inputs
+                    .extend(target.map(|target| In::TargetConfiguration { group, wish: target }));
             }
         }
         Step::Deleted(topics) => {
@@ -148,96 +160,94 @@ pub(crate) fn apply_metadata(
                 shard.deleted.note(*topic, name);
             }
         }
-        Step::Complete if !shard.boot.is_complete() => start_replicas(shard, &mut starting, fx),
+        Step::Complete if !shard.boot.is_complete() => start_replicas(shard, &mut starting, effects),
         Step::Complete => {}
     }
     if starting.is_empty() {
-        fx.applied.push((from, update.version));
+        effects.applied.push((from, update.version));
     } else {
-        let until = shard.site.rt.now() + START_WAIT_MAX;
-        shard.boot.wait_for(update.version, starting, until);
+        let deadline = shard.site.rt.now() + START_WAIT_MAX;
+        shard.boot.wait_for(update.version, starting, deadline);
     }
     if matches!(update.step, Step::Complete) {
-        for gone in shard.boot.complete(&shard.image) {
-            // It may be here again, as another replica.
-            shard.conditions.note(gone.group, Event::Left);
-            fx.jobs.push(Job::Remove(gone));
+        for removal in shard.boot.complete(&shard.image) {
+            // The partition may be assigned to this node again, as a new replica.
+            shard.conditions.note(removal.group, Event::Left);
+            effects.jobs.push(Job::Remove(removal));
         }
     }
     shard.boot.check_ready();
 }
 
-/// The metadata that a start reads may be old, so no replica starts, stops or is configured by it.
-fn replay_change(shard: &mut Shard, change: &Change, fx: &mut Effects) {
+/// Handles a metadata change during startup, by recording only durabilities and deletions. The
+/// metadata may still be stale, so no replica is started, stopped or configured.
+fn replay_change(shard: &mut Shard, change: &Change, effects: &mut Effects) {
     let image = &shard.image;
     match change {
         Change::Everything | Change::BrokersConfigured => {
-            let all = image.topics().map(|topic| topic.id);
-            shard.boot.note_settings(image, all);
+            let topics = image.topics().map(|topic| topic.id);
+            shard.boot.note_settings(image, topics);
         }
         Change::TopicCreated { topic } | Change::TopicConfigured { topic } => {
             shard.boot.note_settings(image, [*topic].into_iter());
         }
-        Change::TopicDeleted { groups, .. } => forget_groups(shard, groups, fx),
+        Change::TopicDeleted { groups, .. } => forget_groups(shard, groups, effects),
         _ => {}
     }
 }
 
-/// Nobody leads these groups any more: their topic is deleted.
-fn forget_groups(shard: &mut Shard, groups: &[(PartitionIndex, GroupId)], fx: &mut Effects) {
+/// Drops the leaders of a deleted topic's groups, and records the groups as deleted.
+fn forget_groups/*>forget_deleted_groups*/(shard: &mut Shard, groups: &[(PartitionIndex, GroupId)], effects: &mut Effects) {
     for (_, group) in groups {
         shard.leaders.remove(*group);
         shard.deleted.note_group(*group);
-        fx.deleted.push(*group);
+        effects.deleted.push(*group);
     }
 }
 
-/// The metadata is current for the first time: all replicas of this core start, once.
-fn start_replicas(shard: &mut Shard, starting: &mut BTreeSet<GroupId>, fx: &mut Effects) {
+/// Starts all replicas of this core, when the metadata is current for the first time. Adds the
+/// groups that startup must wait for to `starting`.
+fn start_replicas/*>start_all_replicas*/(shard: &mut Shard, starting: &mut BTreeSet<GroupId>, effects: &mut Effects) {
     if shard.site.core() == METADATA_CORE {
-        for doubt in shard.image.doubts() {
-            tracing::warn!("{doubt}: it was set before this was refused, and still counts");
+        for invalid_setting in shard.image.doubts() {
+            tracing::warn!("{invalid_setting}: an earlier version accepted this setting, and it still applies");
         }
     }
     let topics: Vec<TopicId> = shard.image.topics().map(|topic| topic.id).collect();
     for topic in topics {
-        start_topic(shard, topic, starting, fx);
+        start_topic(shard, topic, starting, effects);
     }
-    // The next start would not know that they have lost their state.
+    // Wait until the forked logs are set aside. The next start could not detect that they have lost
+    // their state.
     starting.extend(shard.boot.stray_forks());
 }
 
-fn take_change(
+/// Starts, stops and reconfigures this core's replicas for one metadata change. Adds the groups
+/// that the update must wait for to `starting`.
+fn take_change/*>apply_change*/(
     shard: &mut Shard,
     change: &Change,
     starting: &mut BTreeSet<GroupId>,
-    fx: &mut Effects,
+    effects: &mut Effects,
 ) {
-    let all = || {
-        shard
-            .image
-            .topics()
-            .map(|topic| topic.id)
-            .collect::<Vec<_>>()
-    };
     match change {
         Change::Everything => {
-            let topics = all();
-            let here = shard.replicas.keys().copied().collect();
-            stop_moved(shard, here, fx);
+            let topics: Vec<TopicId> = shard.image.topics().map(|topic| topic.id).collect();
+            let local_groups = shard.replicas.keys().copied().collect();
+            stop_moved(shard, local_groups, effects);
             for topic in topics {
-                start_topic(shard, topic, starting, fx);
-                change_roles(shard, topic, fx);
+                start_topic(shard, topic, starting, effects);
+                change_roles(shard, topic, effects);
             }
             let moves = shard.image.moves();
-            let moves: Vec<_> = moves.map(|(t, p, _)| (t.id, p.index)).collect();
+            let moves: Vec<_> = moves.map(|(topic, partition, _)| (topic.id, partition.index)).collect();
             for (topic, partition) in moves {
-                reassign(shard, topic, partition, fx);
+                reassign(shard, topic, partition, effects);
             }
             configure_all(shard);
         }
         Change::TopicCreated { topic } | Change::PartitionsAdded { topic } => {
-            start_topic(shard, *topic, starting, fx);
+            start_topic(shard, *topic, starting, effects);
         }
         Change::PartitionMoved { topic, partition } => {
             let key = PartitionKey {
@@ -245,9 +255,9 @@ fn take_change(
                 partition: *partition,
             };
             let group = shard.view().group_of(key).into_iter().collect();
-            stop_moved(shard, group, fx);
-            start_partition(shard, key, starting, fx);
-            reassign(shard, *topic, *partition, fx);
+            stop_moved(shard, group, effects);
+            start_partition(shard, key, starting, effects);
+            reassign(shard, *topic, *partition, effects);
         }
         Change::TopicDeleted { topic, groups } => {
             for (partition, group) in groups {
@@ -255,13 +265,13 @@ fn take_change(
                     topic: *topic,
                     partition: *partition,
                 };
-                stop_replica(shard, *group, key, &Error::UnknownPartition, fx);
+                stop_replica(shard, *group, key, &Error::UnknownPartition, effects);
             }
-            forget_groups(shard, groups, fx);
+            forget_groups(shard, groups, effects);
         }
         Change::TopicConfigured { topic } => {
             configure(shard, *topic);
-            change_roles(shard, *topic, fx);
+            change_roles(shard, *topic, effects);
         }
         Change::BrokersConfigured => configure_all(shard),
         Change::Nothing => {}
@@ -273,216 +283,226 @@ fn start_topic(
     shard: &mut Shard,
     topic: TopicId,
     starting: &mut BTreeSet<GroupId>,
-    fx: &mut Effects,
+    effects: &mut Effects,
 ) {
-    for placed in placed(&shard.image, topic, &shard.site) {
-        start_placed(shard, &placed, starting, fx);
+    for placement in placed(&shard.image, topic, &shard.site) {
+        start_placed(shard, &placement, starting, effects);
     }
 }
 
-/// The same for one partition.
+/// Starts a partition's replica, if this core owns it and does not have it yet.
 fn start_partition(
     shard: &mut Shard,
     key: PartitionKey,
     starting: &mut BTreeSet<GroupId>,
-    fx: &mut Effects,
+    effects: &mut Effects,
 ) {
-    if let Some(placed) = shard.placed_at(key) {
-        start_placed(shard, &placed, starting, fx);
+    if let Some(placement) = shard.placed_at(key) {
+        start_placed(shard, &placement, starting, effects);
     }
 }
 
-fn start_placed(
+/// Starts a replica that the metadata assigns to this core, from its stashed log if there is one.
+/// Adds its group to `starting` if the metadata update must wait for it.
+///
+/// The start is deferred while the files of another replica are in the way.
+fn start_placed/*>start_assigned_replica*/(
     shard: &mut Shard,
-    placed: &Placed,
+    placement: &Placed,
     starting: &mut BTreeSet<GroupId>,
-    fx: &mut Effects,
+    effects: &mut Effects,
 ) {
-    let group = placed.group;
-    let topic = placed.key.topic;
+    let group = placement.group;
+    let topic = placement.key.topic;
     if shard.replicas.contains_key(&group) || shard.conditions.of(group) == Condition::Removing {
         return;
     }
     let name = shard.image.topic(topic).map(|topic| topic.name.as_str());
-    let is_coordinated = name.is_some_and(|name| Kind::of_topic(name).is_some());
-    if is_coordinated && !shard.boot.is_complete() {
+    let hosts_coordinator = name.is_some_and(|name| Kind::of_topic(name).is_some());
+    if hosts_coordinator && !shard.boot.is_complete() {
         shard.coordinators.rescues.expect_file(group);
     }
-    let found = shard.boot.take_stashed(group);
-    let is_lost = shard
-        .boot
-        .directory(placed.me.id, topic)
-        .has_lost_promises();
-    if let Some(found) = found.as_ref().filter(|found| placed.is_other(found)) {
-        shard.boot.put_back(found.clone());
-        // The next start doesn't know what this directory has lost. So this one lasts until the new log says it.
+    let restored = shard.boot.take_stashed(group);
+    let directory = shard.boot.directory(placement.me.id, topic);
+    let is_lost = directory.has_lost_promises();
+    if let Some(restored) = restored.as_ref().filter(|restored| placement.is_other(restored)) {
+        shard.boot.put_back(restored.clone());
+        // The next start could not detect what this directory has lost. So this start lasts until
+        // the new log has recorded the loss.
         starting.extend(is_lost.then_some(group));
         return;
     }
-    if found.is_none() && shard.boot.may_have_stray_forks() {
+    if restored.is_none() && shard.boot.may_have_stray_forks() {
         starting.insert(group);
-        return await_folder(shard, group, placed.key, fx);
+        return await_folder(shard, group, placement.key, effects);
     }
-    let copies = placed.replica_count(found.as_ref());
+    let replica_count = placement.replica_count(restored.as_ref());
     let case = shard
         .boot
-        .case((placed.me.id, topic), found.as_ref(), copies);
-    tracing::debug!(group = group.0, ?case, "a replica starts");
-    if is_lost && placed.survives() {
-        shard.site.log.set_replica(group, placed.me.id);
+        .case(placement.me.id, topic, restored.as_ref(), replica_count);
+    tracing::debug!(group = group.0, ?case, "starting a replica");
+    if is_lost && placement.survives() {
+        shard.site.log.set_replica(group, placement.me.id);
     }
-    if let Some(found) = found.as_ref().filter(|_| case == Case::Corrupt) {
-        // The only replica of a coordinator's partition gets a new log instead.
-        let directory = shard.boot.directory(placed.me.id, topic);
+    if let Some(restored) = restored.as_ref().filter(|_| case == Case::Corrupt) {
         let is_intact = directory == Directory::Intact
-            || directory == Directory::Unflushed && placed.others.is_empty();
-        let may_go_on = is_intact && !(is_coordinated && copies == 1);
-        repair(shard, fx, |cx| batches::start(cx, placed, found, may_go_on));
+            || directory == Directory::Unflushed && placement.others.is_empty();
+        // The only replica of a coordinator's partition gets a new log instead of a repair.
+        let may_repair = is_intact && !(hosts_coordinator && replica_count == 1);
+        repair(shard, effects, |cx| batches::start(cx, placement, restored, may_repair));
     }
-    if !start_replica(shard, placed, (found.as_ref(), case.forgot()), fx) {
+    if !start_replica(shard, placement, restored.as_ref(), case.forgot(), effects) {
         return;
     }
-    // An operator's word is for the log that was looked at, and not for what a later loss has left of it.
-    let was_chosen = !is_lost && found.is_none_or(|found| found.replica != placed.me.id);
+    // The operator chose the log that was inspected, and not what a later loss has left of it.
+    let was_chosen = !is_lost && restored.is_none_or(|restored| restored.replica != placement.me.id);
     if case != Case::LostState || was_chosen {
-        force_reconfigure(shard, placed, fx);
+        force_reconfigure(shard, placement, effects);
     }
-    // Whether other partitions get a leader is not in this node's hands, so a start doesn't wait for them. A change
-    // does, for a while.
-    if copies == 1 && case != Case::LostState || shard.boot.is_complete() {
+    // Startup waits only for partitions that need no other node to elect a leader. A later change
+    // waits for all its partitions, up to a deadline.
+    if replica_count == 1 && case != Case::LostState || shard.boot.is_complete() {
         starting.insert(group);
     }
 }
 
-/// Gives consensus the target of a partition's reassignment.
-fn reassign(shard: &mut Shard, topic: TopicId, partition: PartitionIndex, fx: &mut Effects) {
-    let placed = shard.placed_at(PartitionKey { topic, partition });
-    if let Some(placed) = placed
-        && shard.replicas.contains_key(&placed.group)
+/// Passes the target of a partition's reassignment to consensus. Forces the reconfiguration first,
+/// if the local replica is a survivor with a new id.
+fn reassign/*>apply_reassignment*/(shard: &mut Shard, topic: TopicId, partition: PartitionIndex, effects: &mut Effects) {
+    let placement = shard.placed_at(PartitionKey { topic, partition });
+    if let Some(placement) = placement
+        && shard.replicas.contains_key(&placement.group)
     {
-        let group = placed.group;
-        if shard.replicas[&group].assigned.me != placed.me.id {
-            force_reconfigure(shard, &placed, fx);
+        let group = placement.group;
+        if shard.replicas[&group].assigned.me != placement.me.id {
+            force_reconfigure(shard, &placement, effects);
         }
-        let wish = rescue::wish_for(shard, &placed, shard.replicas[&group].assigned.me);
-        fx.inputs
-            .extend(wish.map(|wish| In::TargetConfiguration { group, wish }));
-        // Nodes that have lost their replica have nobody else to tell them.
+        let target = rescue::wish_for(shard, &placement, shard.replicas[&group].assigned.me);
+        effects.inputs
+            .extend(target.map(|target| In::TargetConfiguration { group, wish: target }));
+        // Announce the leader again: nodes that have lost their replica no longer learn it from
+        // consensus.
         let leadership = shard.leadership(group);
         if leadership.leader == Some(shard.site.node) {
-            fx.leaders.push((group, leadership));
+            effects.leaders.push((group, leadership));
         }
     }
 }
 
-/// Starts a replica from what its log has, and what it may have lost. False if it leads at once without consensus,
-/// because it is corrupt and the only voter.
+/// Opens a replica and starts its Raft engine. Returns `false` if the replica is corrupt and the
+/// only voter: it then leads read only, without consensus.
 pub(super) fn start_replica(
     shard: &mut Shard,
-    placed: &Placed,
-    (found, forgot): (Option<&RestoredGroup>, StateLoss),
-    fx: &mut Effects,
+    placement: &Placed,
+    restored: Option<&RestoredGroup>,
+    state_loss: StateLoss,
+    effects: &mut Effects,
 ) -> bool {
-    let group = placed.group;
+    let group = placement.group;
     let node = shard.site.node;
     let mut replica = open_replica(
-        placed,
-        found,
-        forgot,
+        placement,
+        restored,
+        state_loss,
         &shard.image,
         &shard.deleted,
         &shard.site,
     );
-    if let Err(why) = replica.check_health()
+    if let Err(reason) = replica.check_health()
         && replica.assigned.is_lone()
     {
-        // No consensus can go on over a hole, and nobody has what is lost.
-        let partition = label(&shard.image, placed.key);
-        tracing::error!(partition, "partition is read only: {why}");
+        // Raft can't continue across a gap in the log, and no other replica has the lost entries.
+        let partition = label(&shard.image, placement.key);
+        tracing::error!(partition, "partition is read only: {reason}");
         let wall = shard.site.log.stamp();
-        let term = read_only_term(shard.site.rt.wall(), found, forgot);
-        let leadership = lead_read_only(&mut replica, found, node, term, wall);
+        let term = read_only_term(shard.site.rt.wall(), restored, state_loss);
+        let leadership = lead_read_only(&mut replica, restored, node, term, wall);
         shard.replicas.insert(group, Box::new(replica));
         shard.conditions.note(group, Event::StartedReadOnly);
         shard.leaders.set(group, leadership);
-        fx.leaders.push((group, leadership));
-        rescue::begin(shard, group, found, None, fx);
+        effects.leaders.push((group, leadership));
+        rescue::begin(shard, group, restored, None, effects);
         return false;
     }
     shard.replicas.insert(group, Box::new(replica));
-    let wish = rescue::wish_for(shard, placed, placed.me.id);
-    shard.start_engine(placed.spec(), wish, (found, forgot), fx);
+    let target = rescue::wish_for(shard, placement, placement.me.id);
+    shard.start_engine(placement.spec(), target, restored, state_loss, effects);
     true
 }
 
-/// The files of a partition are gone. It may have come back meanwhile, as a new replica.
-pub(super) fn removed(shard: &mut Shard, group: GroupId, key: PartitionKey, fx: &mut Effects) {
+/// Finishes the removal of a replica whose files are gone. Starts a new replica if the partition
+/// has returned to this core meanwhile.
+pub(super) fn removed/*>handle_files_removed*/(shard: &mut Shard, group: GroupId, key: PartitionKey, effects: &mut Effects) {
     shard.conditions.note(group, Event::Removed);
-    // A fork may have had another partition under this id.
+    // A fork may have used this group id for another partition.
     if shard.boot.forked.remove(&group)
         && let Some(key) = shard.view().key_in_image(group)
     {
-        return await_folder(shard, group, key, fx);
+        return await_folder(shard, group, key, effects);
     }
-    start_partition(shard, key, &mut BTreeSet::new(), fx);
-    shard.started(group, fx);
+    start_partition(shard, key, &mut BTreeSet::new(), effects);
+    shard.started(group, effects);
 }
 
-fn await_folder(shard: &mut Shard, group: GroupId, key: PartitionKey, fx: &mut Effects) {
+/// Defers a replica's start until no forked log occupies its partition's directory.
+fn await_folder/*>defer_until_dir_is_free*/(shard: &mut Shard, group: GroupId, key: PartitionKey, effects: &mut Effects) {
     shard.conditions.note(group, Event::Left);
-    fx.jobs.push(Job::AwaitFolder(RemoveJob { group, key }));
+    effects.jobs.push(Job::AwaitFolder(RemoveJob { group, key }));
 }
 
-fn configure(shard: &mut Shard, topic: TopicId) {
+/// Applies a topic's current settings to its replicas on this core, and to their logs.
+fn configure/*>apply_topic_settings*/(shard: &mut Shard, topic: TopicId) {
     let settings = shard.image.settings(topic);
-    for (id, replica) in &mut shard.replicas {
+    for (group, replica) in &mut shard.replicas {
         if replica.assigned.key.topic == topic {
             replica.assigned.settings = settings.clone();
-            shard.site.log.configure(*id, config(&replica.assigned));
+            shard.site.log.configure(*group, config(&replica.assigned));
         }
     }
 }
 
-/// The same for every topic.
-fn configure_all(shard: &mut Shard) {
-    for (id, replica) in &mut shard.replicas {
+/// Applies the current topic settings to every replica on this core whose settings have changed.
+fn configure_all/*>apply_all_settings*/(shard: &mut Shard) {
+    for (group, replica) in &mut shard.replicas {
         let settings = shard.image.settings(replica.assigned.key.topic);
         if settings != replica.assigned.settings {
             replica.assigned.settings = settings;
-            shard.site.log.configure(*id, config(&replica.assigned));
+            shard.site.log.configure(*group, config(&replica.assigned));
         }
     }
 }
 
-/// The leaders of a topic follow its target in mirroring, if it has one.
-fn change_roles(shard: &mut Shard, topic: TopicId, fx: &mut Effects) {
+/// Makes this core's leaders of a mirrored topic follow the topic's mirroring target.
+fn change_roles/*>apply_mirror_target*/(shard: &mut Shard, topic: TopicId, effects: &mut Effects) {
     let image = Arc::clone(&shard.image);
     if let Some(topic) = image.topic(topic).filter(|topic| topic.mirror().is_some()) {
         for partition in topic.partitions() {
-            shard.with(partition.group, fx, follow_target);
+            shard.with(partition.group, effects, follow_target);
         }
     }
 }
 
-/// Changes that have waited long enough for leaders count as applied.
-pub(super) fn end_overdue_starts(shard: &mut Shard, fx: &mut Effects) {
+/// Acknowledges the metadata updates that have waited too long for their partitions to elect
+/// leaders.
+pub(super) fn end_overdue_starts/*>acknowledge_overdue_updates*/(shard: &mut Shard, effects: &mut Effects) {
     if !shard.boot.is_ready() {
         let overdue = shard.boot.overdue(shard.site.rt.now());
-        shard.updates_applied(overdue, fx);
+        shard.updates_applied(overdue, effects);
     }
 }
 
-/// A core has applied an update and brought up its replicas.
-pub(crate) fn applied(shard: &mut Shard, core: CoreId, version: u64, fx: &mut Effects) {
+/// Notifies the controller that `core` has applied a metadata update and started its replicas.
+pub(crate) fn applied/*>handle_update_applied*/(shard: &mut Shard, core: CoreId, version: u64, effects: &mut Effects) {
     if let Some(controller) = &mut shard.controller {
-        controller.core_applied(core, version, fx);
+        controller.core_applied(core, version, effects);
     }
 }
 
-fn force_reconfigure(shard: &mut Shard, placed: &Placed, fx: &mut Effects) {
-    let known = shard.leadership(placed.group).epoch;
-    if let Some(replica) = shard.replicas.get_mut(&placed.group) {
-        fx.inputs
-            .extend(force::reconfigure(replica, placed, known, &shard.site));
+/// Makes the local replica the only voter of its group, if the metadata names it as the survivor.
+fn force_reconfigure(shard: &mut Shard, placement: &Placed, effects: &mut Effects) {
+    let last_epoch = shard.leadership(placement.group).epoch;
+    if let Some(replica) = shard.replicas.get_mut(&placement.group) {
+        effects.inputs
+            .extend(force::reconfigure(replica, placement, last_epoch, &shard.site));
     }
 }

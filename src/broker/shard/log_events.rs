@@ -1,4 +1,5 @@
-//! Takes what the log reports: entries are persisted, there is room again, records are corrupt.
+//! Handles the log's events: entries are persisted, appends are accepted again, or records are
+//! corrupt.
 
 use std::ops::Range;
 
@@ -14,77 +15,83 @@ use super::shard::Shard;
 use crate::repair::blocks;
 use crate::step::effects::Effects;
 
-pub(crate) fn log_events(shard: &mut Shard, events: Vec<Event>, fx: &mut Effects) {
+/// Passes the log's events to consensus, to blocked replicas or to repair, and then processes the
+/// outputs of consensus.
+pub(crate) fn log_events/*>handle_log_events*/(shard: &mut Shard, events: Vec<Event>, effects: &mut Effects) {
     for event in events {
         match event {
             Event::Persisted { group, index, term } => {
                 shard.meter.persisted(group, index, || shard.site.rt.now());
-                fx.inputs.push(In::Persisted { group, index, term });
+                effects.inputs.push(In::Persisted { group, index, term });
             }
             Event::HardStatePersisted { group, hard_state } => {
-                fx.inputs.push(In::HardStatePersisted { group, hard_state });
+                effects.inputs.push(In::HardStatePersisted { group, hard_state });
             }
-            // The core's log takes no more appends: every group of it is told.
-            Event::Fenced { why } => {
-                let all = shard.replicas.keys().copied();
-                for group in all.chain([GroupId::METADATA]).collect::<Vec<_>>() {
-                    shard.fail(group, &why, fx);
+            // The core's log accepts no more appends, so all its groups fail.
+            Event::Fenced { why: reason } => {
+                let partitions = shard.replicas.keys().copied();
+                for group in partitions.chain([GroupId::METADATA]).collect::<Vec<_>>() {
+                    shard.fail(group, &reason, effects);
                 }
-                // Others may have disks that work.
-                fx.inputs.push(In::GiveUpAll);
+                // Give up all leaderships, because other nodes may have working disks.
+                effects.inputs.push(In::GiveUpAll);
             }
             Event::Pressure(true) | Event::Settled { .. } => {}
-            Event::Pressure(false) => release_blocked(shard, fx),
+            Event::Pressure(false) => release_blocked(shard, effects),
             Event::Corrupt { group, range } | Event::Unreadable { group, range }
                 if blocks::has_others(&shard.view(), group) =>
             {
-                repair(shard, fx, |cx| blocks::start(cx, group, range));
+                repair(shard, effects, |cx| blocks::start(cx, group, range));
             }
             Event::Corrupt { group, range } if is_internal_partition(shard, group) => {
-                rescue_or_report(shard, group, &range, fx);
+                rescue_or_report(shard, group, &range, effects);
             }
-            // The next coordinator could not load.
+            // Act while the coordinator has its state in memory: the next one could not load it.
             Event::Unreadable { group, range } if shard.coordinators.serves(group) => {
-                rescue_or_report(shard, group, &range, fx);
+                rescue_or_report(shard, group, &range, effects);
             }
             Event::Corrupt { group, range } | Event::Unreadable { group, range } => {
                 report_corruption(shard, group, &range);
             }
         }
     }
-    // The commit of what became durable is this turn's work, not the next one's.
-    flush(shard, fx);
+    // Commit the newly durable entries in this turn, instead of the next one.
+    flush(shard, effects);
 }
 
-/// No other replica has the corrupt records.
+/// Reports corrupt records that no other replica can supply. Rolls the active segment if they are
+/// in it.
 fn report_corruption(shard: &mut Shard, group: GroupId, range: &Range<Offset>) {
     shard.site.log.roll_corrupt(group, range);
     let partition = shard.view().label(group);
-    let start = shard.site.log.stats(group).map(|log| log.start);
+    let start = shard.site.log.stats(group).map(|stats| stats.start);
     if let Some(replica) = shard.replicas.get_mut(&group) {
         replica.upkeep.report_corruption(&partition, range);
     } else if let Some(controller) = &mut shard.controller
         && group == GroupId::METADATA
-        // What lies below the start is never read again.
+        // Entries below the log start are never read again.
         && start.is_some_and(|start| start < range.end)
     {
         controller.report_corruption(range);
     }
 }
 
-/// A partition of an internal topic.
-fn is_internal_partition(shard: &Shard, id: GroupId) -> bool {
-    shard.replicas.get(&id).is_some_and(|replica| {
+/// Whether this core has a replica of the group, and its topic is internal or no longer in the
+/// image.
+fn is_internal_partition(shard: &Shard, group: GroupId) -> bool {
+    shard.replicas.get(&group).is_some_and(|replica| {
         let topic = shard.image.topic(replica.assigned.key.topic);
         topic.is_none_or(|topic| is_internal(&topic.name))
     })
 }
 
-/// The log may have room again. A replica that finds none keeps its place in the queue, so that each has its turn.
-pub(super) fn release_blocked(shard: &mut Shard, fx: &mut Effects) {
+/// Retries the appends that wait for space in the log, in queue order. A replica that is blocked
+/// again stays at the front, so that each gets its turn.
+pub(super) fn release_blocked(shard: &mut Shard, effects: &mut Effects) {
     let mut waiting = std::mem::take(&mut shard.waiting.blocked);
-    while let Some(id) = waiting.pop_front() {
-        shard.with(id, fx, |replica, cx| replica.release(cx));
+    while let Some(group) = waiting.pop_front() {
+        shard.with(group, effects, |replica, cx| replica.release(cx));
+        // The replica has queued itself again, so the log is still full.
         if !shard.waiting.blocked.is_empty() {
             break;
         }
@@ -92,14 +99,16 @@ pub(super) fn release_blocked(shard: &mut Shard, fx: &mut Effects) {
     shard.waiting.blocked.append(&mut waiting);
 }
 
-fn rescue_or_report(shard: &mut Shard, id: GroupId, lost: &Range<Offset>, fx: &mut Effects) {
-    if shard.coordinators.rescues.is_under_way(id) {
+/// Replaces the corrupt log of an internal partition that has no other voter. Only reports the
+/// corruption if its coordinator is serving and the log has no space.
+fn rescue_or_report(shard: &mut Shard, group: GroupId, corrupt: &Range<Offset>, effects: &mut Effects) {
+    if shard.coordinators.rescues.is_under_way(group) {
         return;
     }
-    // A new log could take nothing. Meanwhile the coordinator serves what it knows, and the next scrub finds the
-    // corruption again.
-    if shard.coordinators.serves(id) && shard.check_room(id, fx).is_err() {
-        return report_corruption(shard, id, lost);
+    // A new log could accept no records now. Meanwhile the coordinator serves from memory, and the
+    // next scrub finds the corruption again.
+    if shard.coordinators.serves(group) && shard.check_room(group, effects).is_err() {
+        return report_corruption(shard, group, corrupt);
     }
-    rescue::replace(shard, id, lost, fx);
+    rescue::replace(shard, group, corrupt, effects);
 }

@@ -13,14 +13,14 @@
 //! | a repair | `repairs`, `rescue` |
 //! | the clock | `timers` |
 //!
-//! The shard's fields are private to this folder. Other folders read them through a `View`.
+//! The shard's fields are private to this module. Other modules read them through a
+//! [`View`](crate::view::View).
 
 mod access;
 mod checkpoints;
 pub(crate) mod clocks;
 mod fetch_waits;
 pub(crate) mod full_disk;
-
 pub(crate) mod lifecycle;
 mod log_events;
 mod outputs;

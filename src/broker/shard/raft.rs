@@ -1,16 +1,17 @@
-//! The Raft engines of a core, with the buffers around them.
+//! The Raft engines of a core, with the buffer for their outputs.
 
 use corelog_base::Monotonic;
 use corelog_consensus::{Consensus, Out};
 
 use crate::step::effects::Effects;
 
-pub(super) struct Raft {
+/// All Raft groups of a core, with their buffered outputs and the time of their next poll.
+pub(super) struct Raft/*>RaftGroups*/ {
     pub(super) consensus: Consensus,
-    /// When consensus wants to be asked again, if nothing happens before.
+    /// The time at which consensus must be polled again, unless an input arrives earlier.
     due: Option<Monotonic>,
-    /// What consensus has put out since the last turn of the flush loop.
-    outs: Vec<Out>,
+    /// The outputs that consensus has produced since the last turn of the flush loop.
+    outs/*>outputs*/: Vec<Out>,
 }
 
 impl Raft {
@@ -22,39 +23,43 @@ impl Raft {
         }
     }
 
-    /// Gives consensus its inputs. Its outputs are taken when the flush loop runs, so that all inputs of a turn share one
-    /// append per group.
-    pub(super) fn step(&mut self, now: impl FnOnce() -> Monotonic, fx: &mut Effects) {
-        if fx.inputs.is_empty() {
+    /// Passes the queued inputs to consensus, and wakes the flush loop. That loop takes the
+    /// outputs, so that all inputs of a turn share one append per group.
+    pub(super) fn step(&mut self, now: impl FnOnce() -> Monotonic, effects: &mut Effects) {
+        if effects.inputs.is_empty() {
             return;
         }
         let now = now();
-        for input in fx.inputs.drain(..) {
+        for input in effects.inputs.drain(..) {
             self.consensus.step(now, input, &mut self.outs);
         }
-        fx.flush = true;
+        effects.flush = true;
     }
 
-    /// All outputs that consensus has now, if any. [`Raft::recycle`] takes the emptied buffer back.
+    /// Returns all pending outputs of consensus, or `None` if there are none. Pass the emptied
+    /// buffer to [`Raft::recycle`].
     pub(super) fn take_outputs(&mut self, now: Monotonic) -> Option<Vec<Out>> {
         self.consensus.flush(now, &mut self.outs);
         (!self.outs.is_empty()).then(|| std::mem::take(&mut self.outs))
     }
 
-    pub(super) fn recycle(&mut self, outs: Vec<Out>) {
+    /// Takes back the emptied output buffer, to reuse its allocation.
+    pub(super) fn recycle(&mut self, buffer: Vec<Out>) {
         if self.outs.is_empty() {
-            self.outs = outs;
+            self.outs = buffer;
         }
     }
 
+    /// Returns the time at which consensus must be polled again, unless an input arrives earlier.
     pub(super) fn due(&self) -> Option<Monotonic> {
         self.due
     }
 
-    /// Ends a turn. The flush loop sleeps until consensus is due, so it is woken if that time has become earlier.
-    pub(super) fn end_turn(&mut self, fx: &mut Effects) {
+    /// Records when consensus must be polled next. The flush loop sleeps until that time, so it is
+    /// woken if the time has become earlier.
+    pub(super) fn end_turn(&mut self, effects: &mut Effects) {
         let due = self.consensus.due();
-        fx.flush = due.is_some_and(|due| self.due.is_none_or(|known| due < known));
+        effects.flush = due.is_some_and(|due| self.due.is_none_or(|previous| due < previous));
         self.due = due;
     }
 }

@@ -1,4 +1,4 @@
-//! Replicas that the current metadata doesn't have on this core any more.
+//! Stops the replicas that the metadata no longer assigns to this core.
 
 use corelog_base::{GroupId, Member};
 use corelog_consensus::In;
@@ -11,52 +11,56 @@ use crate::replica::{Assignment, Replica, followed};
 use crate::step::effects::Effects;
 use crate::step::job::{Job, RemoveJob};
 
-/// Whether the metadata still has this replica here. A later move may have brought its partition back, as a new
-/// one.
-fn stays(shard: &Shard, replica: &Replica) -> bool {
-    let Assignment { key, me, .. } = replica.assigned;
+/// Whether the metadata still assigns this replica, with the same id, to this node. A later move
+/// may have brought the partition back as a new replica.
+fn stays/*>is_still_assigned*/(shard: &Shard, replica: &Replica) -> bool {
+    let Assignment { key, me: replica_id, .. } = replica.assigned;
     let topic = shard.image.topic(key.topic);
     let partition = topic.and_then(|topic| topic.partition(key.partition));
-    let is_it = |member: &Member| member.node == shard.site.node && member.id == me;
-    // One that goes on alone may not know yet that it has another id.
-    partition.is_some_and(|p| p.replicas.iter().chain(p.members()).any(is_it))
+    let is_this_replica = |member: &Member| member.node == shard.site.node && member.id == replica_id;
+    // Check `replicas` too: the survivor of a forced reconfiguration may still have its old id.
+    partition.is_some_and(|partition| partition.replicas.iter().chain(partition.members()).any(is_this_replica))
 }
 
-/// Partitions of these groups may have moved to other nodes.
-pub(super) fn stop_moved(shard: &mut Shard, groups: Vec<GroupId>, fx: &mut Effects) {
+/// Stops the replicas of `groups` that the metadata no longer assigns to this node.
+pub(super) fn stop_moved/*>stop_moved_replicas*/(shard: &mut Shard, groups: Vec<GroupId>, effects: &mut Effects) {
     for group in groups {
         let replica = shard.replicas.get(&group);
         let Some(replica) = replica.filter(|replica| !stays(shard, replica)) else {
             continue;
         };
         let key = replica.assigned.key;
-        let before = followed(replica);
-        let known = shard.leadership(group);
-        if before.epoch == known.epoch && before.leader != Some(shard.site.node) {
-            shard.leaders.set(group, before);
-            fx.leaders.push((group, before));
+        let last_followed = followed(replica);
+        let current = shard.leadership(group);
+        // Keep directing clients to the leader that this replica followed, unless a later epoch is
+        // known.
+        if last_followed.epoch == current.epoch && last_followed.leader != Some(shard.site.node) {
+            shard.leaders.set(group, last_followed);
+            effects.leaders.push((group, last_followed));
         }
-        let elsewhere = shard.leadership(group).not_leader(shard.site.node);
-        stop_replica(shard, group, key, &elsewhere, fx);
+        let not_leader = shard.leadership(group).not_leader(shard.site.node);
+        stop_replica(shard, group, key, &not_leader, effects);
     }
 }
 
-/// A topic is deleted, or the partition is on other nodes now: its group leaves this core, and its files go: see `repair/kept.rs`.
+/// Stops a replica whose topic is deleted or whose partition has moved away. Fails its waiting
+/// requests with `error`, and queues the removal of its files: see `repair/kept_logs.rs`.
 pub(super) fn stop_replica(
     shard: &mut Shard,
-    id: GroupId,
+    group: GroupId,
     key: PartitionKey,
-    gone: &Error,
-    fx: &mut Effects,
+    error: &Error,
+    effects: &mut Effects,
 ) {
-    let here = shard.with(id, fx, |replica, cx| replica.turn_away(gone, cx));
-    if here.is_none() && shard.boot.take_stashed(id).is_none() {
+    let stopped = shard.with(group, effects, |replica, cx| replica.turn_away(error, cx));
+    if stopped.is_none() && shard.boot.take_stashed(group).is_none() {
         return;
     }
-    shard.replicas.remove(&id);
-    shard.conditions.note(id, Event::Left);
-    shard.repairs.forget_scrub(id);
-    fx.inputs.push(In::Remove { group: id });
-    fx.jobs.push(Job::Remove(RemoveJob { group: id, key }));
-    shard.started(id, fx);
+    shard.replicas.remove(&group);
+    shard.conditions.note(group, Event::Left);
+    shard.repairs.forget_scrub(group);
+    effects.inputs.push(In::Remove { group });
+    effects.jobs.push(Job::Remove(RemoveJob { group, key }));
+    // A metadata update may still be waiting for this group to start.
+    shard.started(group, effects);
 }

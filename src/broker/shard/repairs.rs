@@ -1,4 +1,4 @@
-//! Runs the steps of `repair`, and stops and starts replicas as their news ask.
+//! Runs repair steps, and stops and starts replicas as their events require.
 
 use corelog_base::{GroupId, HardState};
 use corelog_consensus::StateLoss;
@@ -15,30 +15,30 @@ use crate::replica::{say_start, suspend};
 use crate::step::effects::Effects;
 use crate::step::job::InstallSnapshotJob;
 
-/// A step of repair, and what follows from it on this core.
-pub(crate) fn repair<O>(
+/// Runs a repair step, and then handles the events that it has left.
+pub(crate) fn repair/*>run_repair_step*/<O>(
     shard: &mut Shard,
-    fx: &mut Effects,
+    effects: &mut Effects,
     step: impl FnOnce(&mut Cx<'_>) -> O,
 ) -> O {
-    let mut news = Vec::new();
-    let out = step(&mut Cx {
+    let mut events = Vec::new();
+    let result = step(&mut Cx {
         view: view!(shard),
         log: &shard.site.log,
         state: &mut shard.repairs,
         findings: &mut shard.findings,
-
-        news: &mut news,
-        fx,
+        news: &mut events,
+        fx: effects,
     });
-    for item in news {
-        take_news(shard, item, fx);
+    for event in events {
+        take_news(shard, event, effects);
     }
-    out
+    result
 }
 
-/// See [`crate::repair::Driver::detach`].
-pub(crate) fn detach(
+/// Takes a group out of consensus, so that a snapshot can replace its log. See
+/// [`crate::repair::Driver::detach`].
+pub(crate) fn detach/*>detach_for_snapshot*/(
     shard: &mut Shard,
     job: &InstallSnapshotJob,
 ) -> Option<(HardState, StateLoss)> {
@@ -47,50 +47,55 @@ pub(crate) fn detach(
     shard.raft.consensus.end(job.group, leader_term, settled.index, settled.term)
 }
 
-fn take_news(shard: &mut Shard, news: News, fx: &mut Effects) {
-    match news {
+/// Suspends, restarts or updates the replica that a repair event concerns.
+fn take_news/*>handle_repair_event*/(shard: &mut Shard, event: News, effects: &mut Effects) {
+    match event {
         News::StartInsideBatch(group) => {
-            shard.with(group, fx, |replica, cx| say_start(replica, cx));
+            shard.with(group, effects, |replica, cx| say_start(replica, cx));
         }
-        News::Suspended(group, forgot) => {
-            shard.conditions.note(group, Event::Started(forgot));
-            let why = "it is being rebuilt from the leader".to_owned();
-            shard.with(group, fx, |replica, cx| suspend(replica, why, cx));
+        News::Suspended(group, state_loss) => {
+            shard.conditions.note(group, Event::Started(state_loss));
+            let reason = "it is being rebuilt from the leader".to_owned();
+            shard.with(group, effects, |replica, cx| suspend(replica, reason, cx));
         }
-        News::Removed(group, key) => removed(shard, group, key, fx),
+        News::Removed(group, key) => removed(shard, group, key, effects),
         News::Postponed(group, number) => shard.raft.consensus.retry_snapshot(group, number),
-        News::Abandoned(found) => {
-            if let Some(placed) = place(shard, &found) {
-                let known = (Some(&*found), StateLoss::Everything);
-                shard.start_engine(placed.spec(), placed.wish.clone(), known, fx);
+        News::Abandoned(restored) => {
+            if let Some(placement) = place(shard, &restored) {
+                let spec = placement.spec();
+                let target = placement.wish.clone();
+                shard.start_engine(spec, target, Some(&restored), StateLoss::Everything, effects);
             }
         }
-        News::Repaired(found) => {
-            if let Some(placed) = place(shard, &found) {
-                rescue::abandon(shard, found.group, fx);
-                start_replica(shard, &placed, (Some(&found), StateLoss::Nothing), fx);
+        News::Repaired(restored) => {
+            if let Some(placement) = place(shard, &restored) {
+                rescue::abandon(shard, restored.group, effects);
+                start_replica(shard, &placement, Some(&restored), StateLoss::Nothing, effects);
             }
         }
-        News::Installed(found, forgot) if found.group == GroupId::METADATA => {
+        News::Installed(restored, state_loss) if restored.group == GroupId::METADATA => {
             let controller = shard.controller.as_ref();
-            if controller.is_some_and(|controller| controller.applied() >= found.start.index) {
-                let why = "this node had metadata that the others do not have: its next start reads the metadata again";
-                fx.fatal = Some(why.to_owned());
+            // The controller skips entries up to its applied index, so only a restart can replace
+            // its image.
+            if controller.is_some_and(|controller| controller.applied() >= restored.start.index) {
+                let reason = "this node had metadata that the others do not have: its next start reads the metadata again";
+                effects.fatal = Some(reason.to_owned());
             }
-            let (spec, wish) = metadata_spec(shard);
-            shard.start_engine(spec, wish, (Some(&found), forgot), fx);
+            let (spec, target) = metadata_spec(shard);
+            shard.start_engine(spec, target, Some(&restored), state_loss, effects);
         }
-        News::Installed(found, forgot) => {
-            if let Some(placed) = place(shard, &found) {
-                start_replica(shard, &placed, (Some(&found), forgot), fx);
+        News::Installed(restored, state_loss) => {
+            if let Some(placement) = place(shard, &restored) {
+                start_replica(shard, &placement, Some(&restored), state_loss, effects);
             }
         }
     }
 }
 
-fn place(shard: &Shard, found: &RestoredGroup) -> Option<Placed> {
+/// Returns the placement of a log's partition, if the partition has a replica on this core.
+fn place/*>placement_of_log*/(shard: &Shard, restored: &RestoredGroup) -> Option<Placed> {
     shard.placed_at(PartitionKey {
-        topic: found.topic,
-        partition: found.partition,
+        topic: restored.topic,
+        partition: restored.partition,
     })
 }

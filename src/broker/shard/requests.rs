@@ -1,14 +1,13 @@
-//! Requests at the core that owns the partitions: each item goes to its replica, and one reply goes
-//! back once all have answered.
+//! Handles requests on the core that owns their partitions. Each item goes to its replica, and one
+//! reply is sent once all items have an outcome.
 
 use corelog_base::{GroupId, LeaderEpoch, Offset, TimestampMs};
 use corelog_cluster::Durability;
-use corelog_coordinator::{Producer, Request as Asked, groups};
+use corelog_coordinator::{Producer, Request as CoordinatorRequest, groups};
 use corelog_partition::Origin;
 
 use super::repairs::repair;
 use crate::api::{Acks, PartitionSize, Produced};
-
 use super::shard::Shard;
 use crate::api::items::{FetchItem, MarkerItem, OffsetItem, TrimItem};
 use crate::repair::{force, scrub};
@@ -22,27 +21,28 @@ use crate::step::visits::ItemId;
 use crate::view::routing::testify;
 use crate::{Error, Outcomes, Result};
 
-/// A request from a listener of this core or of another.
-pub(crate) fn handle(shard: &mut Shard, to: ReplyTo, request: Request, fx: &mut Effects) {
+/// Handles a request from a listener of any core. The reply is sent at once, or when the request's
+/// work has finished.
+pub(crate) fn handle/*>handle_request*/(shard: &mut Shard, reply_to: ReplyTo, request: Request, effects: &mut Effects) {
     let reply = match request {
-        Request::Produce(visit) => return produce(shard, to, visit, fx),
-        Request::Mirror(visit) => return mirror(shard, to, visit, fx),
-        Request::Fetch(visit) => return fetch(shard, to, visit, fx),
-        Request::Offsets(items) => return offsets(shard, to, &items, fx),
-        Request::Trim(items) => return trim(shard, to, items, fx),
-        Request::Markers(items) => return markers(shard, to, items, fx),
-        Request::Admin(request) => return shard.admin(to, request, fx),
-        Request::Coordinate(visit) => return coordinate(shard, to, visit, fx),
+        Request::Produce(visit) => return produce(shard, reply_to, visit, effects),
+        Request::Mirror(visit) => return mirror(shard, reply_to, visit, effects),
+        Request::Fetch(visit) => return fetch(shard, reply_to, visit, effects),
+        Request::Offsets(items) => return offsets(shard, reply_to, &items, effects),
+        Request::Trim(items) => return trim(shard, reply_to, items, effects),
+        Request::Markers(items) => return markers(shard, reply_to, items, effects),
+        Request::Admin(request) => return shard.admin(reply_to, request, effects),
+        Request::Coordinate(visit) => return coordinate(shard, reply_to, visit, effects),
         Request::Segment(group, part) => {
-            return fx.jobs.push(Job::ServeSegment(ServeSegmentJob {
-                reply_to: to,
+            return effects.jobs.push(Job::ServeSegment(ServeSegmentJob {
+                reply_to,
                 group,
                 part,
             }));
         }
-        Request::Follow(index, until) => match &mut shard.controller {
-            Some(controller) => return controller.follow(to, (index, until), fx),
-            None => unreachable!("only the metadata's core is asked for its entries"),
+        Request::Follow(index, deadline) => match &mut shard.controller {
+            Some(controller) => return controller.follow(reply_to, index, deadline, effects),
+            None => unreachable!("only the metadata core receives this request"),
         },
         Request::Epochs(items) => Reply::Epochs(each(
             shard,
@@ -59,87 +59,92 @@ pub(crate) fn handle(shard: &mut Shard, to: ReplyTo, request: Request, fx: &mut 
         Request::Producers(groups) => Reply::Producers(each(
             shard,
             &groups,
-            |id| *id,
+            |group| *group,
             |reader, _| reader.producers(),
         )),
         Request::Roles(groups) => Reply::Roles(each(
             shard,
             &groups,
-            |id| *id,
+            |group| *group,
             |reader, _| reader.mirror_standing(),
         )),
         Request::Witness(lost) => Reply::Testimony(testify(&shard.view(), &lost)),
         Request::Sizes => Reply::Sizes(sizes(shard)),
-        Request::Report => return fx.jobs.push(Job::Report(to)),
+        Request::Report => return effects.jobs.push(Job::Report(reply_to)),
         Request::Quorum => Reply::Quorum(shard.quorum()),
         Request::Remains(group) => {
             Reply::Remains(force::remains(&shard.view(), &shard.site.log, group))
         }
-        Request::Inspect(group, asked) => {
-            return repair(shard, fx, |cx| scrub::answer(cx, to, group, asked));
+        Request::Inspect(group, inspection) => {
+            return repair(shard, effects, |cx| scrub::answer(cx, reply_to, group, inspection));
         }
     };
-    fx.reply(to, reply);
+    effects.reply(reply_to, reply);
 }
 
-/// What the replicas of these items tell.
-fn each<I, T>(
+/// Runs a read-only `query` on the replica of each item, and returns one outcome per item.
+fn each/*>query_each*/<I, T>(
     shard: &Shard,
     items: &[I],
-    group: impl Fn(&I) -> GroupId,
-    ask: impl Fn(Reader<'_>, &I) -> Result<T>,
-) -> Outcomes<T> {
-    let ask = |item| ask(shard.reader(group(item))?, item);
-    items.iter().map(ask).collect()
+    group_of: impl Fn(&I) -> GroupId,
+    query: impl Fn(Reader<'_>, &I) -> Result<T>,
+    ) -> Outcomes<T> {
+    let query_item = |item| query(shard.reader(group_of(item))?, item);
+    items.iter().map(query_item).collect()
 }
 
-fn count<T>(items: &[T]) -> u32 {
-    u32::try_from(items.len()).expect("a visit's items fit its frame")
+fn count/*>item_count*/<T>(items: &[T]) -> u32 {
+    u32::try_from(items.len()).expect("a request's items fit its frame")
 }
 
-fn produce(shard: &mut Shard, to: ReplyTo, visit: ProduceVisit, fx: &mut Effects) {
-    let id = shard.waiting.produces.open(to, count(&visit.items));
-    shard.waiting.produces.limit(id, visit.wait);
+/// Appends each batch of a produce request to its replica. The reply is sent once all batches have
+/// an outcome.
+fn produce(shard: &mut Shard, reply_to: ReplyTo, visit: ProduceVisit, effects: &mut Effects) {
+    let request_id = shard.waiting.produces.open(reply_to, count(&visit.items));
+    shard.waiting.produces.limit(request_id, visit.wait);
     if let (Some(first), Some(timed)) = (visit.items.first(), visit.timed) {
         shard.meter.produced(first.group, *timed);
     }
     for (index, item) in (0u32..).zip(visit.items) {
         let append = Append {
-            appender: Appender::Item(ItemId::new(id, index)),
+            appender: Appender::Item(ItemId::new(request_id, index)),
             origin: Origin::Client(item.verified),
             header: item.header,
             batch: item.batch,
             in_sync: visit.acks == Acks::InSync,
         };
-        shard.append(item.group, append, fx);
+        shard.append(item.group, append, effects);
     }
 }
 
-fn mirror(shard: &mut Shard, to: ReplyTo, visit: MirrorVisit, fx: &mut Effects) {
-    let all: usize = visit.items.iter().map(|(_, p)| p.outcome_count()).sum();
-    let all = u32::try_from(all).expect("a visit's batches fit its frame");
-    let id = shard.waiting.produces.open(to, all);
-    shard.waiting.produces.limit(id, visit.wait);
-    let mut items = (0..all).map(|index| ItemId::new(id, index));
+/// Appends batches that a mirror has copied from another cluster. The reply is sent once all
+/// batches have an outcome.
+fn mirror/*>append_mirrored*/(shard: &mut Shard, reply_to: ReplyTo, visit: MirrorVisit, effects: &mut Effects) {
+    let outcome_count: usize = visit.items.iter().map(|(_, part)| part.outcome_count()).sum();
+    let outcome_count = u32::try_from(outcome_count).expect("a request's batches fit its frame");
+    let request_id = shard.waiting.produces.open(reply_to, outcome_count);
+    shard.waiting.produces.limit(request_id, visit.wait);
+    let mut items = (0..outcome_count).map(|index| ItemId::new(request_id, index));
     for (group, mut part) in visit.items {
-        let own = items.by_ref().take(part.outcome_count());
-        let ends = shard.with(group, fx, |replica, cx| {
+        let part_items = items.by_ref().take(part.outcome_count());
+        let ends = shard.with(group, effects, |replica, cx| {
             replica.admit_mirrored(&visit.holder, &mut part, cx)
         });
         let ends = ends.unwrap_or_else(|| Err(shard.no_replica(group)));
+        // Nothing is appended for this partition, so its outcome is known now.
         if ends.is_err() || part.batches.is_empty() {
             let outcome = ends.map(|ends| Produced {
                 base: ends.end,
                 log_start: ends.log_start,
                 append_time: TimestampMs::NONE,
             });
-            for item in own {
-                shard.waiting.produced(item, outcome.clone(), fx);
+            for item in part_items {
+                shard.waiting.produced(item, outcome.clone(), effects);
             }
             continue;
         }
         let generation = part.generation;
-        for (item, (header, batch)) in own.zip(part.batches) {
+        for (item, (header, batch)) in part_items.zip(part.batches) {
             let append = Append {
                 appender: Appender::Item(item),
                 origin: Origin::Mirror { generation },
@@ -147,121 +152,126 @@ fn mirror(shard: &mut Shard, to: ReplyTo, visit: MirrorVisit, fx: &mut Effects) 
                 batch,
                 in_sync: true,
             };
-            shard.append(group, append, fx);
+            shard.append(group, append, effects);
         }
     }
 }
 
-/// The request is taken at once, and answered when its coordinator has an answer.
-fn coordinate(shard: &mut Shard, to: ReplyTo, visit: CoordinateVisit, fx: &mut Effects) {
-    fx.reply(to, Reply::Coordinating);
+/// Passes a request to the coordinator of its partition. Acknowledges the receipt to `reply_to` at
+/// once. The coordinator's response goes to the address in the request.
+fn coordinate(shard: &mut Shard, reply_to: ReplyTo, visit: CoordinateVisit, effects: &mut Effects) {
+    effects.reply(reply_to, Reply::Coordinating);
     let CoordinateVisit {
         group,
-        answer,
+        answer: respond_to,
         request,
         verified,
     } = visit;
-    let room = if request.only_reads() {
+    let capacity = if request.only_reads() {
         Ok(())
     } else {
-        shard.check_room(group, fx)
+        shard.check_room(group, effects)
     };
     if let Some(producer) = producer_of(&request)
         && shard.coordinators.serves(group)
         && let Some(replica) = shard.replicas.get(&group)
         && let Err(refusal) = judge_offsets(replica, producer, verified)
     {
-        return fx.reply(answer, Reply::Coordinated(Err(refusal)));
+        return effects.reply(respond_to, Reply::Coordinated(Err(refusal)));
     }
-    let asked = shard.with_coordinator(group, fx, |hosted, cx| {
-        hosted.ask(request, answer, room, cx);
+    let delivered = shard.with_coordinator(group, effects, |hosted, cx| {
+        hosted.ask(request, respond_to, capacity, cx);
     });
-    if asked.is_none() {
+    if delivered.is_none() {
         let refusal = Err(corelog_coordinator::Error::NotCoordinator);
-        fx.reply(answer, Reply::Coordinated(refusal));
+        effects.reply(respond_to, Reply::Coordinated(refusal));
     }
 }
 
-/// Whose transaction a request's records would be part of.
-fn producer_of(request: &Asked) -> Option<Producer> {
+/// Returns the producer of a transactional offset commit, or `None` for any other request.
+fn producer_of/*>transactional_producer*/(request: &CoordinatorRequest) -> Option<Producer> {
     match request {
-        Asked::Group(groups::Request::TransactionalCommit(commit)) => Some(commit.producer),
+        CoordinatorRequest::Group(groups::Request::TransactionalCommit(commit)) => Some(commit.producer),
         _ => None,
     }
 }
 
-/// Each marker is answered once it is committed, and flushed whatever its partition's durability.
-fn markers(shard: &mut Shard, to: ReplyTo, items: Vec<MarkerItem>, fx: &mut Effects) {
-    let id = shard.waiting.produces.open(to, count(&items));
-    let is_flushed = |item: &MarkerItem| {
+/// Appends transaction markers. The reply is sent once they are committed and flushed, whatever the
+/// durability of their partitions.
+fn markers/*>write_markers*/(shard: &mut Shard, reply_to: ReplyTo, items: Vec<MarkerItem>, effects: &mut Effects) {
+    let request_id = shard.waiting.produces.open(reply_to, count(&items));
+    let commit_flushes = |item: &MarkerItem| {
         let replica = shard.replicas.get(&item.group);
         replica.is_none_or(|replica| replica.assigned.settings.durability == Durability::Disk)
     };
-    let appender = if items.iter().all(is_flushed) {
+    let appender = if items.iter().all(commit_flushes) {
         Appender::Item
     } else {
         Appender::Flushed
     };
     for (index, item) in (0u32..).zip(items) {
-        let appender = appender(ItemId::new(id, index));
+        let appender = appender(ItemId::new(request_id, index));
         if shard.lacks_coordinator(item.group) {
-            // Offsets of the transaction may be on their way into the partition's new log, and the
-            // marker must not come before them. It comes again.
+            // The transaction's offsets may still be on their way into the partition's new log, and
+            // the marker must not precede them. The sender retries.
             let error = Error::NotLeader {
                 leader: None,
                 epoch: shard.leadership(item.group).epoch,
             };
-            shard.take_news(item.group, News::Appended(appender, Err(error)), fx);
+            shard.take_news(item.group, News::Appended(appender, Err(error)), effects);
             continue;
         }
-        let ended = shard.with(item.group, fx, |replica, cx| {
+        let ended = shard.with(item.group, effects, |replica, cx| {
             replica.end(&item, appender, cx)
         });
         if ended.is_none() {
             let error = shard.no_replica(item.group);
-            shard.take_news(item.group, News::Appended(appender, Err(error)), fx);
+            shard.take_news(item.group, News::Appended(appender, Err(error)), effects);
         }
     }
 }
 
-/// DeleteRecords.
-fn trim(shard: &mut Shard, to: ReplyTo, items: Vec<TrimItem>, fx: &mut Effects) {
-    let visit = shard.waiting.trims.open(to, count(&items));
+/// Handles DeleteRecords: advances the log start of each partition. The reply is sent once the new
+/// starts are flushed.
+fn trim/*>delete_records*/(shard: &mut Shard, reply_to: ReplyTo, items: Vec<TrimItem>, effects: &mut Effects) {
+    let request_id = shard.waiting.trims.open(reply_to, count(&items));
     for (index, item) in (0u32..).zip(items) {
-        let trim = ItemId::new(visit, index);
-        let done = shard.with(item.group, fx, |replica, cx| {
-            replica.trim(trim, item.before, cx)
+        let item_id = ItemId::new(request_id, index);
+        let accepted = shard.with(item.group, effects, |replica, cx| {
+            replica.trim(item_id, item.before, cx)
         });
-        if done.is_none() {
+        if accepted.is_none() {
             let error = shard.no_replica(item.group);
-            shard.take_news(item.group, News::Trimmed(trim, Err(error)), fx);
+            shard.take_news(item.group, News::Trimmed(item_id, Err(error)), effects);
         }
     }
 }
 
-/// Reads what is there, or arms a wait, in one step: no record comes unnoticed between the two.
-fn fetch(shard: &mut Shard, reply_to: ReplyTo, visit: FetchVisit, fx: &mut Effects) {
-    let mut left = visit.bytes_max;
-    let mut found = 0;
+/// Reads the available records for a fetch, and registers a wait if they are too few. Both happen
+/// in one step, so that no record can arrive unnoticed in between. Reads from disk go to a job.
+fn fetch(shard: &mut Shard, reply_to: ReplyTo, visit: FetchVisit, effects: &mut Effects) {
+    let mut bytes_left = visit.bytes_max;
+    let mut bytes_planned = 0;
     let mut parts = Vec::with_capacity(visit.items.len());
     for item in &visit.items {
         let share = Share {
             source: visit.source,
             isolation: visit.isolation,
-            bytes_max: left,
-            is_first: found == 0,
+            bytes_max: bytes_left,
+            is_first: bytes_planned == 0,
         };
         let part = read(shard, item, share);
-        found += part.bytes_max();
-        left = left.saturating_sub(part.bytes_max());
+        bytes_planned += part.bytes_max();
+        bytes_left = bytes_left.saturating_sub(part.bytes_max());
         parts.push(part);
     }
-    let in_memory: u64 = parts.iter().map(Part::bytes).sum();
-    shard.counters.fetched_bytes += in_memory;
-    // What is on disk may be too little: nobody knows before it is read.
+    let bytes_in_memory: u64 = parts.iter().map(Part::bytes).sum();
+    shard.counters.fetched_bytes += bytes_in_memory;
+    // Only bytes in memory count towards the minimum, because the size of a disk read is not known
+    // in advance.
     let has_failed = parts.iter().any(Part::has_failed);
-    let is_cut = in_memory > 0 && parts.iter().any(Part::is_cut);
-    let is_done = has_failed || is_cut || in_memory >= visit.bytes_min;
+    let is_cut = bytes_in_memory > 0 && parts.iter().any(Part::is_cut);
+    let is_done = has_failed || is_cut || bytes_in_memory >= visit.bytes_min;
     let arm = visit.arm.filter(|_| !is_done);
     if let Some(arm) = arm {
         let replicas = &mut shard.replicas;
@@ -272,7 +282,7 @@ fn fetch(shard: &mut Shard, reply_to: ReplyTo, visit: FetchVisit, fx: &mut Effec
     }
     let armed = arm.is_some();
     if parts.iter().any(|part| !matches!(part, Part::Done(_))) {
-        fx.jobs.push(Job::Fetch(FetchJob {
+        effects.jobs.push(Job::Fetch(FetchJob {
             reply_to,
             source: visit.source,
             isolation: visit.isolation,
@@ -284,18 +294,19 @@ fn fetch(shard: &mut Shard, reply_to: ReplyTo, visit: FetchVisit, fx: &mut Effec
         return;
     }
     let outcomes = parts.into_iter().map(Part::done).collect();
-    fx.reply(reply_to, Reply::Fetch(FetchReply { outcomes, armed }));
+    effects.reply(reply_to, Reply::Fetch(FetchReply { outcomes, armed }));
 }
 
-/// What there is of a partition.
-pub(crate) fn read(shard: &mut Shard, item: &FetchItem, share: Share) -> Part {
-    let read = shard.reader(item.group);
-    let part = read.and_then(|reader| reader.fetch(item, share));
+/// Reads one partition of a fetch. Returns records from memory, a plan for a disk read, or an
+/// error.
+pub(crate) fn read/*>read_partition*/(shard: &mut Shard, item: &FetchItem, share: Share) -> Part {
+    let part = shard.reader(item.group).and_then(|reader| reader.fetch(item, share));
     if let Err(Error::OffsetOutOfRange { end, .. }) = part
         && item.offset > end
         && !shard.is_confirmed(item.group)
     {
-        // Another node may lead by now, and have more. The consumer would conclude that the log has lost its end.
+        // Another node may lead by now, and have more records. `OffsetOutOfRange` would make the
+        // consumer conclude that the log was truncated.
         return Part::Done(Err(Error::NotLeader {
             leader: None,
             epoch: shard.leadership(item.group).epoch,
@@ -304,31 +315,35 @@ pub(crate) fn read(shard: &mut Shard, item: &FetchItem, share: Share) -> Part {
     part.unwrap_or_else(|error| Part::Done(Err(error)))
 }
 
-fn offsets(shard: &Shard, to: ReplyTo, items: &[OffsetItem], fx: &mut Effects) {
+/// Handles ListOffsets. Replies at once if all offsets are known in memory, and otherwise queues a
+/// job for the lookups.
+fn offsets/*>list_offsets*/(shard: &Shard, reply_to: ReplyTo, items: &[OffsetItem], effects: &mut Effects) {
     let seek = |item: &OffsetItem| shard.reader(item.group)?.offset(item);
-    let known = |item| seek(item).unwrap_or_else(|error| Sought::Known(Err(error)));
-    let sought: Vec<Sought> = items.iter().map(known).collect();
-    if sought.iter().all(|s| matches!(s, Sought::Known(_))) {
-        let outcomes = sought.into_iter().map(Sought::known).collect();
-        return fx.reply(to, Reply::Offsets(outcomes));
+    let seek_or_error = |item| seek(item).unwrap_or_else(|error| Sought::Known(Err(error)));
+    let lookups: Vec<Sought> = items.iter().map(seek_or_error).collect();
+    if lookups.iter().all(|lookup| matches!(lookup, Sought::Known(_))) {
+        let outcomes = lookups.into_iter().map(Sought::known).collect();
+        return effects.reply(reply_to, Reply::Offsets(outcomes));
     }
-    fx.jobs.push(Job::Offsets(OffsetsJob {
-        reply_to: to,
-        sought,
+    effects.jobs.push(Job::Offsets(OffsetsJob {
+        reply_to,
+        sought: lookups,
     }));
 }
 
-/// The epoch of a record, for an answer that was read from disk.
-pub(crate) fn epoch_at(shard: &Shard, id: GroupId, offset: Offset) -> LeaderEpoch {
-    let replica = shard.replicas.get(&id);
+/// Returns the leader epoch of the record at `offset`, or `UNKNOWN`. Used for offsets that were
+/// looked up on disk.
+pub(crate) fn epoch_at(shard: &Shard, group: GroupId, offset: Offset) -> LeaderEpoch {
+    let replica = shard.replicas.get(&group);
     let epoch = replica.and_then(|replica| replica.partition().epochs().at(offset));
     epoch.unwrap_or(LeaderEpoch::UNKNOWN)
 }
 
-fn sizes(shard: &Shard) -> Vec<PartitionSize> {
-    let sizes = shard.replicas.iter().map(|(id, replica)| PartitionSize {
+/// Returns the log size of each replica on this core.
+fn sizes/*>partition_sizes*/(shard: &Shard) -> Vec<PartitionSize> {
+    let sizes = shard.replicas.iter().map(|(group, replica)| PartitionSize {
         key: replica.assigned.key,
-        bytes: shard.site.log.stats(*id).map_or(0, |stats| stats.bytes),
+        bytes: shard.site.log.stats(*group).map_or(0, |stats| stats.bytes),
     });
     sizes.collect()
 }

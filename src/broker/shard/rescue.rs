@@ -1,4 +1,5 @@
-//! The steps by which the corrupt only replica of a coordinator's partition gets a new log.
+//! The steps of a rescue, which gives a coordinator's partition a new log when its only replica is
+//! corrupt.
 //!
 //! `coordinators/rescue.rs` explains the procedure, and `core/jobs/rescue.rs` does its reads and writes.
 
@@ -17,84 +18,88 @@ use crate::replica::Assignment;
 use crate::step::effects::Effects;
 use crate::step::job::{Job, Known, RescueJob};
 
-/// The only replica of an internal partition is corrupt, so its log ends. Only a coordinator that has loaded still
-/// knows what the corrupt records said.
-pub(super) fn replace(shard: &mut Shard, id: GroupId, lost: &Range<Offset>, fx: &mut Effects) {
-    let known = known(shard, id, fx);
-    let why = format!("offsets {} to {} are corrupt on disk", lost.start, lost.end);
-    shard.fail(id, &why, fx);
-    begin(shard, id, None, known, fx);
+/// Fails the corrupt only replica of an internal partition, and starts its rescue.
+pub(super) fn replace/*>replace_corrupt_log*/(shard: &mut Shard, group: GroupId, corrupt: &Range<Offset>, effects: &mut Effects) {
+    // Export the state first. Only a loaded coordinator still has the content of the corrupt
+    // records.
+    let exported = known(shard, group, effects);
+    let reason = format!("offsets {} to {} are corrupt on disk", corrupt.start, corrupt.end);
+    shard.fail(group, &reason, effects);
+    begin(shard, group, None, exported, effects);
 }
 
-pub(crate) fn known(shard: &mut Shard, id: GroupId, fx: &mut Effects) -> Option<Known> {
-    if !shard.coordinators.serves(id) {
+/// Returns the state of a partition's coordinator as record batches, or `None` unless a loaded
+/// coordinator serves the partition.
+pub(crate) fn known/*>export_coordinator_state*/(shard: &mut Shard, group: GroupId, effects: &mut Effects) -> Option<Known> {
+    if !shard.coordinators.serves(group) {
         return None;
     }
-    let upto = shard.replicas.get(&id)?.partition().high_watermark();
-    let batches = shard.with_coordinator(id, fx, |hosted, cx| hosted.retell(cx))?;
-    Some(Known { batches, upto })
+    let high_watermark = shard.replicas.get(&group)?.partition().high_watermark();
+    let batches = shard.with_coordinator(group, effects, |hosted, cx| hosted.retell(cx))?;
+    Some(Known { batches, upto: high_watermark })
 }
 
-/// The only replica of a partition is corrupt. Nothing happens if it is no coordinator's.
-pub(crate) fn begin(
+/// Queues the job that moves the intact records of a corrupt partition into a new log. Does nothing
+/// unless the partition belongs to a coordinator, has no other voter, and is not being rescued
+/// already.
+pub(crate) fn begin/*>begin_rescue*/(
     shard: &mut Shard,
-    id: GroupId,
-    found: Option<&RestoredGroup>,
-    known: Option<Known>,
-    fx: &mut Effects,
+    group: GroupId,
+    restored_log: Option<&RestoredGroup>,
+    exported: Option<Known>,
+    effects: &mut Effects,
 ) {
-    let Some(replica) = shard.replicas.get(&id) else {
+    let Some(replica) = shard.replicas.get(&group) else {
         return;
     };
     let topic = shard.image.topic(replica.assigned.key.topic);
-    let coordinated = topic.is_some_and(|topic| Kind::of_topic(&topic.name).is_some());
-    // Others may be members that have no vote yet: they take a new log, too.
-    let voters = shard
-        .raft
-        .consensus
-        .configuration(id)
-        .filter(|r| !r.is_joint());
-    let is_only =
-        voters.is_some_and(|r| matches!(r.voters[..], [only] if only.node == shard.site.node));
-    let is_alone = replica.assigned.is_lone() || is_only;
-    if !coordinated || !is_alone || !shard.coordinators.rescues.begin(id) {
+    let hosts_coordinator = topic.is_some_and(|topic| Kind::of_topic(&topic.name).is_some());
+    // Learners don't prevent a rescue: they receive the new log too.
+    let is_only_voter = shard.raft.consensus.configuration(group).is_some_and(|configuration| {
+        !configuration.is_joint()
+            && matches!(configuration.voters[..], [only] if only.node == shard.site.node)
+    });
+    let is_alone = replica.assigned.is_lone() || is_only_voter;
+    if !hosts_coordinator || !is_alone || !shard.coordinators.rescues.begin(group) {
         return;
     }
-    let corruption = found.iter().flat_map(|found| &found.corruption);
+    let corruption = restored_log.iter().flat_map(|restored_log| &restored_log.corruption);
     let corruption = corruption.map(|lost| lost.base_offset..lost.next_offset);
-    fx.jobs.push(Job::Rescue(RescueJob {
-        group: id,
+    effects.jobs.push(Job::Rescue(RescueJob {
+        group,
         corruption: corruption.collect(),
-        known,
+        known: exported,
     }));
 }
 
-/// Where a partition's sound records are kept meanwhile, and the term of its last leader.
-pub(crate) fn place_of(shard: &Shard, id: GroupId) -> Option<(PathBuf, Term)> {
-    let key = shard.replicas.get(&id)?.assigned.key;
+/// Returns the path at which a partition's intact records are stored during a rescue, and the term
+/// of its last leader.
+pub(crate) fn place_of/*>rescue_path_and_term*/(shard: &Shard, group: GroupId) -> Option<(PathBuf, Term)> {
+    let key = shard.replicas.get(&group)?.assigned.key;
     let name = format!("{}-{}", key.topic, key.partition);
-    let term = u64::try_from(shard.leadership(id).epoch.0).unwrap_or(0);
+    let term = u64::try_from(shard.leadership(group).epoch.0).unwrap_or(0);
     Some((shard.site.dir.join("rescued").join(name), Term(term)))
 }
 
-/// A replica without a vote on another node, which may have records that the only voter has lost.
-pub(crate) struct Learner {
+/// A non-voting replica on another node, which may have records that the only voter has lost.
+pub(crate) struct Learner/*>RescueLearner*/ {
     pub(crate) node: NodeId,
-    /// Nothing is given up without its answer. False once an operator has drained its node.
-    pub(crate) must_answer: bool,
+    /// Whether the rescue must get this learner's response before it gives up records. False once
+    /// its node is drained or removed.
+    pub(crate) must_answer/*>must_respond*/: bool,
 }
 
-/// The other replicas that the metadata lists for a partition whose only voter is here.
-pub(crate) fn learners(shard: &Shard, id: GroupId) -> Vec<Learner> {
-    let key = shard.replicas.get(&id).map(|replica| replica.assigned.key);
-    let Some(placed) = key.and_then(|key| shard.placed_at(key)) else {
+/// Returns the replicas that are being added to a partition whose only voter is on this core.
+pub(crate) fn learners(shard: &Shard, group: GroupId) -> Vec<Learner> {
+    let key = shard.replicas.get(&group).map(|replica| replica.assigned.key);
+    let Some(placement) = key.and_then(|key| shard.placed_at(key)) else {
         return Vec::new();
     };
     // After a recovery the metadata still lists the former voters, whose records were given up.
-    let added = placed
+    let added = placement
         .others
         .iter()
-        .filter(|m| !placed.replicas.contains(m));
+        .filter(|member| !placement.replicas.contains(member));
     let learners = added.map(|member| Learner {
         node: member.node,
         must_answer: shard.image.node(member.node).is_some()
@@ -103,74 +108,75 @@ pub(crate) fn learners(shard: &Shard, id: GroupId) -> Vec<Learner> {
     learners.collect()
 }
 
-/// The partition leads no more; its clients are told to come again.
-pub(crate) fn abandon(shard: &mut Shard, id: GroupId, fx: &mut Effects) -> Option<PartitionKey> {
-    let key = shard.with(id, fx, |replica, cx| {
+/// Makes a replica step down, so that its clients retry, and removes its group from consensus.
+/// Returns its partition, or `None` if the replica is not on this core.
+pub(crate) fn abandon/*>leave_consensus*/(shard: &mut Shard, group: GroupId, effects: &mut Effects) -> Option<PartitionKey> {
+    let key = shard.with(group, effects, |replica, cx| {
         replica.step_down(cx);
         replica.assigned.key
     })?;
-    fx.inputs.push(In::Remove { group: id });
+    effects.inputs.push(In::Remove { group });
     Some(key)
 }
 
-pub(crate) fn restart_empty(shard: &mut Shard, id: GroupId, term: Term, fx: &mut Effects) {
-    shard.coordinators.rescues.expect_file(id);
-    let Some(key) = shard.replicas.get(&id).map(|replica| replica.assigned.key) else {
+/// Restarts a partition under rescue with an empty log, in `term`.
+pub(crate) fn restart_empty(shard: &mut Shard, group: GroupId, term: Term, effects: &mut Effects) {
+    shard.coordinators.rescues.expect_file(group);
+    let Some(key) = shard.replicas.get(&group).map(|replica| replica.assigned.key) else {
         return;
     };
-    let Some(placed) = shard.placed_at(key) else {
+    let Some(placement) = shard.placed_at(key) else {
         return;
     };
-    let none = StateLoss::Nothing;
     let replica = open_replica(
-        &placed,
+        &placement,
         None,
-        none,
+        StateLoss::Nothing,
         &shard.image,
         &shard.deleted,
         &shard.site,
     );
     let health = replica.check_health();
-    shard.replicas.insert(id, Box::new(replica));
-    if let Err(why) = health {
+    shard.replicas.insert(group, Box::new(replica));
+    if let Err(reason) = health {
         tracing::error!(
-            partition = shard.view().label(id),
-            "start an empty log: {why}"
+            partition = shard.view().label(group),
+            "cannot restart the partition with an empty log: {reason}"
         );
         return;
     }
-    let found = empty_log(id, key, term);
-    let known = (Some(&found), StateLoss::Nothing);
-    let wish = wish_for(shard, &placed, placed.me.id);
+    let empty = empty_log(group, key, term);
+    let target = wish_for(shard, &placement, placement.me.id);
     // After a recovery, the metadata names the former voters until the partition has its replicas again.
-    let spec = if placed.survives() {
+    let spec = if placement.survives() {
         Spec {
-            voters: vec![placed.me],
-            ..placed.spec()
+            voters: vec![placement.me],
+            ..placement.spec()
         }
     } else {
-        placed.spec()
+        placement.spec()
     };
-    shard.start_engine(spec, wish, known, fx);
+    shard.start_engine(spec, target, Some(&empty), StateLoss::Nothing, effects);
 }
 
-/// The log has all that it shall have, and others may get it.
-pub(crate) fn restored(shard: &mut Shard, id: GroupId, fx: &mut Effects) {
-    shard.coordinators.rescues.restored(id);
-    let Some(Assignment { key, me, .. }) = shard.replicas.get(&id).map(|r| &r.assigned) else {
+/// Records that the log has all rescued records, and resumes a reassignment that waited for them.
+pub(crate) fn restored/*>finish_rescue*/(shard: &mut Shard, group: GroupId, effects: &mut Effects) {
+    shard.coordinators.rescues.restored(group);
+    let Some(Assignment { key, me: replica_id, .. }) = shard.replicas.get(&group).map(|replica| &replica.assigned) else {
         return;
     };
-    let wish = shard
+    let target = shard
         .placed_at(*key)
-        .and_then(|placed| wish_for(shard, &placed, *me));
-    fx.inputs
-        .extend(wish.map(|wish| In::TargetConfiguration { group: id, wish }));
+        .and_then(|placement| wish_for(shard, &placement, *replica_id));
+    effects.inputs
+        .extend(target.map(|target| In::TargetConfiguration { group, wish: target }));
 }
 
-/// What a partition's members shall be, for the replica `me`. None while a file may have records that the only log
-/// lacks: another node with a vote could lead without them.
-pub(super) fn wish_for(shard: &Shard, placed: &Placed, me: u64) -> Option<TargetConfiguration> {
-    let may_lack = shard.coordinators.rescues.may_have_file(placed.group);
-    let must_wait = may_lack && placed.is_first_alone();
-    placed.wish_for(me).filter(|_| !must_wait)
+/// Returns the reassignment target that the replica `replica_id` may follow now. Returns `None`
+/// while a rescue file may have records that the only log lacks, because a new voter could lead
+/// without them.
+pub(super) fn wish_for/*>allowed_target*/(shard: &Shard, placement: &Placed, replica_id: u64) -> Option<TargetConfiguration> {
+    let may_lack_records = shard.coordinators.rescues.may_have_file(placement.group);
+    let must_wait = may_lack_records && placement.is_first_alone();
+    placement.wish_for(replica_id).filter(|_| !must_wait)
 }

@@ -1,4 +1,4 @@
-//! The steps of a sample that read or reset the shard's state.
+//! The steps of a metrics sample that read or reset the shard's state.
 
 use corelog_base::GroupId;
 use corelog_coordinator::{Bookmark, ProgressPage};
@@ -7,15 +7,16 @@ use super::shard::Shard;
 use crate::coordinators::ImageTopics;
 use crate::sample::{CoreSample, Meter, ReplicaSample, survey};
 
-/// Summing up the sizes of so many segments is one step of a slice.
-const STEP_SEGMENTS: u32 = 256;
+/// The number of segments whose sizes count as one step of sampling work to sum up.
+const STEP_SEGMENTS/*>SEGMENTS_PER_STEP*/: u32 = 256;
 
 impl Shard {
     pub(crate) fn meter_mut(&mut self) -> &mut Meter {
         &mut self.meter
     }
 
-    /// A sample without replicas, and the groups of those that it should get. Copying 10,000 ids takes about 20 µs.
+    /// Starts a metrics sample. Returns the core's measurements without replicas, and the groups to
+    /// add with [`Shard::sample`]. Copying 10,000 ids takes about 20 µs.
     pub(crate) fn begin_sample(&mut self) -> (CoreSample, Vec<GroupId>) {
         let leaders = &self.leaders;
         let node = Some(self.site.node);
@@ -28,18 +29,19 @@ impl Shard {
         (sample, self.replicas.keys().copied().collect())
     }
 
-    /// Adds a replica, and gives how many steps that took.
-    pub(crate) fn sample(&mut self, group: GroupId, sample: &mut CoreSample) -> usize {
+    /// Adds a replica's metrics to `sample`, and resets its traffic counters. Returns the cost in
+    /// steps of sampling work.
+    pub(crate) fn sample/*>sample_replica*/(&mut self, group: GroupId, sample: &mut CoreSample) -> usize {
         let Some(replica) = self.replicas.get_mut(&group) else {
             return 1;
         };
         let log = self.site.log.stats(group).unwrap_or_default();
         let leads = replica.partition().leading().is_some();
-        let behind = self.status.behind(group);
+        let out_of_sync = self.status.behind(group);
         sample.replicas.push(ReplicaSample {
             key: replica.assigned.key,
             leads,
-            is_in_sync: leads || behind.iter().all(|one| one.node != self.site.node),
+            is_in_sync: leads || out_of_sync.iter().all(|lagging| lagging.node != self.site.node),
             log_start: replica.partition().visible_start(),
             high_watermark: replica.partition().high_watermark(),
             records_end: replica.records_end,
@@ -53,8 +55,9 @@ impl Shard {
         1 + (log.segments / STEP_SEGMENTS) as usize
     }
 
-    /// A page of the coordinator that lives in a partition. Empty if there is none, or it doesn't know its state yet.
-    pub(crate) fn progress(&mut self, host: GroupId, from: &Bookmark) -> ProgressPage {
+    /// Returns the next page of group progress from the coordinator of the partition `host`. The
+    /// page is empty if there is no coordinator, or it is still loading.
+    pub(crate) fn progress/*>coordinator_progress*/(&mut self, host: GroupId, from: &Bookmark) -> ProgressPage {
         let hosted = self.coordinators.get_mut(host);
         let topics = ImageTopics(&self.image, &self.leaders);
         let hosted = hosted.filter(|hosted| !hosted.is_loading());

@@ -1,4 +1,5 @@
-//! The shard's state, and the steps of one replica or coordinator that all other steps are made of.
+//! The shard's state, and the steps on one replica or coordinator from which all other steps are
+//! built.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,38 +31,48 @@ use crate::step::message::{METADATA_CORE, Reply, ReplyTo};
 use crate::view::View;
 use crate::{Error, Result};
 
-/// How long a leader counts on a quorum, from when it sent the heartbeat that the quorum has answered.
-/// Shorter than a follower waits for its leader before it campaigns.
-const LEASE: Duration = Duration::from_millis(400);
+/// How long a leader may assume that it still leads, from when it sent a heartbeat that a quorum
+/// has acknowledged. This is shorter than a follower waits before it campaigns.
+const LEASE/*>LEADER_LEASE*/: Duration = Duration::from_millis(400);
 
-/// Each part is a type that guards its own state.
+/// All state that one core owns: its replicas, Raft groups, coordinators and waiting requests. Each
+/// field is a type that guards its own state.
 pub(crate) struct Shard {
+    /// This core's runtime, log, clock and node settings.
     pub(super) site: Site,
     /// The committed metadata, which all cores of this node share.
     pub(super) image: Arc<Image>,
-    /// Only on the metadata's core.
+    /// The controller, which exists only on the metadata core.
     pub(super) controller: Option<Controller>,
     pub(super) boot: Boot,
-    pub(super) deleted: Deleted,
-    pub(super) lease: Lease,
+    pub(super) deleted/*>deleted_topics*/: Deleted,
+    pub(super) lease/*>name_lease*/: Lease,
     pub(super) replicas: Replicas,
+    /// The condition of each replica, such as recovering, corrupt or failed.
     pub(super) conditions: Conditions,
     pub(super) coordinators: Coordinators,
     pub(super) raft: Raft,
     pub(super) waiting: Waiting,
+    /// The last known leader of each group in the cluster.
     pub(super) leaders: Leaders,
+    /// The unreachable nodes and the out-of-sync replicas of the cluster.
     pub(super) status: ClusterStatus,
     pub(super) replication: Replication,
     pub(super) repairs: Repairs,
+    /// The schedule of periodic upkeep, and the permit to delete.
     pub(super) rounds: Rounds,
+    /// The health problems and warnings that this core has recorded.
     pub(super) findings: Findings,
     pub(super) counters: Counters,
+    /// The measurements for the next metrics sample.
     pub(super) meter: Meter,
-    /// Empty between steps, and kept for its memory.
-    news: Vec<News>,
+    /// The buffer for the events of a replica step. It is empty between steps, and kept to reuse
+    /// its allocation.
+    news/*>event_buffer*/: Vec<News>,
 }
 
-/// A macro, so that the fields outside of the view can be borrowed mutably beside it.
+/// Builds a read-only [`View`] of a shard. It is a macro, so that the fields outside the view can
+/// be borrowed mutably at the same time.
 macro_rules! view {
     ($shard:expr) => {
         $crate::view::View {
@@ -83,17 +94,19 @@ macro_rules! view {
 pub(super) use view;
 
 impl Shard {
+    /// Creates a shard without replicas. `seed` seeds the randomness of consensus.
+    /// `redial_interval` is how often peers retry a connection.
     pub(crate) fn new(
         mut site: Site,
         seed: u64,
         image: Image,
         boot: Boot,
-        redial: Duration,
+        redial_interval: Duration,
     ) -> Self {
         site.look_at_clock();
         Self {
             raft: Raft::new(Consensus::new(seed, site.node)),
-            rounds: Rounds::new(site.rt.now(), redial),
+            rounds: Rounds::new(site.rt.now(), redial_interval),
             site,
             image: Arc::new(image),
             controller: None,
@@ -115,92 +128,102 @@ impl Shard {
         }
     }
 
-    /// Runs a step, and gives consensus the inputs that it has left. All other effects stay in `fx`.
+    /// Runs a step, and passes the inputs that it has queued to consensus. All other effects stay
+    /// in `effects`.
     pub(crate) fn run<O>(
         &mut self,
-        fx: &mut Effects,
+        effects: &mut Effects,
         step: impl FnOnce(&mut Self, &mut Effects) -> O,
     ) -> O {
-        let out = step(self, fx);
-        self.raft.step(|| self.site.rt.now(), fx);
-        out
+        let result = step(self, effects);
+        self.raft.step(|| self.site.rt.now(), effects);
+        result
     }
 
     pub(crate) fn view(&self) -> View<'_> {
         view!(self)
     }
 
-    /// A step of replication.
+    /// Runs a replication step, which reads the shard and changes only the replication state.
     pub(crate) fn replicate<O>(
         &mut self,
-        fx: &mut Effects,
+        effects: &mut Effects,
         step: impl FnOnce(&mut replication::Cx<'_>) -> O,
     ) -> O {
         let view = view!(self);
         let state = &mut self.replication;
-        step(&mut replication::Cx { view, state, fx })
+        step(&mut replication::Cx { view, state, fx: effects })
     }
 
-    /// A step of one replica, and what follows from it on this core. None if it is not here.
-    pub(crate) fn with<O>(
+    /// Runs a step on one replica, and then handles the events that it has left. Returns `None` if
+    /// the replica is not on this core.
+    pub(crate) fn with/*>with_replica*/<O>(
         &mut self,
-        id: GroupId,
-        fx: &mut Effects,
+        group: GroupId,
+        effects: &mut Effects,
         step: impl FnOnce(&mut Replica, &mut Cx<'_>) -> O,
     ) -> Option<O> {
-        let replica = self.replicas.get_mut(&id)?;
-        let mut news = std::mem::take(&mut self.news);
+        let replica = self.replicas.get_mut(&group)?;
+        let mut events = std::mem::take(&mut self.news);
         let mut cx = Cx {
             node: self.site.node,
             outside: &self.site,
             image: &self.image,
             consensus: &self.raft.consensus,
             counters: &mut self.counters,
-            news: &mut news,
-            fx,
+            news: &mut events,
+            fx: effects,
         };
-        let out = step(replica, &mut cx);
-        for item in news.drain(..) {
-            self.take_news(id, item, fx);
+        let result = step(replica, &mut cx);
+        for event in events.drain(..) {
+            self.take_news(group, event, effects);
         }
-        self.news = news;
-        Some(out)
+        self.news = events;
+        Some(result)
     }
 
-    /// Whether records could be appended now.
-    pub(crate) fn check_room(&mut self, id: GroupId, fx: &mut Effects) -> Result<()> {
-        let room = self.with(id, fx, |replica, cx| replica.room(false, 0, cx).map(drop));
-        room.unwrap_or_else(|| Err(self.no_replica(id)))
+    /// Checks whether a partition's log could accept records now.
+    ///
+    /// # Errors
+    /// If it could not, or the replica is not on this core.
+    pub(crate) fn check_room/*>check_capacity*/(&mut self, group: GroupId, effects: &mut Effects) -> Result<()> {
+        let result = self.with(group, effects, |replica, cx| replica.room(false, 0, cx).map(drop));
+        result.unwrap_or_else(|| Err(self.no_replica(group)))
     }
 
-    /// Until then no other node leads this partition. None if this replica doesn't lead, or nobody has followed it yet.
-    fn lease_end(&mut self, id: GroupId) -> Option<Monotonic> {
+    /// Returns the time until which no other node can lead this partition. Returns `None` if this
+    /// replica doesn't lead, or no quorum has acknowledged it yet.
+    fn lease_end/*>leader_lease_end*/(&mut self, group: GroupId) -> Option<Monotonic> {
         let now = self.site.rt.now();
-        if self.replicas.get(&id)?.assigned.is_lone() {
+        if self.replicas.get(&group)?.assigned.is_lone() {
             Some(now + LEASE)
         } else {
-            Some(self.raft.consensus.followed_at(id, now)? + LEASE)
+            Some(self.raft.consensus.followed_at(group, now)? + LEASE)
         }
     }
 
-    /// Whether no other node can know more of this partition now.
-    pub(super) fn is_confirmed(&mut self, id: GroupId) -> bool {
+    /// Whether this replica's leader lease is valid, so that no other node can have newer records.
+    pub(super) fn is_confirmed/*>has_leader_lease*/(&mut self, group: GroupId) -> bool {
         let now = self.site.rt.now();
-        self.lease_end(id).is_some_and(|end| now <= end)
+        self.lease_end(group).is_some_and(|end| now <= end)
     }
 
-    /// The answer for a partition that this core doesn't have. It is on other nodes, or was deleted while the request waited.
-    pub(super) fn no_replica(&self, id: GroupId) -> Error {
-        if self.deleted.has_group(id) {
+    /// Returns the error for a partition that has no replica on this core: `UnknownPartition` if it
+    /// was deleted while the request waited, and otherwise `NotLeader`.
+    pub(super) fn no_replica/*>no_replica_error*/(&self, group: GroupId) -> Error {
+        if self.deleted.has_group(group) {
             Error::UnknownPartition
         } else {
-            self.leadership(id).not_leader(self.site.node)
+            self.leadership(group).not_leader(self.site.node)
         }
     }
 
-    /// A replica that can be read: it leads.
-    pub(crate) fn reader(&self, id: GroupId) -> Result<Reader<'_>> {
-        let replica = self.replicas.get(&id).ok_or_else(|| self.no_replica(id))?;
+    /// Returns read access to a partition's replica.
+    ///
+    /// # Errors
+    /// If the replica is not on this core.
+    pub(crate) fn reader(&self, group: GroupId) -> Result<Reader<'_>> {
+        let replica = self.replicas.get(&group).ok_or_else(|| self.no_replica(group))?;
         Ok(Reader {
             replica,
             node: self.site.node,
@@ -208,32 +231,35 @@ impl Shard {
         })
     }
 
-    pub(super) fn append(&mut self, id: GroupId, append: Append, fx: &mut Effects) {
+    /// Passes a batch to its replica. If the replica is not on this core, the appender gets an
+    /// error.
+    pub(super) fn append(&mut self, group: GroupId, append: Append, effects: &mut Effects) {
         let appender = append.appender;
         let bytes = append.batch.len() as u64;
-        self.replication.yielding.note_produced(id, bytes);
-        let appended = self.with(id, fx, |replica, cx| replica.append(append, cx));
+        self.replication.yielding.note_produced(group, bytes);
+        let appended = self.with(group, effects, |replica, cx| replica.append(append, cx));
         if appended.is_none() {
-            self.take_news(id, News::Appended(appender, Err(self.no_replica(id))), fx);
+            self.take_news(group, News::Appended(appender, Err(self.no_replica(group))), effects);
         }
     }
 
-    /// A step of the coordinator that lives in a partition, and what follows from it on this core. None
-    /// if there is none.
+    /// Runs a step on the coordinator of a partition, and then sends its replies and appends its
+    /// records. Returns `None` if the partition has no coordinator on this core.
     pub(crate) fn with_coordinator<O>(
         &mut self,
-        id: GroupId,
-        fx: &mut Effects,
+        group: GroupId,
+        effects: &mut Effects,
         step: impl FnOnce(&mut Hosted, &mut coordinators::Cx<'_>) -> O,
     ) -> Option<O> {
-        // Another node may be known to lead before this replica has heard of it.
-        let replica = self.replicas.get(&id);
-        let led = replica.and_then(|replica| replica.partition().leading());
-        let epoch = led.unwrap_or(self.leadership(id).epoch);
-        self.coordinators.get_mut(id)?;
+        // Prefer the epoch in which this replica leads. A newer leader may have been announced
+        // before this replica steps down.
+        let replica = self.replicas.get(&group);
+        let leading_epoch = replica.and_then(|replica| replica.partition().leading());
+        let epoch = leading_epoch.unwrap_or(self.leadership(group).epoch);
+        self.coordinators.get_mut(group)?;
         let now = self.site.rt.now();
-        let lease_end = self.lease_end(id);
-        let hosted = self.coordinators.get_mut(id)?;
+        let lease_end = self.lease_end(group);
+        let hosted = self.coordinators.get_mut(group)?;
         let settings = coordinators::settings(&self.image);
         let mut cx = coordinators::Cx {
             at: At {
@@ -244,152 +270,165 @@ impl Shard {
                 topics: &ImageTopics(&self.image, &self.leaders),
                 settings: &settings,
             },
-            group: id,
+            group,
             epoch,
             lease_end,
             appends: Vec::new(),
-            fx,
+            fx: effects,
         };
-        let out = step(hosted, &mut cx);
+        let result = step(hosted, &mut cx);
         let appends = std::mem::take(&mut cx.appends);
         hosted.answer(&mut cx);
         for append in appends {
-            self.append(id, append, fx);
+            self.append(group, append, effects);
         }
-        Some(out)
+        Some(result)
     }
 
-    /// A replica leads and knows what is committed: if it is of an internal topic, its coordinator
-    /// begins to load.
-    fn host(&mut self, id: GroupId, is_again: bool, fx: &mut Effects) {
-        let Some(replica) = self.replicas.get_mut(&id) else {
+    /// Creates the coordinator of an internal partition, and starts loading its state. Called once
+    /// the replica leads and has committed an entry of its term.
+    ///
+    /// `is_retry` means that the previous coordinator failed to append while it loaded.
+    fn host/*>start_coordinator*/(&mut self, group: GroupId, is_retry: bool, effects: &mut Effects) {
+        let Some(replica) = self.replicas.get_mut(&group) else {
             return;
         };
         let topic = self.image.topic(replica.assigned.key.topic);
         let kind = topic.and_then(|topic| Kind::of_topic(&topic.name));
-        let (Some(kind), true) = (kind, replica.takes_appends()) else {
+        let Some(kind) = kind.filter(|_| replica.takes_appends()) else {
             return;
         };
-        self.coordinators.unhost(id, fx);
-        self.raft.consensus.keep_awake(id);
+        self.coordinators.unhost(group, effects);
+        // A coordinator replies from memory, so its leader lease must not lapse by quiescing.
+        self.raft.consensus.keep_awake(group);
         let machine = kind.coordinator(self.site.rt.random());
         let partition = label(&self.image, replica.assigned.key);
-        let gone = self.deleted.topics().map(|(topic, _)| *topic).collect();
-        let instance = self.coordinators.host(id, partition, machine, gone);
+        let deleted_topics = self.deleted.topics().map(|(topic, _)| *topic).collect();
+        let instance = self.coordinators.host(group, partition, machine, deleted_topics);
         replica.host(Some(instance));
         let partition = replica.partition();
         let from = partition.log_start();
         let until = partition.next_offset();
-        if from == until && !self.coordinators.rescues.may_have_file(id) {
-            // A new topic: its first clients need not come again.
-            self.with_coordinator(id, fx, |hosted, cx| hosted.loaded(cx));
+        if from == until && !self.coordinators.rescues.may_have_file(group) {
+            // The log is empty. Finish loading now, so that the first clients need not retry.
+            self.with_coordinator(group, effects, |hosted, cx| hosted.loaded(cx));
             return;
         }
-        fx.jobs.push(Job::Load(LoadJob {
-            group: id,
+        effects.jobs.push(Job::Load(LoadJob {
+            group,
             instance,
             from,
             until,
-            is_again,
+            is_again: is_retry,
         }));
     }
 
-    fn coordinator_appended(
+    /// Reports the outcome of an append to the coordinator `instance`, if it is still current.
+    /// After a failure, replaces the coordinator with one that reloads the log.
+    fn coordinator_appended/*>handle_coordinator_append*/(
         &mut self,
-        id: GroupId,
+        group: GroupId,
         instance: u64,
         outcome: Result<Produced>,
-        fx: &mut Effects,
+        effects: &mut Effects,
     ) {
-        let Some(hosted) = self.coordinators.current(id, instance) else {
+        let Some(hosted) = self.coordinators.current(group, instance) else {
             return;
         };
         let is_loading = hosted.is_loading();
         match outcome {
             Ok(_) => {
-                self.with_coordinator(id, fx, |hosted, _| hosted.committed());
+                self.with_coordinator(group, effects, |hosted, _| hosted.committed());
             }
             Err(error) => {
-                let partition = self.view().label(id);
+                let partition = self.view().label(group);
                 tracing::warn!(partition, "a coordinator's append failed: {error}");
-                self.coordinators.unhost(id, fx);
-                self.host(id, is_loading, fx);
+                self.coordinators.unhost(group, effects);
+                self.host(group, is_loading, effects);
             }
         }
     }
 
-    /// A partition of a coordinator that is not here, or does not know its state yet.
-    pub(super) fn lacks_coordinator(&self, id: GroupId) -> bool {
-        let replica = self.replicas.get(&id);
+    /// Whether a partition needs a coordinator, and that coordinator is not running or is still
+    /// loading.
+    pub(super) fn lacks_coordinator(&self, group: GroupId) -> bool {
+        let replica = self.replicas.get(&group);
         let topic = replica.and_then(|replica| self.image.topic(replica.assigned.key.topic));
         let is_coordinated = topic.is_some_and(|topic| Kind::of_topic(&topic.name).is_some());
-        is_coordinated && !self.coordinators.serves(id)
+        is_coordinated && !self.coordinators.serves(group)
     }
 
-    /// What a replica has left for others on this core.
-    pub(super) fn take_news(&mut self, id: GroupId, news: News, fx: &mut Effects) {
-        match news {
+    /// Passes a replica's event to the waiting requests, the coordinator or the metadata update
+    /// that it concerns.
+    pub(super) fn take_news/*>handle_replica_event*/(&mut self, group: GroupId, replica_event: News, effects: &mut Effects) {
+        match replica_event {
             News::Appended(appender, outcome) => match appender {
-                Appender::Item(item) => self.waiting.produced(item, outcome, fx),
-                Appender::Flushed(item) => self.waiting.marked(item, outcome, fx),
+                Appender::Item(item) => self.waiting.produced(item, outcome, effects),
+                Appender::Flushed(item) => self.waiting.marked(item, outcome, effects),
                 Appender::Coordinator(instance) => {
-                    self.coordinator_appended(id, instance, outcome, fx);
+                    self.coordinator_appended(group, instance, outcome, effects);
                 }
-                // It looks again whether there is something to write.
+                // Nothing waits for this append. The replica checks again whether it has something
+                // to write.
                 Appender::Nobody => {}
             },
-            News::Trimmed(item, outcome) => self.waiting.trimmed(item, outcome, fx),
+            News::Trimmed(item, outcome) => self.waiting.trimmed(item, outcome, effects),
             News::Marker(marker) => {
                 let event = Event::Marker(marker);
-                self.with_coordinator(id, fx, |hosted, cx| hosted.step(event, cx));
+                self.with_coordinator(group, effects, |hosted, cx| hosted.step(event, cx));
             }
-            News::Unhosted => self.coordinators.unhost(id, fx),
+            News::Unhosted => self.coordinators.unhost(group, effects),
             News::Readable(isolation, bytes) => {
                 let replicas = &mut self.replicas;
                 self.waiting
                     .fetches
-                    .fire(id, isolation, bytes, replicas, fx);
+                    .fire(group, isolation, bytes, replicas, effects);
             }
-            News::Spreading => _ = self.waiting.spreading.insert(id),
-            News::Blocked => self.waiting.blocked.push_back(id),
-            News::Opened => self.host(id, false, fx),
-            News::Started => self.started(id, fx),
+            News::Spreading => _ = self.waiting.spreading.insert(group),
+            News::Blocked => self.waiting.blocked.push_back(group),
+            News::Opened => self.host(group, false, effects),
+            News::Started => self.started(group, effects),
         }
     }
 
-    /// The place of a partition on this core, if it has one.
-    pub(super) fn placed_at(&self, key: PartitionKey) -> Option<Placed> {
+    /// Returns the placement of a partition's replica, if the metadata assigns one to this core.
+    pub(super) fn placed_at/*>placement_of*/(&self, key: PartitionKey) -> Option<Placed> {
         let partition = self.image.topic(key.topic)?.partition(key.partition)?;
         Placed::new(key.topic, partition, &self.site)
     }
 
-    /// Starts a group's Raft engine. A corrupt log takes nothing, not even a vote, until a snapshot replaces it.
+    /// Starts a group's Raft engine, and sets the replica's condition from `state_loss`. A corrupt
+    /// log stores nothing, not even a vote, until a snapshot replaces it.
     pub(super) fn start_engine(
         &mut self,
         spec: Spec,
-        wish: Option<TargetConfiguration>,
-        known: (Option<&RestoredGroup>, StateLoss),
-        fx: &mut Effects,
+        target: Option<TargetConfiguration>,
+        restored: Option<&RestoredGroup>,
+        state_loss: StateLoss,
+        effects: &mut Effects,
     ) {
         self.conditions
-            .note(spec.group, condition::Event::Started(known.1));
+            .note(spec.group, condition::Event::Started(state_loss));
         self.repairs.forget_scrub(spec.group);
-        join(spec, wish, known, &mut self.boot, fx);
+        join(spec, target, restored, state_loss, &mut self.boot, effects);
     }
 
-    pub(super) fn admin(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
+    /// Passes a metadata change to the controller. Postpones it if it reuses the name of a topic
+    /// that was just deleted.
+    pub(super) fn admin/*>handle_admin_request*/(&mut self, reply_to: ReplyTo, request: AdminRequest, effects: &mut Effects) {
         if self.takes_leased_name(request.content()) {
-            return self.waiting.postpone(to, request, fx);
+            return self.waiting.postpone(reply_to, request, effects);
         }
         let rt = &self.site.rt;
         match &mut self.controller {
-            Some(controller) => controller.admin(to, request, &|| rt.random(), fx),
-            None => fx.reply(to, Reply::Admin(Err(self.not_controller()))),
+            Some(controller) => controller.admin(reply_to, request, &|| rt.random(), effects),
+            None => effects.reply(reply_to, Reply::Admin(Err(self.not_controller()))),
         }
     }
 
-    /// Whether the request creates a topic under a name that some node may still have for a deleted one: see [`Lease`].
-    fn takes_leased_name(&self, request: &AdminRequest) -> bool {
+    /// Whether the request creates a topic under a name that some node may still resolve to a
+    /// deleted topic: see [`Lease`].
+    fn takes_leased_name/*>reuses_leased_name*/(&self, request: &AdminRequest) -> bool {
         let topics = request.new_topics();
         let Some(planned) = self.controller.as_ref().and_then(Controller::planned) else {
             return false;
@@ -401,9 +440,13 @@ impl Shard {
         self.view().has_peers() && topics.iter().any(|topic| is_leased(&topic.name))
     }
 
-    pub(super) fn quorum(&self) -> Result<Quorum> {
+    /// Returns the state of the controller quorum.
+    ///
+    /// # Errors
+    /// `NotController` unless this core has the active controller.
+    pub(super) fn quorum/*>describe_quorum*/(&self) -> Result<Quorum> {
         let last = self.site.log.last(GroupId::METADATA);
-        // The metadata may wish for others already.
+        // Prefer the voters in consensus. The image may name a target that is not reached yet.
         let configuration = self.raft.consensus.configuration(GroupId::METADATA);
         let voters =
             configuration.map_or(self.image.voters(), |configuration| &configuration.voters);
@@ -413,45 +456,48 @@ impl Shard {
         }
     }
 
-    fn not_controller(&self) -> Error {
+    fn not_controller/*>not_controller_error*/(&self) -> Error {
         not_controller(self.leadership(GroupId::METADATA), self.site.node)
     }
 
+    /// Returns the last known leader and epoch of a group.
     pub(super) fn leadership(&self, group: GroupId) -> Leadership {
         self.leaders.of(group)
     }
 
-    /// A group of this core knows who leads it: updates that waited for it are applied.
-    pub(super) fn started(&mut self, id: GroupId, fx: &mut Effects) {
-        let done = self.boot.started(id);
-        self.updates_applied(done, fx);
+    /// Records that a group has a leader or has left this core. Acknowledges the metadata updates
+    /// that waited only for this group.
+    pub(super) fn started/*>mark_group_started*/(&mut self, group: GroupId, effects: &mut Effects) {
+        let versions = self.boot.started(group);
+        self.updates_applied(versions, effects);
     }
 
-    /// These updates of the metadata wait for no group any more.
-    pub(super) fn updates_applied(&mut self, versions: Vec<u64>, fx: &mut Effects) {
+    /// Reports to the controller that this core has applied the metadata updates with these
+    /// versions.
+    pub(super) fn updates_applied/*>acknowledge_updates*/(&mut self, versions: Vec<u64>, effects: &mut Effects) {
         let versions = versions.into_iter();
-        fx.applied
+        effects.applied
             .extend(versions.map(|version| (METADATA_CORE, version)));
         self.boot.check_ready();
     }
 
-    /// A group's log or engine failed: other replicas go on. Fine if the group is not here.
-    pub(crate) fn fail(&mut self, id: GroupId, why: &str, fx: &mut Effects) {
+    /// Fails a replica after an error in its log or Raft engine, and gives up its leadership so
+    /// that other replicas can continue. The group need not be on this core.
+    pub(crate) fn fail/*>fail_replica*/(&mut self, group: GroupId, reason: &str, effects: &mut Effects) {
         let has_peers = self.view().has_peers();
-        if id == GroupId::METADATA || self.replicas.contains_key(&id) {
-            self.conditions.note(id, condition::Event::Failed);
+        if group == GroupId::METADATA || self.replicas.contains_key(&group) {
+            self.conditions.note(group, condition::Event::Failed);
         }
         match &mut self.controller {
-            Some(controller) if id == GroupId::METADATA => controller.fail(why, has_peers, fx),
+            Some(controller) if group == GroupId::METADATA => controller.fail(reason, has_peers, effects),
             _ => {
-                fx.inputs.push(In::GiveUp { group: id });
-                // Its leader sends no consumers here.
-                let is_corrupt = true;
-                fx.inputs.push(In::Corrupt {
-                    group: id,
-                    is_corrupt,
+                effects.inputs.push(In::GiveUp { group });
+                // Report the replica as corrupt, so that its leader directs no consumers to it.
+                effects.inputs.push(In::Corrupt {
+                    group,
+                    is_corrupt: true,
                 });
-                self.with(id, fx, |replica, cx| replica.fail(why.to_owned(), cx));
+                self.with(group, effects, |replica, cx| replica.fail(reason.to_owned(), cx));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What a shard does by the clock.
+//! The periodic work of a shard: ticks, timeouts, retention, and the controller's planning.
 
 use std::time::Duration;
 
@@ -17,54 +17,61 @@ use crate::step::effects::Effects;
 use crate::step::message::METADATA_CORE;
 use crate::step::visits::ItemId;
 
-/// A warning, because all partitions may take writes meanwhile, and a rolling restart may be what ends it.
+/// The health warning for a node that has long had no permit to delete. It is only a warning,
+/// because all partitions may accept writes meanwhile, and a rolling restart may be the remedy.
 const NO_PERMIT: FindingKind = FindingKind::warning("no_permit_to_delete");
-/// A core asks for a permit every few seconds. An election or a restart takes far less than this.
-const NO_PERMIT_AFTER: Duration = Duration::from_secs(120);
+/// How long a core may lack a permit to delete before it warns. A core requests a permit every few
+/// seconds. An election or a restart takes far less than this.
+const NO_PERMIT_AFTER/*>NO_PERMIT_WARNING_DELAY*/: Duration = Duration::from_secs(120);
 
-/// A node that is silent for this long is replaced where others can do its work.
-const LOST_AFTER: Duration = Duration::from_secs(600);
+/// How long a node must be unreachable before the planner replaces it, where other nodes can do its
+/// work.
+const LOST_AFTER/*>NODE_LOST_AFTER*/: Duration = Duration::from_secs(600);
 
-/// Coordinators with more to do than this, at a tick, go on at the next one: the core has producers to serve.
-const COORDINATORS_MAX: Duration = Duration::from_millis(5);
+/// How long all coordinators may run per tick. The remaining ones run at the next tick, because the
+/// core also has producers to serve.
+const COORDINATORS_MAX/*>COORDINATOR_TICK_BUDGET*/: Duration = Duration::from_millis(5);
 
-pub(crate) fn tick(shard: &mut Shard, fx: &mut Effects) {
-    end_overdue_starts(shard, fx);
-    fx.inputs.push(In::Tick);
+/// Advances the timers of consensus, the controller and the coordinators, and retries postponed
+/// topic creations.
+pub(crate) fn tick(shard: &mut Shard, effects: &mut Effects) {
+    end_overdue_starts(shard, effects);
+    effects.inputs.push(In::Tick);
     let now = shard.site.rt.now();
     let is_stalled = shard.site.log.is_stalled();
-    // A node that is alone has nobody who could do better.
+    // A single node can't hand its leaderships to another one.
     let is_stuck = shard.view().has_peers() && shard.site.log.is_stuck();
     if shard.raft.consensus.is_stuck() != is_stuck {
-        fx.inputs.push(In::Stuck(is_stuck));
+        effects.inputs.push(In::Stuck(is_stuck));
     }
     shard.deleted.tick(now);
     if let Some(controller) = &mut shard.controller {
-        controller.end_follows(now, fx);
-        controller.go_on(fx);
-        for (to, request) in std::mem::take(&mut shard.waiting.creations) {
-            shard.admin(to, request, fx);
+        controller.end_follows(now, effects);
+        controller.go_on(effects);
+        for (reply_to, request) in std::mem::take(&mut shard.waiting.creations) {
+            shard.admin(reply_to, request, effects);
         }
     }
-    for id in shard.coordinators.busy(now, is_stalled) {
-        let room = shard.check_room(id, fx);
-        shard.with_coordinator(id, fx, |hosted, cx| hosted.tick(room, cx));
-        shard.coordinators.served(id);
+    for group in shard.coordinators.busy(now, is_stalled) {
+        let capacity = shard.check_room(group, effects);
+        shard.with_coordinator(group, effects, |hosted, cx| hosted.tick(capacity, cx));
+        shard.coordinators.served(group);
         if shard.site.rt.now().since(now) >= COORDINATORS_MAX {
             break;
         }
     }
-    flush(shard, fx);
+    flush(shard, effects);
 }
 
-/// Retention, expiry and the like, for a part of the replicas at a time. Gives the deletions that wait for a permit.
-pub(crate) fn upkeep(shard: &mut Shard, fx: &mut Effects) -> Vec<(GroupId, Deletion)> {
-    end_waits(shard, fx);
-    release_blocked(shard, fx);
+/// Runs the periodic maintenance: timeouts, clocks, metadata snapshots, and retention and expiry
+/// for a part of the replicas. Returns the deletions that wait for a permit.
+pub(crate) fn upkeep(shard: &mut Shard, effects: &mut Effects) -> Vec<(GroupId, Deletion)> {
+    end_waits(shard, effects);
+    release_blocked(shard, effects);
     shard.raft.consensus.set_short(shard.site.log.is_short());
     if shard.site.log.is_stalled() {
-        for id in shard.replicas.keys().copied().collect::<Vec<_>>() {
-            shard.with(id, fx, |replica, cx| replica.answer_stalled(cx));
+        for group in shard.replicas.keys().copied().collect::<Vec<_>>() {
+            shard.with(group, effects, |replica, cx| replica.answer_stalled(cx));
         }
     }
     let next_producer = ProducerId(shard.image.next_producer());
@@ -76,15 +83,15 @@ pub(crate) fn upkeep(shard: &mut Shard, fx: &mut Effects) -> Vec<(GroupId, Delet
     let permit = permit_alone(shard);
     check_permit(shard);
     let settings = shard.image.broker_settings();
-    let mut waiting = Vec::new();
+    let mut pending_deletions = Vec::new();
     let round = shard
         .rounds
         .next(shard.site.rt.now(), shard.clock(), settings, next_producer);
-    for id in shard.rounds.due(shard.replicas.keys().copied()) {
-        shard.with(id, fx, |replica, cx| {
+    for group in shard.rounds.due(shard.replicas.keys().copied()) {
+        shard.with(group, effects, |replica, cx| {
             match (replica.look_after(&round, cx), permit) {
-                (Some(noted), Some(permit)) => delete(replica, noted, permit, cx),
-                (Some(noted), None) => waiting.push((id, noted)),
+                (Some(deletion), Some(permit)) => delete(replica, deletion, permit, cx),
+                (Some(deletion), None) => pending_deletions.push((group, deletion)),
                 (None, _) => {}
             }
         });
@@ -96,45 +103,48 @@ pub(crate) fn upkeep(shard: &mut Shard, fx: &mut Effects) -> Vec<(GroupId, Delet
             .raft
             .consensus
             .standings(GroupId::METADATA, now, Duration::ZERO);
-        let mut others = voters.iter().filter(|voter| voter.member.node != node);
-        controller.share_corruption(others.any(|voter| voter.is_corrupt && !voter.is_away), fx);
-        controller.shorten_log(fx);
-        shorten_metadata(shard, fx);
+        let mut peers = voters.iter().filter(|voter| voter.member.node != node);
+        controller.share_corruption(peers.any(|voter| voter.is_corrupt && !voter.is_away), effects);
+        controller.shorten_log(effects);
+        shorten_metadata(shard, effects);
     }
-    waiting
+    pending_deletions
 }
 
-/// Answers producers whose requests have timed out, so that their batches take no memory any more.
-/// A core may have many thousands of replicas, so they are looked at only if there is such a producer.
-fn end_waits(shard: &mut Shard, fx: &mut Effects) {
+/// Replies to the produce requests that have timed out, so that their batches release their memory.
+fn end_waits/*>expire_produce_requests*/(shard: &mut Shard, effects: &mut Effects) {
     let now = shard.site.rt.now();
     let timed_out = shard.waiting.produces.timed_out(now);
     let oldest = shard.waiting.produces.oldest();
-    if timed_out.is_empty() && oldest.is_none_or(|at| now.since(at) < COMMIT_WAIT_MAX) {
+    // A core may have many thousands of replicas, so scan them only if a request is overdue.
+    if timed_out.is_empty() && oldest.is_none_or(|since| now.since(since) < COMMIT_WAIT_MAX) {
         return;
     }
-    let waiting = shard.replicas.iter().filter(|(_, r)| replica::has_waits(r));
-    let is_over = |item: ItemId| timed_out.contains(&item.visit());
-    for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
-        shard.with(id, fx, |one, cx| replica::end_waits(one, &is_over, cx));
+    let waiting = shard.replicas.iter().filter(|(_, replica)| replica::has_waits(replica));
+    let has_timed_out = |item: ItemId| timed_out.contains(&item.visit());
+    for group in waiting.map(|(group, _)| *group).collect::<Vec<_>>() {
+        shard.with(group, effects, |replica, cx| replica::end_waits(replica, &has_timed_out, cx));
     }
 }
 
-/// A node that is alone asks nobody. None if it has peers.
-fn permit_alone(shard: &mut Shard) -> Option<Permit> {
+/// Returns the permit to delete that a single node grants itself. Returns `None` if the node has
+/// peers, its metadata is not current, or unknown peers have not had time to connect.
+fn permit_alone/*>single_node_permit*/(shard: &mut Shard) -> Option<Permit> {
     let is_own_quorum = !shard.view().has_peers() && is_current(shard);
     let now = shard.site.rt.now();
     let time = shard.clock();
     (is_own_quorum && shard.rounds.has_listened(now)).then(|| shard.rounds.permit_alone(now, time))
 }
 
-/// The start has replayed all metadata, and recorded what was edited in this node's file.
-fn is_current(shard: &Shard) -> bool {
+/// Whether startup has replayed all metadata, and recorded the edits to this node's configuration
+/// file. Nothing may be deleted before that.
+fn is_current/*>has_current_settings*/(shard: &Shard) -> bool {
     shard.boot.is_complete() && shard.image.has_settings_to_delete_by()
 }
 
-/// Without a permit nothing is deleted and the disk fills, so health and the log say when there has long been none.
-fn check_permit(shard: &mut Shard) {
+/// Sets or clears the warning that this core has long had no permit to delete. Without a permit the
+/// disk fills.
+fn check_permit/*>warn_if_no_permit*/(shard: &mut Shard) {
     if shard.rounds.without_permit(shard.site.rt.now()) < NO_PERMIT_AFTER {
         return shard.findings.clear(NO_PERMIT, Subject::Node);
     }
@@ -145,55 +155,59 @@ fn check_permit(shard: &mut Shard) {
         "no controller quorum confirms that its metadata is current. Check that it reaches a majority of the \
                   controller quorum"
     };
-    let why = format!(
-        "it has had no permit to delete for over {} minutes, so retention, compaction and expiry stand still and its \
+    let message = format!(
+        "it has had no permit to delete for over {} minutes, so retention, compaction and expiry are paused and its \
          disk may fill: {cause}",
         NO_PERMIT_AFTER.as_secs() / 60
     );
     let is_new = shard.findings.why(NO_PERMIT, Subject::Node).is_none();
     if is_new && shard.site.core() == METADATA_CORE {
-        tracing::warn!(node = shard.site.node.0, "{why}");
+        tracing::warn!(node = shard.site.node.0, "{message}");
     }
     shard
         .findings
-        .set(NO_PERMIT, Subject::Node, Finding::new(why));
+        .set(NO_PERMIT, Subject::Node, Finding::new(message));
 }
 
-/// Whether to start a quorum read for a permit now, while so many replicas wait for one.
-pub(crate) fn start_quorum_read(shard: &mut Shard, waiting: usize) -> bool {
-    let may_ask = shard.view().has_peers() && is_current(shard);
-    may_ask && shard.rounds.start_read(shard.site.rt.now(), waiting)
+/// Returns whether the caller should start a quorum read for a permit to delete now, and if so
+/// records it as started. `waiting_count` replicas wait for the permit.
+pub(crate) fn start_quorum_read(shard: &mut Shard, waiting_count: usize) -> bool {
+    let may_read = shard.view().has_peers() && is_current(shard);
+    may_read && shard.rounds.start_read(shard.site.rt.now(), waiting_count)
 }
 
-/// With a permit, these replicas delete. Without one, they ask again in their next round.
+/// Ends a quorum read, and carries out the `due` deletions if it has yielded a permit. Otherwise
+/// the replicas request one again in their next round.
 pub(crate) fn end_quorum_read(
     shard: &mut Shard,
     permit: Option<Permit>,
     due: Vec<(GroupId, Deletion)>,
-    fx: &mut Effects,
+    effects: &mut Effects,
 ) {
     shard.rounds.end_read(permit);
     let Some(permit) = permit else {
         return;
     };
-    for (id, noted) in due {
-        shard.with(id, fx, |replica, cx| delete(replica, noted, permit, cx));
+    for (group, deletion) in due {
+        shard.with(group, effects, |replica, cx| delete(replica, deletion, permit, cx));
     }
 }
 
-/// Tells the controller which nodes are silent and which replicas are out of sync, so that it can plan what the cluster does by itself.
-pub(crate) fn look_after_cluster(shard: &mut Shard, fx: &mut Effects) {
+/// Reports unreachable nodes, leaderless partitions and out-of-sync replicas to the controller,
+/// which then plans the cluster's automatic changes.
+pub(crate) fn look_after_cluster/*>observe_cluster*/(shard: &mut Shard, effects: &mut Effects) {
     let view = shard.view();
     let now = view.now();
     let mut observed = Observed::default();
-    for (node, at) in view.status.lost() {
+    for (node, lost_at) in view.status.lost() {
         observed.unreachable.insert(node);
-        if now.since(at) >= LOST_AFTER {
+        if now.since(lost_at) >= LOST_AFTER {
             observed.lost.insert(node);
         }
     }
     if let Some(configuration) = view.consensus.configuration(GroupId::METADATA) {
-        // Until all have heard of the last change, a node that has lost its vote by it may be needed.
+        // A node that the last change has demoted may be needed until all members have received
+        // that change.
         let needed = if configuration.is_final {
             configuration.voters.clone()
         } else {
@@ -201,14 +215,14 @@ pub(crate) fn look_after_cluster(shard: &mut Shard, fx: &mut Effects) {
         };
         observed.needed_voters = needed.iter().map(|member| member.node).collect_tree();
     }
-    let is_led = |group| {
+    let has_leader = |group| {
         let leader = view.leadership(group).leader;
         leader.is_some_and(|leader| !observed.unreachable.contains(&leader))
     };
     if view.leads_metadata() {
         let partitions = view.image.topics().flat_map(|topic| topic.partitions());
         let groups = partitions.map(|partition| partition.group);
-        observed.leaderless = groups.filter(|group| !is_led(*group)).collect_tree();
+        observed.leaderless = groups.filter(|group| !has_leader(*group)).collect_tree();
     }
     if view.has_controller {
         for (group, replicas) in view.status.all_behind() {
@@ -218,6 +232,6 @@ pub(crate) fn look_after_cluster(shard: &mut Shard, fx: &mut Effects) {
     }
     observed.awaits_disks = view.image.level() >= LEVEL_OF_SAFETY_RULES;
     if let Some(controller) = &mut shard.controller {
-        controller.look_after(now, observed, fx);
+        controller.look_after(now, observed, effects);
     }
 }

@@ -13,53 +13,61 @@ use crate::step::message::{Reply, ReplyTo};
 use crate::step::visits::{ItemId, Visits};
 use crate::{Error, Result};
 
-/// A connection asks for one at a time, so only those whose askers have given up can fill this.
-const CREATIONS_MAX: usize = 16_384;
+/// The maximum number of postponed topic creations. A connection requests one at a time, so only
+/// abandoned requests can reach this limit.
+const CREATIONS_MAX/*>POSTPONED_CREATIONS_MAX*/: usize = 16_384;
 
+/// The requests that wait on a core for their outcome, and the replicas that hold them up. Kafka
+/// calls this the purgatory.
 #[derive(Default)]
-pub(super) struct Waiting {
-    /// Produce requests, and requests for transaction markers.
+pub(super) struct Waiting/*>WaitingRequests*/ {
+    /// The produce and transaction marker requests that wait for their batches to commit.
     pub(super) produces: Visits<Produced>,
-    /// DeleteRecords.
+    /// The DeleteRecords requests that wait for their new log starts.
     pub(super) trims: Visits<Offset>,
     pub(super) fetches: Waits,
-    /// Creations of topics whose names may still be leased. They are tried again at each tick.
-    pub(super) creations: Vec<(ReplyTo, AdminRequest)>,
-    /// Replicas with batches that wait for room in the log, in the order in which they get it.
+    /// The requests to create topics whose names may still be leased. They are retried at each
+    /// tick.
+    pub(super) creations/*>postponed_creations*/: Vec<(ReplyTo, AdminRequest)>,
+    /// The replicas with batches that wait for space in the log, in the order in which they get it.
     pub(super) blocked: VecDeque<GroupId>,
-    /// Replicas with committed batches that wait until `min.insync.replicas` members hold them.
-    pub(super) spreading: BTreeSet<GroupId>,
+    /// The replicas with committed batches that wait until `min.insync.replicas` members hold them.
+    pub(super) spreading/*>awaiting_min_isr*/: BTreeSet<GroupId>,
 }
 
 impl Waiting {
-    pub(super) fn postpone(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
+    /// Queues a topic creation for the next tick, or fails it with `TimedOut` if the queue is full.
+    pub(super) fn postpone/*>postpone_creation*/(&mut self, reply_to: ReplyTo, request: AdminRequest, effects: &mut Effects) {
         if self.creations.len() < CREATIONS_MAX {
-            self.creations.push((to, request))
+            self.creations.push((reply_to, request))
         } else {
-            fx.reply(to, Reply::Admin(Err(Error::TimedOut)))
+            effects.reply(reply_to, Reply::Admin(Err(Error::TimedOut)))
         }
     }
 
-    /// The request is answered once all of its batches have an outcome.
-    pub(super) fn produced(&mut self, item: ItemId, outcome: Result<Produced>, fx: &mut Effects) {
-        if let Some((to, outcomes)) = self.produces.settle(item, outcome) {
-            fx.reply(to, Reply::Produce(outcomes));
+    /// Records the outcome of one batch of a produce request. Replies once all its batches have an
+    /// outcome.
+    pub(super) fn produced/*>complete_batch*/(&mut self, item: ItemId, outcome: Result<Produced>, effects: &mut Effects) {
+        if let Some((reply_to, outcomes)) = self.produces.settle(item, outcome) {
+            effects.reply(reply_to, Reply::Produce(outcomes));
         }
     }
 
-    /// The same for markers, whose answer also waits for a flush.
-    pub(super) fn marked(&mut self, item: ItemId, outcome: Result<Produced>, fx: &mut Effects) {
-        if let Some((to, outcomes)) = self.produces.settle(item, outcome) {
+    /// Records the outcome of one transaction marker. After the request's last marker, queues a job
+    /// that flushes the log and replies.
+    pub(super) fn marked/*>complete_marker*/(&mut self, item: ItemId, outcome: Result<Produced>, effects: &mut Effects) {
+        if let Some((reply_to, outcomes)) = self.produces.settle(item, outcome) {
             let flushed = Flushed::Markers(outcomes);
-            fx.jobs.push(Job::Flush(FlushJob { to, flushed }));
+            effects.jobs.push(Job::Flush(FlushJob { to: reply_to, flushed }));
         }
     }
 
-    /// The same for new log starts.
-    pub(super) fn trimmed(&mut self, item: ItemId, outcome: Result<Offset>, fx: &mut Effects) {
-        if let Some((to, outcomes)) = self.trims.settle(item, outcome) {
+    /// Records the outcome of one partition of a DeleteRecords request. After the last one, queues
+    /// a job that flushes the log and replies.
+    pub(super) fn trimmed/*>complete_trim*/(&mut self, item: ItemId, outcome: Result<Offset>, effects: &mut Effects) {
+        if let Some((reply_to, outcomes)) = self.trims.settle(item, outcome) {
             let flushed = Flushed::Starts(outcomes);
-            fx.jobs.push(Job::Flush(FlushJob { to, flushed }));
+            effects.jobs.push(Job::Flush(FlushJob { to: reply_to, flushed }));
         }
     }
 }
