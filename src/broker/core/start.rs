@@ -121,8 +121,8 @@ impl Opened {
             is_restored: false,
             power: setup.lost_power,
         };
-        let members = (setup.metadata_voters, setup.metadata_learners);
-        let mut boot = Boot::new(members, lost);
+        
+        let mut boot = Boot::new(setup.metadata_voters, setup.metadata_learners, lost);
         // The log settles from now on, and needs the producer state of these groups for that.
         boot.stash(restored);
         let shard = Shard::new(site, setup.seed, image, boot, setup.peers.redial_interval());

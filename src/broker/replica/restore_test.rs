@@ -316,7 +316,7 @@ fn what_is_settled_early_is_told_of_producers/*>the_checkpoint_includes_entries_
     ]);
     let mut first = found(&history, 1, 5, 1);
     first.hard_state.commit = LogIndex(4);
-    let mut boot = Boot::new(Default::default(), Lost::default());
+    let mut boot = Boot::new(Vec::new(), Vec::new(), Lost::default());
     boot.stash(vec![first.clone()]);
     let stashed = boot.checkpoint(first.group, NOW).unwrap();
     let restored = Restored::of(&first, Kept::Here, NOW).checkpoint();

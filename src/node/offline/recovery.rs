@@ -287,7 +287,7 @@ async fn go_on_alone(
     let scanned = scanned.map_err(Error::new)?;
     let owner = |group: &corelog_log::RestoredGroup| core_of(group.group, cores);
     let shares = scanned.share_out(&placement.journals, placement.epoch, owner);
-    Ok(found.go_on_alone(rt, alone, options, shares).await?)
+    Ok(found.go_on_alone(rt, alone.0, alone.1, options, shares).await?)
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ fn a_single_node_believes_a_start_in_the_future_only_after_a_wait() {
         restart(&node, "", EIGHT_DAYS_MS);
         world.sim.run_for(Duration::from_secs(22 * 60));
         assert_eq!(log_start(&node, partition), Offset(expected));
-        node.says("192 h ahead of the time that it believes");
+        node.says("192 h ahead of the time that the node uses");
     }
 }
 
