@@ -1,4 +1,4 @@
-//! Whether this node enforces ACLs, who needs none, and where its audit log is.
+//! The authorization settings: ACL enforcement, super users and the audit log.
 
 use std::path::{Path, PathBuf};
 
@@ -12,35 +12,42 @@ use super::values::folder;
 
 use crate::error::{Context, Error};
 
-/// Kafka's name.
+/// Kafka's name for the setting `acl.super_users`.
 pub(super) const SUPER_USERS: &str = "super.users";
 
-/// In the data directory.
-const AUDIT_FILE: &str = "audit.log";
-const AUDIT_FILE_BYTES: u64 = 64 << 20;
+/// The default name of the audit log, in the data directory.
+const AUDIT_FILE/*>DEFAULT_AUDIT_FILE*/: &str = "audit.log";
+/// The default size at which the audit log is rotated.
+const AUDIT_FILE_BYTES/*>DEFAULT_AUDIT_FILE_BYTES_MAX*/: u64 = 64 << 20;
 
-/// Kafka's own authorizers, with KRaft and before it. Their ACLs mean what corelog's do.
-const AUTHORIZERS: [&str; 3] = [
+/// Kafka's built-in authorizers, for KRaft and for ZooKeeper. Their ACLs have the same semantics as
+/// corelog's.
+const AUTHORIZERS/*>KAFKA_AUTHORIZER_CLASSES*/: [&str; 3] = [
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
     "kafka.security.auth.SimpleAclAuthorizer",
 ];
 
+/// The settings `acl.*` and `audit.*`.
 #[derive(Clone, Debug)]
-pub(crate) struct Authorization {
-    /// None leaves it to the listeners.
+pub(crate) struct Authorization/*>AuthorizationSettings*/ {
+    /// The value of `acl.enforce`. If `None`, ACLs are enforced when any listener authenticates its
+    /// clients.
     pub(super) enforce: Option<bool>,
+    /// The principals that may do everything without an ACL.
     pub(super) super_users: Vec<Principal>,
     pub(super) audit_file: AuditFile,
+    /// The size at which the audit log is rotated.
     pub(super) audit_file_bytes_max: u64,
 }
 
+/// The location of the audit log, as set by `audit.file`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum AuditFile {
-    /// In the data directory, if ACLs are enforced.
+    /// The audit log is in the data directory if ACLs are enforced, and is off otherwise.
     Default,
     Off,
-    At(PathBuf),
+    At/*>Path*/(PathBuf),
 }
 
 impl Default for Authorization {
@@ -55,16 +62,19 @@ impl Default for Authorization {
 }
 
 impl Settings {
-    /// Otherwise every user who can log in could do everything.
+    /// Returns whether these settings enforce ACLs. Authentication implies enforcement, because
+    /// otherwise every user who can log in could do everything.
     pub(crate) fn enforces_acls(&self) -> bool {
         self.authorization.enforce == Some(true) || self.authenticates()
     }
 
+    /// Validates `acl.enforce`.
+    ///
     /// # Errors
-    /// ACLs are turned off, and a listener authenticates.
+    /// If ACLs are turned off although a listener authenticates its clients.
     pub(super) fn check_authorization(&self) -> Result<(), String> {
         if self.authorization.enforce == Some(false) && self.authenticates() {
-            Err("acl.enforce = false can't hold, because a listener authenticates its clients: leave it \
+            Err("acl.enforce = false is not allowed, because a listener authenticates its clients: leave it \
                  out. To let every user do everything, create ACLs for User:*"
                 .into())
         } else {
@@ -72,11 +82,11 @@ impl Settings {
         }
     }
 
-    /// Opens the audit log, if there is one.
+    /// Builds the node's access control state, and opens the audit log if one is configured.
     ///
     /// # Errors
-    /// The file can't be opened.
-    pub(crate) fn access(&self) -> Result<Access, Error> {
+    /// If the audit log can't be opened.
+    pub(crate) fn access/*>build_access_control*/(&self) -> Result<Access, Error> {
         let access = Access::enforcing(self.authorization.super_users.iter().cloned());
         access.set_enforced(self.enforces_acls());
         match self.audit_path() {
@@ -85,10 +95,11 @@ impl Settings {
         }
     }
 
-    /// Opens the audit log that this node would have if its own settings enforced ACLs.
+    /// Opens the audit log in the data directory, unless `audit.file` is set. This is needed when
+    /// the cluster enforces ACLs and the local settings don't.
     ///
     /// # Errors
-    /// The file can't be opened.
+    /// If the file can't be opened.
     pub(crate) fn open_default_audit(&self, access: &Access) -> Result<(), Error> {
         match self.authorization.audit_file {
             AuditFile::Default => {
@@ -98,6 +109,7 @@ impl Settings {
         }
     }
 
+    /// Opens the audit log at `path`, with the configured rotation size.
     fn open_audit(&self, path: &Path) -> Result<Audit, Error> {
         let opened = Audit::to_file(path, self.authorization.audit_file_bytes_max);
         opened
@@ -105,6 +117,7 @@ impl Settings {
             .hint("; see audit.file")
     }
 
+    /// Returns the path of the audit log, or `None` if auditing is off.
     fn audit_path(&self) -> Option<PathBuf> {
         match &self.authorization.audit_file {
             AuditFile::Default => self.enforces_acls().then(|| self.data.join(AUDIT_FILE)),
@@ -114,21 +127,23 @@ impl Settings {
     }
 }
 
-/// As in Kafka, they are separated by semicolons: the subject of a certificate has commas.
-pub(super) fn super_users(value: &str) -> Result<Vec<Principal>, String> {
+/// Parses the value of `acl.super_users`. As in Kafka, semicolons separate the principals, because
+/// a certificate's subject contains commas.
+pub(super) fn super_users/*>parse_super_users*/(value: &str) -> Result<Vec<Principal>, String> {
     let names = value.split(';').map(str::trim).filter(|p| !p.is_empty());
-    let principal = |text: &str| match text.strip_prefix("User:") {
+    let parse_principal = |text: &str| match text.strip_prefix("User:") {
         Some(name) if !name.is_empty() && name != "*" && !name.contains("User:") => {
             Ok(Principal::user(name))
         }
         _ => {
-            Err("names users one by one, with semicolons between them: User:alice;User:bob".into())
+            Err("must list individual users, separated by semicolons: User:alice;User:bob".into())
         }
     };
-    names.map(principal).collect()
+    names.map(parse_principal).collect()
 }
 
-pub(super) fn audit_file(value: &str) -> Result<AuditFile, String> {
+/// Parses the value of `audit.file`: a path, or `off`.
+pub(super) fn audit_file/*>parse_audit_file*/(value: &str) -> Result<AuditFile, String> {
     if value.eq_ignore_ascii_case("off") {
         Ok(AuditFile::Off)
     } else {
@@ -136,8 +151,9 @@ pub(super) fn audit_file(value: &str) -> Result<AuditFile, String> {
     }
 }
 
-/// What one of Kafka's settings of authorization means; None for any other.
-pub(super) fn meaning(name: &str, value: &str) -> Option<Meaning> {
+/// Translates Kafka's `super.users` and `authorizer.class.name`. Returns `None` for any other
+/// setting, and for a custom authorizer class.
+pub(super) fn meaning/*>translate_setting*/(name: &str, value: &str) -> Option<Meaning> {
     Some(match (name, value) {
         (SUPER_USERS | "authorizer.class.name", "") => Meaning::Silent,
         (SUPER_USERS, _) => Meaning::Own("acl.super_users", value.to_owned()),
@@ -201,10 +217,10 @@ mod tests {
 
     #[test]
     fn super_users_are_named_one_by_one() {
-        let found = super_users(" User:a ;User:CN=b,O=c;").unwrap();
-        assert_eq!(found, ["a", "CN=b,O=c"].map(Principal::user));
-        for wrong in ["a", "user:a", "User:", "User:*", "User:a,User:b"] {
-            assert!(super_users(wrong).is_err(), "{wrong}");
+        let principals = super_users(" User:a ;User:CN=b,O=c;").unwrap();
+        assert_eq!(principals, ["a", "CN=b,O=c"].map(Principal::user));
+        for invalid in ["a", "user:a", "User:", "User:*", "User:a,User:b"] {
+            assert!(super_users(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -220,8 +236,8 @@ mod tests {
             assert_eq!(kafka::meaning(name, value), Meaning::Silent, "{name}");
         }
         for (name, value) in [(class, "org.example.Own"), (everyone, "true")] {
-            let found = kafka::meaning(name, value);
-            assert!(matches!(found, Meaning::Refused(_)), "{name}");
+            let translation = kafka::meaning(name, value);
+            assert!(matches!(translation, Meaning::Refused(_)), "{name}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What Kafka's configurations say on this node: those of its file, and facts that nobody sets.
+//! The node's static broker configuration, under Kafka's names. It holds the configured values, and
+//! read-only facts such as the node's id and listeners.
 
 use std::sync::Arc;
 
@@ -12,43 +13,47 @@ use crate::config::peer_name::first_address;
 use crate::config::protocols::ListenerKind;
 use crate::error::Error;
 
-/// Whether topics come by themselves if nothing is said: only while nobody else can ask for them.
-pub(crate) fn creates_topics(settings: &Settings) -> bool {
-    // With other machines, the address among them is served.
+/// Returns the default of `auto.create.topics.enable`, which is true only if all Kafka and native
+/// listeners are on loopback.
+pub(crate) fn creates_topics/*>auto_creates_topics_by_default*/(settings: &Settings) -> bool {
+    // In a cluster of several machines, the Kafka listener defaults to the node's peer address.
     if settings.kafka_listen.is_empty() && settings.names().iter().any(|name| !name.is_loopback()) {
         return false;
     }
-    let places = settings.kafka_places().into_iter();
-    let kafka = places.filter_map(|place| place.resolve().ok());
+    let addresses = settings.kafka_places().into_iter();
+    let kafka = addresses.filter_map(|address| address.resolve().ok());
     let native = settings.native_listen().ok().flatten();
-    kafka.chain(native).all(|at| at.ip().is_loopback())
+    kafka.chain(native).all(|address| address.ip().is_loopback())
 }
 
-/// The overrides of connection limits with addresses in the place of host names, and a warning per name that has none.
-/// It may ask a name server.
-pub(crate) fn with_addresses(value: &str) -> (String, Vec<String>) {
+/// Replaces the host names in a value of `max.connections.per.ip.overrides` with their addresses.
+/// Returns the new value, and a warning for each host that was dropped because it doesn't resolve.
+/// May block on DNS.
+pub(crate) fn with_addresses/*>resolve_connection_overrides*/(value: &str) -> (String, Vec<String>) {
     let mut resolved = Vec::new();
-    let mut skipped = Vec::new();
+    let mut warnings = Vec::new();
     for element in value.split(',') {
         match element.trim().split_once(':') {
             Some((host, count)) if !count.contains(':') => match first_address(host.trim()) {
                 Ok(address) => resolved.push(format!("{address}:{count}")),
-                Err(why) => skipped.push(format!(
-                    "warning: {host} in {} is skipped: {why}",
+                Err(reason) => warnings.push(format!(
+                    "warning: {host} in {} is skipped: {reason}",
                     ConnectionLimits::OVERRIDES
                 )),
             },
+            // An IPv6 address, or a malformed element that validation will reject.
             _ => resolved.push(element.to_owned()),
         }
     }
-    (resolved.join(","), skipped)
+    (resolved.join(","), warnings)
 }
 
-/// What the file sets.
+/// Parses and validates the settings of the `broker` section. The result has 0 as a placeholder for
+/// the node id.
 ///
 /// # Errors
-/// A configuration that is not there, a value that it does not take, or two that contradict each other.
-pub(crate) fn configured(settings: &Settings) -> Result<Local, Error> {
+/// If a config is unknown, a value is invalid, or two configs contradict each other.
+pub(crate) fn configured/*>parse_broker_configs*/(settings: &Settings) -> Result<Local, Error> {
     let mut local = Local::new(NodeId(0));
     if !creates_topics(settings) {
         let auto = "auto.create.topics.enable";
@@ -61,18 +66,20 @@ pub(crate) fn configured(settings: &Settings) -> Result<Local, Error> {
     Ok(local)
 }
 
-/// The layer of this node's own configuration, with what is true of it.
+/// Builds the node's static broker configuration: the `broker` section plus read-only facts about
+/// the node.
 ///
 /// # Errors
-/// As [`configured`] and [`Settings::listeners`].
-pub(crate) fn local(settings: &Settings, node: NodeId, cores: u16) -> Result<Arc<Local>, Error> {
+/// If [`configured`] or [`Settings::listeners`] fails.
+pub(crate) fn local/*>build_static_config*/(settings: &Settings, node: NodeId, cores: u16) -> Result<Arc<Local>, Error> {
     let mut local = configured(settings)?.of(node);
     tell(&mut local, settings, node, cores)?;
     Ok(Arc::new(local))
 }
 
-/// Under the names by which tools of Kafka ask.
-fn tell(local: &mut Local, settings: &Settings, node: NodeId, cores: u16) -> Result<(), Error> {
+/// Adds the node's id, data directory, core count, rack and listeners under the config names that
+/// Kafka's tools look up.
+fn tell/*>add_node_facts*/(local: &mut Local, settings: &Settings, node: NodeId, cores: u16) -> Result<(), Error> {
     let dir = settings.data.to_string_lossy();
     for name in ["broker.id", "node.id"] {
         local.tell(name, &node.0.to_string());
@@ -91,14 +98,14 @@ fn tell(local: &mut Local, settings: &Settings, node: NodeId, cores: u16) -> Res
         local.tell("broker.rack", rack);
     }
     let listeners = settings.listeners()?;
-    let all = |text: &dyn Fn(&Listener) -> String| {
-        let texts = listeners.iter().map(text);
+    let join_listeners = |format_listener: &dyn Fn(&Listener) -> String| {
+        let texts = listeners.iter().map(format_listener);
         texts.collect::<Vec<_>>().join(",")
     };
-    let at = all(&|listener| format!("{}://{}", listener.name, listener.at));
-    local.tell("listeners", &at);
-    local.tell("advertised.listeners", &all(&told));
-    let protocols = all(&|Listener { name, .. }| {
+    let listen_addresses = join_listeners(&|listener| format!("{}://{}", listener.name, listener.at));
+    local.tell("listeners", &listen_addresses);
+    local.tell("advertised.listeners", &join_listeners(&told));
+    let protocols = join_listeners(&|Listener { name, .. }| {
         format!("{name}:{}", settings.protocol_of(ListenerKind::Kafka, name))
     });
     local.tell("listener.security.protocol.map", &protocols);
@@ -126,14 +133,14 @@ mod tests {
         }));
         let described = image.describe_broker(node);
         for (name, value) in expected {
-            let found = described.iter().find(|c| c.name == *name).unwrap();
-            assert_eq!(found.value.as_deref(), Some(*value), "{name}");
-            assert_eq!(found.source, ConfigSource::StaticBroker, "{name}");
+            let config = described.iter().find(|c| c.name == *name).unwrap();
+            assert_eq!(config.value.as_deref(), Some(*value), "{name}");
+            assert_eq!(config.source, ConfigSource::StaticBroker, "{name}");
         }
     }
 
     #[test]
-    fn tools_are_told_what_is() {
+    fn tools_are_told_what_is/*>tools_see_the_actual_values_of_the_node*/() {
         check(
             &[
                 ("data", "/srv/x"),
@@ -172,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_may_say_that_topics_come_by_themselves() {
+    fn the_file_may_say_that_topics_come_by_themselves/*>the_file_may_enable_automatic_topic_creation*/() {
         check(
             &[
                 ("kafka.listen", "10.0.0.1:9092"),

@@ -1,4 +1,4 @@
-//! Every setting with its value, and where that comes from.
+//! Lists every setting with its effective value and the origin of that value.
 
 use std::sync::Arc;
 
@@ -14,23 +14,26 @@ use crate::config::tls::tls_key;
 use crate::config::{KEYS, Key, Settings};
 use crate::data_dir::member::Member;
 
-/// One line of the list.
+/// A setting with its effective value and origin: one row of the list that [`explain`] returns.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Explained {
+pub struct Explained/*>ExplainedSetting*/ {
     pub name: String,
-    /// As the setting would take it. None if it has no value, or gets one only at the start.
+    /// The value, in the syntax that the setting accepts. `None` if the setting is unset, or gets
+    /// its value only at startup.
     pub value: Option<String>,
-    /// The default in words, if it holds and is more than one fixed value.
-    pub note: Option<String>,
-    /// A file, a variable, a flag, or `default`.
-    pub from: String,
-    /// Why it has no effect, if so.
-    pub idle: Option<String>,
+    /// A description of the default, if the default applies and is not simply `value`.
+    pub note/*>default_note*/: Option<String>,
+    /// The origin of the value: a file, an environment variable, a flag, or `default`.
+    pub from/*>origin*/: String,
+    /// The reason why the setting has no effect, or `None` if it is applied.
+    pub idle/*>ignored_reason*/: Option<String>,
 }
 
-const DEFAULT: &str = "default";
+/// The origin that is shown for a setting that nobody has set.
+const DEFAULT/*>DEFAULT_ORIGIN*/: &str = "default";
 
-/// corelog's own settings, Kafka's that are obeyed, and those that were given without effect.
+/// Lists corelog's settings, then the Kafka configs that the broker applies, then the Kafka configs
+/// that were set but are ignored.
 pub fn explain(sources: &mut Sources) -> Vec<Explained> {
     sources.find_cluster();
     let row = |name: String, default: Option<String>, note: Option<String>| {
@@ -46,50 +49,52 @@ pub fn explain(sources: &mut Sources) -> Vec<Explained> {
             idle: None,
         }
     };
-    let own = KEYS.iter().map(|key| {
+    let corelog_rows = KEYS.iter().map(|key| {
         let value = own_default(key, &sources.settings);
-        let note = Some(key.default().to_owned()).filter(|words| value.as_ref() != Some(words));
+        let note = Some(key.default().to_owned()).filter(|description| value.as_ref() != Some(description));
         row(key.name.to_owned(), value, note)
     });
     let defaults = defaults(members(&sources.settings));
-    let kafkas = broker_definitions().iter().filter(|d| d.is_obeyed());
-    let kafkas = kafkas.map(|definition| {
+    let applied = broker_definitions().iter().filter(|d| d.is_obeyed());
+    let kafka_rows = applied.map(|definition| {
         let default = match definition.name {
             "auto.create.topics.enable" => creates_topics(&sources.settings).to_string(),
             name => {
-                let found = defaults.iter().find(|config| config.name == name);
-                found
+                defaults
+                    .iter()
+                    .find(|config| config.name == name)
                     .and_then(|config| config.value.clone())
                     .unwrap_or_default()
             }
         };
         row(format!("{BROKER}{}", definition.name), Some(default), None)
     });
-    let idle = sources.idle().map(|idle| Explained {
-        name: format!("{BROKER}{}", idle.name),
-        value: Some(idle.value.clone()),
+    let ignored_rows = sources.idle().map(|ignored| Explained {
+        name: format!("{BROKER}{}", ignored.name),
+        value: Some(ignored.value.clone()),
         note: None,
-        from: idle.from.clone(),
-        idle: Some(idle.why.clone()),
+        from: ignored.from.clone(),
+        idle: Some(ignored.why.clone()),
     });
-    let of_listeners = sources
+    let per_listener_names = sources
         .values
         .keys()
         .filter(|name| name.starts_with("listener.name.") || *name == JAAS);
-    let own = own.chain(of_listeners.map(|name| row(name.clone(), None, None)));
-    own.chain(kafkas).chain(idle).collect()
+    let corelog_rows = corelog_rows.chain(per_listener_names.map(|name| row(name.clone(), None, None)));
+    corelog_rows.chain(kafka_rows).chain(ignored_rows).collect()
 }
 
-/// The value that one of corelog's own settings has if it is not given.
-fn own_default(key: &Key, settings: &Settings) -> Option<String> {
-    // A node of a cluster finds its id and its addresses when it starts.
+/// Returns the effective default of a corelog setting, or `None` if it has none or gets one only at
+/// startup.
+fn own_default/*>default_value*/(key: &Key, settings: &Settings) -> Option<String> {
+    // A member of a cluster determines its id and its addresses at startup.
     let is_alone = settings.names().is_empty();
-    let is_placed = is_alone || !settings.kafka_listen.is_empty();
+    let is_address_known = is_alone || !settings.kafka_listen.is_empty();
     let native = settings
         .native_listen()
         .ok()
         .flatten()
-        .filter(|_| is_placed);
+        .filter(|_| is_address_known);
     match key.name {
         "cores" | "join" | "peers.listen" | "peers.advertise" | "rack" | SECRET => None,
         "security.token" | "security.token_file" | "security.names" => None,
@@ -107,30 +112,32 @@ fn own_default(key: &Key, settings: &Settings) -> Option<String> {
         "acl.enforce" => Some(settings.enforces_acls().to_string()),
         "acl.super_users" | "audit.file" => None,
         "node_id" => is_alone.then(|| key.default().to_owned()),
-        "kafka.listen" | "kafka.advertise" => is_placed.then(|| list(settings.kafka_places())),
-        "native.listen" => native.map(|at| at.to_string()),
-        "native.advertise" => native.map(|at| settings.native_host(at)),
+        "kafka.listen" | "kafka.advertise" => is_address_known.then(|| list(settings.kafka_places())),
+        "native.listen" => native.map(|address| address.to_string()),
+        "native.advertise" => native.map(|address| settings.native_host(address)),
         "kafka.memory_bytes" => Some(settings.request_memory().to_string()),
         _ => Some(key.default().to_owned()),
     }
 }
 
-fn list(places: Vec<HostPort>) -> String {
-    let places: Vec<String> = places.iter().map(HostPort::to_string).collect();
-    places.join(",")
+/// Joins the addresses with commas.
+fn list/*>format_addresses*/(addresses: Vec<HostPort>) -> String {
+    let addresses: Vec<String> = addresses.iter().map(HostPort::to_string).collect();
+    addresses.join(",")
 }
 
-/// How many nodes the cluster has, as far as this node can tell before it starts.
-fn members(settings: &Settings) -> usize {
+/// Estimates the size of the cluster before startup, from `member.json` and `--join`.
+fn members/*>estimate_node_count*/(settings: &Settings) -> usize {
     let member = Member::peek(&settings.data).ok().flatten();
-    let known = member.map_or(0, |member| member.voters.len() + member.learners.len());
-    known.max(settings.join.len()).max(1)
+    let stored_count = member.map_or(0, |member| member.voters.len() + member.learners.len());
+    stored_count.max(settings.join.len()).max(1)
 }
 
-/// The defaults in a cluster of this size. Some follow it, such as `default.replication.factor`.
-fn defaults(members: usize) -> Vec<DescribedConfig> {
+/// Returns the default broker configs in a cluster of `node_count` nodes. Some defaults depend on
+/// the size, such as `default.replication.factor`.
+fn defaults/*>default_broker_configs*/(node_count: usize) -> Vec<DescribedConfig> {
     let mut image = Image::new(Arc::new(Local::new(NodeId(0))));
-    for id in (0..).take(members) {
+    for id in (0..).take(node_count) {
         let _ = image.apply(&Record::Node(Node {
             id: NodeId(id),
             cores: 1,

@@ -1,4 +1,5 @@
-//! Who can reach this node: loopback is open, and any other address needs TLS and authentication, or `--insecure`.
+//! Checks that the node is not exposed by accident. Loopback addresses need no protection. Any
+//! other address needs TLS and authentication, or `--insecure`.
 
 use std::net::SocketAddr;
 
@@ -9,49 +10,51 @@ use super::sasl::{ClearPasswords, ListenerSasl};
 use crate::config::Settings;
 use crate::config::peer_name::{PeerName, list};
 
-/// The way out of each refusal here.
-const SECURE_IT: &str = "run `corelog security init` on the first machine, `corelog security token` there, and \
+/// The commands that secure a cluster, for the error messages of this module.
+const SECURE_IT/*>SECURE_CLUSTER_HINT*/: &str = "run `corelog security init` on the first machine, `corelog security token` there, and \
                          `corelog serve --token …` on the others";
 
 impl Settings {
-    /// Whether a listener for clients knows who they are, by a login or a certificate.
-    pub(crate) fn authenticates(&self) -> bool {
+    /// Returns whether any listener authenticates its clients, by SASL or by certificate.
+    pub(crate) fn authenticates/*>authenticates_clients*/(&self) -> bool {
         self.has_logins() || self.checks_client_certificates()
     }
 
-    fn has_logins(&self) -> bool {
+    fn has_logins/*>has_sasl_listener*/(&self) -> bool {
         self.endpoints()
             .iter()
             .any(|endpoint| endpoint.protocol.has_sasl())
     }
 
-    /// The listeners that have logins, by their names. HTTP has them as soon as any listener authenticates.
+    /// Returns each listener that requires a login, with its effective SASL settings. The HTTP
+    /// listener requires a login as soon as any listener authenticates.
     ///
     /// # Errors
-    /// The first one whose settings can't hold.
+    /// If the SASL settings of a listener are invalid. Only the first such listener is reported.
     pub(crate) fn sasl_listeners(&self) -> Result<Vec<(Endpoint, ListenerSasl)>, String> {
-        let mut found = Vec::new();
+        let mut listeners = Vec::new();
         for endpoint in self.endpoints() {
             let is_http = endpoint.kind == ListenerKind::Http;
             if endpoint.protocol.has_sasl() || is_http && self.authenticates() {
-                // HTTP without TLS stays on this machine, unless the risk is accepted.
-                let clear = if endpoint.protocol.has_tls() || self.insecure || is_http {
+                // Without `--insecure`, HTTP without TLS is allowed only on loopback.
+                let clear_passwords = if endpoint.protocol.has_tls() || self.insecure || is_http {
                     ClearPasswords::Allowed
                 } else {
                     ClearPasswords::Refused
                 };
-                let sasl = self.sasl.of(&endpoint.name, clear)?;
-                found.push((endpoint, sasl));
+                let sasl = self.sasl.of(&endpoint.name, clear_passwords)?;
+                listeners.push((endpoint, sasl));
             }
         }
-        Ok(found)
+        Ok(listeners)
     }
 
-    /// The start may find this address in `member.json`, where no check of the settings has seen it.
+    /// Checks that the peer address chosen at startup is protected. The address may come from
+    /// `member.json`, which the validation of the settings doesn't cover.
     ///
     /// # Errors
-    /// It would be a way around the clients' logins.
-    pub(crate) fn check_found_peers_address(
+    /// If clients could bypass authentication through that address.
+    pub(crate) fn check_found_peers_address/*>check_discovered_peer_address*/(
         &self,
         listen: Option<SocketAddr>,
     ) -> Result<(), String> {
@@ -60,11 +63,12 @@ impl Settings {
             .map_or(Ok(()), |listen| self.check_peers_at(listen))
     }
 
-    /// Whether other nodes may be served at this address.
+    /// Checks that the node may listen for peers on `listen`.
     ///
     /// # Errors
-    /// Whoever reaches it could join the cluster, and so read everything.
-    fn check_peers_at(&self, listen: SocketAddr) -> Result<(), String> {
+    /// If the address is unprotected, so that any host that reaches it could join the cluster and
+    /// read all data.
+    fn check_peers_at/*>check_peer_listener*/(&self, listen: SocketAddr) -> Result<(), String> {
         if listen.ip().is_loopback() || self.insecure || self.is_secure() {
             Ok(())
         } else {
@@ -75,97 +79,102 @@ impl Settings {
         }
     }
 
-    /// Whether a node that was not asked to may listen for other nodes. It would be a way around the clients' logins.
-    pub(crate) fn may_offer_peers(&self) -> bool {
+    /// Returns whether the node may listen for peers without being configured to. It may not if
+    /// clients could bypass authentication through that port.
+    pub(crate) fn may_offer_peers/*>may_open_default_peer_port*/(&self) -> bool {
         self.is_secure() || self.insecure || !self.authenticates()
     }
 
-    /// What would serve others by accident, a line for each. `resolves` says why a host has no address.
-    pub(super) fn exposures(&self, resolves: impl Fn(&str) -> Result<(), String>) -> Vec<String> {
-        let mut wrong = Vec::new();
-        let listeners = self.sasl_listeners().unwrap_or_else(|why| {
-            wrong.push(why);
+    /// Returns an error message for each setting that would expose the node to other hosts without
+    /// protection. `check_resolves` returns an error for a host that doesn't resolve.
+    pub(super) fn exposures/*>exposure_errors*/(&self, check_resolves: impl Fn(&str) -> Result<(), String>) -> Vec<String> {
+        let mut errors = Vec::new();
+        let listeners = self.sasl_listeners().unwrap_or_else(|error| {
+            errors.push(error);
             Vec::new()
         });
-        wrong.extend(self.sasl_without_listener());
-        wrong.extend(self.unprotected_peers());
+        errors.extend(self.sasl_without_listener());
+        errors.extend(self.unprotected_peers());
         if self.insecure {
-            return wrong;
+            return errors;
         }
         let mut urls = listeners
             .iter()
             .filter_map(|(_, sasl)| Some(&sasl.oauth.as_ref()?.url));
         if let Some(url) = urls.find(|url| !url.is_private()) {
-            wrong.push(format!(
+            errors.push(format!(
                 "the key set {url} comes without TLS, so others could replace it and log in as anybody: use https, or \
                  accept the risk with --insecure"
             ));
         }
-        let other = self.join.iter().find(|name| !name.is_loopback());
-        if let Some(other) = other.filter(|_| !self.is_secure()) {
-            wrong.push(self.refuse_join(other, resolves));
-            return wrong;
+        let remote_peer = self.join.iter().find(|name| !name.is_loopback());
+        if let Some(remote_peer) = remote_peer.filter(|_| !self.is_secure()) {
+            errors.push(self.refuse_join(remote_peer, check_resolves));
+            return errors;
         }
-        let open = self
+        let exposed = self
             .endpoints()
             .into_iter()
             .filter(|endpoint| !self.is_protected(endpoint));
-        let open = open
+        let exposed = exposed
             .filter_map(|endpoint| endpoint.at)
-            .filter(|at| !at.ip().is_loopback());
-        let open: Vec<String> = open.map(|at| at.to_string()).collect();
-        if !open.is_empty() {
-            let serve = if open.len() == 1 { "serves" } else { "serve" };
+            .filter(|address| !address.ip().is_loopback());
+        let exposed: Vec<String> = exposed.map(|address| address.to_string()).collect();
+        if !exposed.is_empty() {
+            let serve = if exposed.len() == 1 { "serves" } else { "serve" };
             let remedy = if self.is_secure() || self.authenticates() {
                 "give each listener TLS and a login (protocol SASL_SSL)"
             } else {
                 SECURE_IT
             };
-            wrong.push(format!(
+            errors.push(format!(
                 "{} {serve} other hosts without TLS and authentication: {remedy}; or bind to 127.0.0.1, or accept the \
                  risk with --insecure",
-                open.join(" and ")
+                exposed.join(" and ")
             ));
         }
-        wrong.extend(
+        errors.extend(
             self.peers_listen
                 .and_then(|listen| self.check_peers_at(listen).err()),
         );
-        wrong
+        errors
     }
 
-    /// Settings for logins that no listener has, and listeners that `--insecure` leaves open on a secure node.
-    pub(super) fn doubts_of_logins(&self) -> Vec<String> {
+    /// Returns warnings about SASL settings that no listener uses, and about listeners that
+    /// `--insecure` leaves open on a node with a certificate.
+    pub(super) fn doubts_of_logins/*>authentication_warnings*/(&self) -> Vec<String> {
         let listeners = self.sasl_listeners().unwrap_or_default();
-        let has = |name: &&String| {
+        let has_sasl = |name: &&String| {
             listeners
                 .iter()
                 .any(|(endpoint, _)| endpoint.name == **name)
         };
-        let unused = self.sasl.own.keys().filter(|name| !has(name));
-        let line = |name| {
+        let unused = self.sasl.own.keys().filter(|name| !has_sasl(name));
+        let unused_warning = |name| {
             format!(
                 "the SASL settings of listener {name} have no effect: no listener of this name has SASL"
             )
         };
         let is_open = self.insecure && self.is_secure() && !self.authenticates();
-        let open = is_open.then(|| {
+        let open_warning = is_open.then(|| {
             "warning: this node has a certificate, but with --insecure its clients need no TLS and no login: leave it \
              out, or add --protocol SASL_SSL"
                 .to_owned()
         });
-        unused.map(line).chain(open).collect()
+        unused.map(unused_warning).chain(open_warning).collect()
     }
 
-    /// Asking for logins must never end in a node that is open.
-    fn sasl_without_listener(&self) -> Option<String> {
-        (self.sasl.all.expects_logins() && !self.has_logins()).then(|| {
+    /// Returns an error message if SASL is configured but no listener uses it. An operator who
+    /// configures logins must never get an open node.
+    fn sasl_without_listener/*>unused_sasl_error*/(&self) -> Option<String> {
+        (self.sasl.global.expects_logins() && !self.has_logins()).then(|| {
             "there are settings for SASL, but no listener has it: set the protocol SASL_SSL (--protocol, or Kafka's \
              listeners), or leave them out"
                 .to_owned()
         })
     }
 
+    /// Returns whether the listener has TLS and requires its clients to authenticate.
     fn is_protected(&self, endpoint: &Endpoint) -> bool {
         match (endpoint.kind, endpoint.protocol) {
             (_, Protocol::Plaintext | Protocol::SaslPlaintext) => false,
@@ -173,41 +182,45 @@ impl Settings {
             (ListenerKind::Http, Protocol::Ssl) => self.authenticates(),
             (_, Protocol::Ssl) => {
                 let mut configs = self.tls_configs().into_iter();
-                configs.any(|(one, config)| {
-                    one == *endpoint && config.client_auth == ClientAuth::Required
+                configs.any(|(candidate, config)| {
+                    candidate == *endpoint && config.client_auth == ClientAuth::Required
                 })
             }
         }
     }
 
-    /// Kafka's `security.inter.broker.protocol` must not end in nodes that talk in the clear.
-    fn unprotected_peers(&self) -> Option<String> {
-        let asked = self
+    /// Returns an error message if Kafka's `security.inter.broker.protocol` requests more
+    /// protection than the connections between nodes would have.
+    fn unprotected_peers/*>inter_broker_protocol_error*/(&self) -> Option<String> {
+        let requested = self
             .sasl
             .between_nodes
             .filter(|_| !self.is_secure() && !self.join.is_empty())?;
-        let is_met = asked == Protocol::Plaintext || !asked.has_tls() && self.secret.is_some();
+        // The cluster secret authenticates nodes, which satisfies SASL_PLAINTEXT.
+        let is_met = requested == Protocol::Plaintext || !requested.has_tls() && self.secret.is_some();
         (!is_met).then(|| {
-            format!("security.inter.broker.protocol is {asked}, and nodes get that from their certificates: {SECURE_IT}")
+            format!("security.inter.broker.protocol is {requested}, and nodes get that from their certificates: {SECURE_IT}")
         })
     }
 
-    /// `other` is a name in `join` that doesn't say that it is this machine.
-    fn refuse_join(
+    /// Builds the error message for an unsecured node whose `--join` list has `remote_peer`, a name
+    /// that is not loopback. A name that doesn't resolve is reported first, because it may be a
+    /// typing error.
+    fn refuse_join/*>insecure_join_error*/(
         &self,
-        other: &PeerName,
-        resolves: impl Fn(&str) -> Result<(), String>,
+        remote_peer: &PeerName,
+        check_resolves: impl Fn(&str) -> Result<(), String>,
     ) -> String {
-        let mut others = self.join.iter().filter(|name| !name.is_loopback());
-        // The first one is enough: each look-up may wait for a silent name server.
-        match others.find_map(|name| Some((name, resolves(&name.host).err()?))) {
-            Some((name, why)) => format!(
-                "--join names {name} ({why}): correct the name, or give an address. If it is another machine's and \
+        let mut remote_peers = self.join.iter().filter(|name| !name.is_loopback());
+        // Stop at the first failure, because each lookup may wait for an unresponsive name server.
+        match remote_peers.find_map(|name| Some((name, check_resolves(&name.host).err()?))) {
+            Some((name, reason)) => format!(
+                "--join names {name} ({reason}): correct the name, or give an address. If it is another machine's and \
                  will resolve later, the node can wait for it. That needs a secure cluster ({SECURE_IT}), or \
                  --insecure and a private network"
             ),
             None => format!(
-                "with --join {}, nodes and clients reach each other over the network ({other}) without TLS and \
+                "with --join {}, nodes and clients reach each other over the network ({remote_peer}) without TLS and \
                  authentication: {SECURE_IT}; or keep to a private network, and accept the risk with --insecure",
                 list(&self.join)
             ),

@@ -5,7 +5,8 @@ use crate::config::{Settings, Sources, explain};
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const OAUTH: &str = "sasl.oauthbearer.expected.issuer=i\nsasl.oauthbearer.expected.audience=a,b\n";
 
-/// A `server.properties`, with a certificate for any listener that needs one.
+/// Loads `text` as a `server.properties`, and adds a key store and a trust store if it mentions
+/// SSL.
 fn sources(text: &str) -> (Sources, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
@@ -31,27 +32,30 @@ fn sources(text: &str) -> (Sources, tempfile::TempDir) {
     (sources, dir)
 }
 
+/// Returns the settings and their warnings, or the errors.
 fn read(text: &str) -> Result<(Settings, String), String> {
     let (sources, _dir) = sources(text);
-    let (settings, lines) = sources
+    let (settings, warnings) = sources
         .finish("explain")
-        .map_err(|wrong| wrong.join("\n"))?;
-    Ok((settings, lines.join("\n")))
+        .map_err(|errors| errors.join("\n"))?;
+    Ok((settings, warnings.join("\n")))
 }
 
-/// None: the node starts.
+/// Asserts that `text` is rejected with an error that contains `refusal`, or accepted if that is
+/// `None`.
 fn check(text: &str, refusal: Option<&str>) {
     match (read(text), refusal) {
         (Ok(_), None) => {}
-        (Err(why), Some(says)) => assert!(
-            why.contains(says) && !why.contains("s3cret"),
-            "{text}: {why}"
+        (Err(error), Some(expected)) => assert!(
+            error.contains(expected) && !error.contains("s3cret"),
+            "{text}: {error}"
         ),
-        (found, _) => panic!("{text}: {:?}", found.map(|(_, lines)| lines)),
+        (result, _) => panic!("{text}: {:?}", result.map(|(_, warnings)| warnings)),
     }
 }
 
-fn outside(protocol: &str, more: &str) -> String {
+/// Returns a file with one listener that is not on loopback, followed by `more`.
+fn outside/*>public_listener*/(protocol: &str, more: &str) -> String {
     format!("listeners={protocol}://192.0.2.1:9092\n{more}")
 }
 
@@ -116,7 +120,7 @@ fn what_would_weaken_a_login_stops_the_start() {
     check(clear, Some("PLAIN without TLS"));
     check(&format!("{clear}insecure=true"), None);
     check("sasl.enabled.mechanisms=PLAIN", Some("no listener has it"));
-    for (line, says) in [
+    for (line, expected) in [
         ("sasl.enabled.mechanisms=PLAIN,GSSAPI", "Kerberos"),
         ("sasl.kerberos.service.name=kafka", "Kerberos"),
         ("sasl.enabled.mechanisms=OAUTHBEARER", "jwks.endpoint.url"),
@@ -156,13 +160,13 @@ fn what_would_weaken_a_login_stops_the_start() {
             "listener.name.sasl_ssl.sasl.enabled.mechanism=PLAIN",
             "enabled.mechanism",
         ),
-        ("connections.max.reauth.ms=soon", "is a number"),
+        ("connections.max.reauth.ms=soon", "must be a number"),
         (
             "security.inter.broker.protocol=SASL_SSL\ninsecure=true\njoin=127.0.0.1:9292",
             "security init",
         ),
     ] {
-        check(&secure(line), Some(says));
+        check(&secure(line), Some(expected));
     }
 }
 
@@ -173,9 +177,9 @@ fn users_of_a_jaas_line_count_only_where_plain_is_on() {
             "sasl.enabled.mechanisms={mechanisms}\nsasl.jaas.config={PLAIN} user_a=\"s3cret\";"
         );
         let (settings, _) = read(&outside("SASL_SSL", &more)).unwrap();
-        let all = settings.sasl_listeners().unwrap().into_iter();
-        let having = all.filter(|(_, sasl)| !sasl.passwords.is_empty());
-        having.map(|(one, _)| one.name).collect::<Vec<_>>()
+        let listeners = settings.sasl_listeners().unwrap().into_iter();
+        let with_users = listeners.filter(|(_, sasl)| !sasl.passwords.is_empty());
+        with_users.map(|(endpoint, _)| endpoint.name).collect::<Vec<_>>()
     };
     assert_eq!(have_users("PLAIN"), ["SASL_SSL", "HTTP"]);
     assert_eq!(have_users("SCRAM-SHA-512"), [""; 0]);
@@ -195,15 +199,15 @@ fn a_listeners_own_settings_lie_over_those_of_all() {
          sasl.mechanism.inter.broker.protocol=PLAIN\n\
          security.inter.broker.protocol=SASL_SSL"
     );
-    let (settings, lines) = read(&text).unwrap();
-    let all = settings.sasl_listeners().unwrap();
-    let names: Vec<&str> = all
+    let (settings, warnings) = read(&text).unwrap();
+    let listeners = settings.sasl_listeners().unwrap();
+    let names: Vec<&str> = listeners
         .iter()
         .map(|(endpoint, _)| endpoint.name.as_str())
         .collect();
     assert_eq!(names, ["A", "SASL_SSL", "HTTP"]);
-    let a = &all[0].1;
-    let secure = &all[1].1;
+    let a = &listeners[0].1;
+    let secure = &listeners[1].1;
     assert_eq!(
         (a.mechanisms.len(), a.session_max, a.passwords.is_empty()),
         (2, None, true)
@@ -215,8 +219,8 @@ fn a_listeners_own_settings_lie_over_those_of_all() {
     assert_eq!(secure.oauth.as_ref().unwrap().rules.audiences, ["a", "b"]);
     assert!(!secure.passwords.is_empty());
     assert!(
-        lines.contains("listener C have no effect") && lines.contains("sasl.mechanism.inter"),
-        "{lines}"
+        warnings.contains("listener C have no effect") && warnings.contains("sasl.mechanism.inter"),
+        "{warnings}"
     );
     let explained = explain(&mut sources(&text).0);
     assert!(

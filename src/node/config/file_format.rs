@@ -1,4 +1,5 @@
-//! Whether a file is TOML, or has Kafka's format: its text says so, not its name.
+//! Parses a configuration file as TOML or as Kafka properties. The content decides the format, not
+//! the file name.
 
 use std::path::Path;
 
@@ -7,29 +8,31 @@ use super::sources::Pair;
 use corelog_auth::{Property, properties};
 use corelog_base::SavedText;
 
-const DATA: &str = "data";
-const CORES: &str = "cores";
+const DATA/*>DATA_KEY*/: &str = "data";
+const CORES/*>CORES_KEY*/: &str = "cores";
 
-/// What a file says, in either format.
+/// The settings of a parsed configuration file.
 #[derive(Debug)]
-pub(super) enum File {
-    /// Names with their sections: `kafka.listen`, `broker.num.partitions`.
+pub(super) enum File/*>ConfigFile*/ {
+    /// A TOML file. Each name includes its section: `kafka.listen`, `broker.num.partitions`.
     Toml(Vec<Pair>),
-    /// Kafka's names. corelog's own may stand among them.
+    /// A file with Kafka's names. It may contain corelog's settings too.
     Kafka {
         pairs: Vec<Pair>,
-        /// Warnings about values that may not be read as they were meant.
-        doubts: Vec<String>,
+        /// Warnings about values that may have been parsed differently than intended.
+        doubts/*>warnings*/: Vec<String>,
     },
 }
 
-/// Reads a text. It is Kafka's if it has no section and a name that Kafka knows, bare as Kafka writes it;
-/// TOML has Kafka's names in the section `broker`. A file that is both has the values that TOML gives them, without
-/// quotes, brackets and comments.
+/// Parses the text of a configuration file. `path` is used only in messages.
+///
+/// The file is in Kafka's format if it has no section and at least one unquoted name that Kafka
+/// knows. A TOML file has such names in the section `broker`. If a file is valid in both formats,
+/// its values are parsed as TOML, which strips quotes, brackets and comments.
 ///
 /// # Errors
-/// It is neither; what is wrong with it as TOML.
-pub(super) fn read(text: &str, path: &str) -> Result<File, String> {
+/// The TOML syntax error, if the text is in neither format.
+pub(super) fn read/*>parse_config_file*/(text: &str, path: &str) -> Result<File, String> {
     let has_section = text.lines().any(|line| line.trim_start().starts_with('['));
     let entries = properties(text);
     let toml = text.parse::<toml::Table>().map(|table| {
@@ -38,10 +41,10 @@ pub(super) fn read(text: &str, path: &str) -> Result<File, String> {
         pairs
     });
     if has_section || !entries.iter().any(|entry| is_kafkas(&entry.name)) {
-        let wrong = |error| format!("{path}, {}", wrong_toml(text, &error));
-        return toml.map(File::Toml).map_err(wrong);
+        let describe_error = |error| format!("{path}, {}", wrong_toml(text, &error));
+        return toml.map(File::Toml).map_err(describe_error);
     }
-    let mut doubts = Vec::new();
+    let mut warnings = Vec::new();
     let as_property = |entry: &Property| Pair {
         from: format!("{path}, line {}", entry.line),
         name: entry.name.clone(),
@@ -49,9 +52,11 @@ pub(super) fn read(text: &str, path: &str) -> Result<File, String> {
     };
     let Ok(mut pairs) = toml else {
         let pairs: Vec<Pair> = entries.iter().map(as_property).collect();
-        doubts.extend(pairs.iter().filter_map(comment_in_value));
-        return Ok(File::Kafka { pairs, doubts });
+        warnings.extend(pairs.iter().filter_map(comment_in_value));
+        return Ok(File::Kafka { pairs, doubts: warnings });
     };
+    // The file is valid in both formats. Take the line numbers from the properties, and also each
+    // value that parsing as TOML would break.
     for pair in &mut pairs {
         let Some(property) = entries
             .iter()
@@ -61,7 +66,7 @@ pub(super) fn read(text: &str, path: &str) -> Result<File, String> {
             continue;
         };
         if pair.name == DATA && pair.value != property.value && has_broker(&property.value) {
-            doubts.push(format!(
+            warnings.push(format!(
                 "warning: {}: this broker's data is in a folder whose name has the quotes and the comment \
                  of this line, and stays in use. Stop the broker, and move that folder to {}",
                 property.from, pair.value
@@ -73,22 +78,24 @@ pub(super) fn read(text: &str, path: &str) -> Result<File, String> {
             pair.from = property.from;
         }
     }
-    Ok(File::Kafka { pairs, doubts })
+    Ok(File::Kafka { pairs, doubts: warnings })
 }
 
-/// Whether the folder is a broker's. Releases before 0.2.0 read a file that is both as properties, and so took the
-/// quotes and the comment for a part of the path.
-fn has_broker(folder: &str) -> bool {
-    Path::new(folder).join("node.json").exists()
+/// Returns whether `dir` holds a broker's data. Releases before 0.2.0 parsed a file that is valid
+/// in both formats as properties, so they took quotes and comments as part of the path.
+fn has_broker/*>is_data_dir*/(dir: &str) -> bool {
+    Path::new(dir).join("node.json").exists()
 }
 
-/// TOML would make `1.1` of a rack that is called `1.10`.
-fn is_number_as_written(value: &str) -> bool {
+/// Returns whether the value is a number that must be kept as written. TOML would turn a rack named
+/// `1.10` into `1.1`.
+fn is_number_as_written/*>is_verbatim_number*/(value: &str) -> bool {
     value.starts_with(|c: char| c.is_ascii_digit()) && !value.contains(['#', '_'])
 }
 
-/// The value is not shown: it may be a secret.
-fn comment_in_value(Pair { name, value, from }: &Pair) -> Option<String> {
+/// Returns a warning if the value seems to end in a comment, which the properties format keeps. The
+/// warning omits the value, because it may be a secret.
+fn comment_in_value/*>inline_comment_warning*/(Pair { name, value, from }: &Pair) -> Option<String> {
     (value.contains(" #") || value.contains("\t#")).then(|| {
         format!(
             "warning: {from}: the value of {name} includes the # and all after it, as in Kafka. Give a \
@@ -97,15 +104,16 @@ fn comment_in_value(Pair { name, value, from }: &Pair) -> Option<String> {
     })
 }
 
-/// The line itself is not shown: it may hold a secret, under any name.
-fn wrong_toml(text: &str, error: &toml::de::Error) -> String {
+/// Formats a TOML syntax error with its line number. The line itself is omitted, because it may
+/// hold a secret under any name.
+fn wrong_toml/*>describe_toml_error*/(text: &str, error: &toml::de::Error) -> String {
     let before = error.span().and_then(|span| text.get(..span.start));
     let line = before.map_or(1, |before| before.matches('\n').count() + 1);
-    let has_hard_blank = text
+    let has_non_breaking_space = text
         .lines()
         .nth(line - 1)
         .is_some_and(|l| l.contains('\u{a0}'));
-    let hint = if has_hard_blank {
+    let hint = if has_non_breaking_space {
         " (the line has a non-breaking space: type an ordinary one)"
     } else {
         ""
@@ -113,6 +121,8 @@ fn wrong_toml(text: &str, error: &toml::de::Error) -> String {
     format!("line {line}: {}{hint}", error.message())
 }
 
+/// Appends each value of a TOML table to `pairs`, under its dotted name. An array becomes a
+/// comma-separated list.
 fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>) {
     for (name, value) in table {
         let name = format!("{prefix}{name}");
@@ -126,7 +136,7 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>)
                 let text =
                     |item: &toml::Value| item.as_str().map_or(item.to_string(), str::to_owned);
                 let list = items.iter().map(text).collect::<Vec<_>>().join(",");
-                // A list names CPUs, and a number without a comma would count them.
+                // `cores = [3]` means CPU 3. Without the comma it would mean three cores.
                 if name == CORES && items.len() == 1 {
                     list + ","
                 } else {
@@ -143,8 +153,9 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>)
     }
 }
 
-/// A warning for each line with a setting whose encoding was guessed. A comment means nothing in any encoding.
-pub(super) fn guessed_lines(saved: &SavedText, path: &str) -> Vec<String> {
+/// Returns a warning for each line whose setting is not UTF-8 and was decoded as Latin-1. Comments
+/// are exempt, because their encoding doesn't matter.
+pub(super) fn guessed_lines/*>encoding_warnings*/(saved: &SavedText, path: &str) -> Vec<String> {
     let lines = (1..).zip(saved.text.lines());
     let guessed = lines.filter(|(number, line)| {
         let setting = line.split(" #").next().unwrap_or(line).trim_start();
@@ -163,7 +174,7 @@ mod tests {
     use super::*;
 
     fn check(text: &str, kafka: bool, expected: &[(&str, &str)]) {
-        let (found, pairs) = match read(text, "f").unwrap() {
+        let (is_kafka, pairs) = match read(text, "f").unwrap() {
             File::Toml(pairs) => (false, pairs),
             File::Kafka { pairs, .. } => (true, pairs),
         };
@@ -171,7 +182,7 @@ mod tests {
             .iter()
             .map(|p| (p.name.as_str(), p.value.as_str()))
             .collect();
-        assert_eq!((found, pairs.as_slice()), (kafka, expected), "{text}");
+        assert_eq!((is_kafka, pairs.as_slice()), (kafka, expected), "{text}");
     }
 
     #[test]
@@ -181,18 +192,18 @@ mod tests {
             "[cluster]\nsecret = \"hidden\n",
             "[broker]\n\"ssl.keystore.key\" = hidden\n",
         ] {
-            let refused = read(text, "f").unwrap_err();
+            let error = read(text, "f").unwrap_err();
             assert!(
-                !refused.contains("hidden") && refused.contains("line 2"),
-                "{refused}"
+                !error.contains("hidden") && error.contains("line 2"),
+                "{error}"
             );
         }
     }
 
     #[test]
     fn a_blank_that_looks_like_another_is_named() {
-        let refused = read("data =\u{a0}\"/srv\"\n", "f").unwrap_err();
-        assert!(refused.contains("non-breaking space"), "{refused}");
+        let error = read("data =\u{a0}\"/srv\"\n", "f").unwrap_err();
+        assert!(error.contains("non-breaking space"), "{error}");
     }
 
     #[test]
@@ -210,12 +221,12 @@ mod tests {
 
     #[test]
     fn a_value_that_keeps_its_comment_is_warned_of() {
-        let check = |text: &str, value: &str, says: &str| {
-            let File::Kafka { pairs, doubts } = read(text, "f").unwrap() else {
+        let check = |text: &str, value: &str, expected: &str| {
+            let File::Kafka { pairs, doubts: warnings } = read(text, "f").unwrap() else {
                 panic!("{text} is Kafka's");
             };
             assert_eq!(pairs[0].value, value);
-            assert!(doubts.len() == 1 && doubts[0].contains(says), "{doubts:?}");
+            assert!(warnings.len() == 1 && warnings[0].contains(expected), "{warnings:?}");
         };
         check(
             "log.dirs=/srv # fast",
@@ -225,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_says_which_format_it_has() {
+    fn the_text_says_which_format_it_has/*>the_content_decides_the_format*/() {
         check("num.partitions=3", true, &[("num.partitions", "3")]);
         check(
             "node.id=1\ndata=/srv",
@@ -247,12 +258,12 @@ mod tests {
         check("\"num.partitions\" = 3", false, &[("num.partitions", "3")]);
         check("cores = [0, 1]\n", false, &[("cores", "0,1")]);
         check("", false, &[]);
-        for wrong in [
+        for invalid in [
             "data = /srv",
             "[kafka]\nnum.partitions=a=b",
             "services:\n  kafka:",
         ] {
-            assert!(read(wrong, "f").is_err(), "{wrong}");
+            assert!(read(invalid, "f").is_err(), "{invalid}");
         }
     }
 }

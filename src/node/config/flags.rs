@@ -6,34 +6,36 @@ use clap::Args;
 
 use super::Sources;
 
-/// What counts more than a file.
+/// The command-line flags for settings. They override the file and the environment.
 #[derive(Args)]
-pub struct Flags {
-    /// Also read variables as Kafka's images do: KAFKA_LOG_DIRS and KAFKA_CFG_LOG_DIRS are log.dirs.
+pub struct Flags/*>SettingFlags*/ {
+    /// Also read environment variables as Kafka's Docker images do: KAFKA_LOG_DIRS and
+    /// KAFKA_CFG_LOG_DIRS set log.dirs.
     #[arg(long)]
     kafka_env: bool,
     /// Data directory.
     #[arg(long, value_name = "DIR")]
     data: Option<String>,
-    /// Nodes that form a cluster, this one among them: the same on each, such as a:9292,b:9292,c:9292.
-    /// Later starts go back to the cluster without it.
+    /// Nodes that form the cluster, including this one, such as a:9292,b:9292,c:9292. Use the same
+    /// list on each node. After the first start, a node rejoins its cluster without this flag.
     #[arg(long, value_name = "HOST:PORT,…")]
     join: Option<String>,
-    /// Address for other nodes: core 0 listens there, the others at the ports after it. Needed where --join
-    /// names several nodes of this machine.
+    /// Address to listen on for other nodes: core 0 uses this port, and the other cores the
+    /// following ones. Needed if --join names several nodes on this machine.
     #[arg(long, value_name = "ADDR")]
     listen_peers: Option<String>,
-    /// The name of this node in --join, if it does not lead to this machine.
+    /// The name of this node in --join, if that name does not resolve to this machine.
     #[arg(long, value_name = "HOST:PORT")]
     advertise_peers: Option<String>,
-    /// Where this node's certificate and its cluster's authority are, if not in /etc/corelog: see `corelog security init`.
+    /// Directory with this node's certificate and the cluster's authority, if not /etc/corelog: see
+    /// `corelog security init`.
     #[arg(long, value_name = "DIR")]
     security_dir: Option<String>,
-    /// What `corelog security token` has printed. The node gets its certificate by it, and needs it no more at later
-    /// starts. Other users of this machine can see a flag, but not --token-file.
+    /// Join token from `corelog security token`. The node uses it once, to get its certificate.
+    /// Other users of this machine can see a flag, so prefer --token-file.
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
-    /// A file that holds the token.
+    /// A file that holds the join token.
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<String>,
     /// The rack of this node: replicas of a partition go to different racks.
@@ -42,36 +44,37 @@ pub struct Flags {
     /// Address for Kafka's protocol; or several, as NAME://HOST:PORT,NAME://HOST:PORT.
     #[arg(long, value_name = "ADDR")]
     listen_kafka: Option<String>,
-    /// What clients are told to connect to; needed when listening on every address. With several
-    /// listeners NAME://HOST:PORT for each.
+    /// Address advertised to Kafka clients; needed when listening on every address. With several
+    /// listeners, NAME://HOST:PORT for each.
     #[arg(long, value_name = "HOST:PORT")]
     advertise_kafka: Option<String>,
-    /// Address for corelog's own protocol: core 0 listens there, the others at the ports after it. Or
-    /// off.
+    /// Address for corelog's native protocol, or off: core 0 uses this port, and the other cores
+    /// the following ones.
     #[arg(long, value_name = "ADDR")]
     listen_native: Option<String>,
-    /// Host that native clients are told; needed when listening on every address.
+    /// Host advertised to native clients; needed when listening on every address.
     #[arg(long, value_name = "HOST")]
     advertise_native: Option<String>,
     /// Address for the status page, /live, /ready and /metrics.
     #[arg(long, value_name = "ADDR")]
     listen_http: Option<String>,
-    /// Security of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
+    /// Security protocol of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
     #[arg(long)]
     protocol: Option<String>,
-    /// CPU numbers such as 0,2-3, or how many cores.
+    /// CPU numbers such as 0,2-3, or a number of cores.
     #[arg(long, value_name = "LIST|N")]
     cores: Option<String>,
-    /// The I/O runtime: ring, glommio or epoll. Without it: ring, or epoll where io_uring is refused.
+    /// The I/O runtime: ring, glommio or epoll. The default is ring, or epoll where io_uring is
+    /// refused.
     #[arg(long)]
     runtime: Option<String>,
-    /// This broker's number; kept from the first start on.
+    /// This broker's id; fixed at the first start.
     #[arg(long, value_name = "N")]
     node_id: Option<String>,
     /// Never park an idle core, for hosts that run nothing else.
     #[arg(long)]
     spin: bool,
-    /// Serve other hosts also without TLS and authentication.
+    /// Serve other hosts even without TLS and authentication.
     #[arg(long)]
     insecure: bool,
     /// Any other setting, such as -s log.journal_file_bytes=64MiB or -s broker.num.partitions=3.
@@ -80,8 +83,9 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Every source, in the order in which they count.
-    pub fn sources(&self, config: Option<&Path>, environment: &[(String, String)]) -> Sources {
+    /// Loads the settings from the file, the environment and these flags. Each overrides the ones
+    /// before it.
+    pub fn sources/*>load_sources*/(&self, config: Option<&Path>, environment: &[(String, String)]) -> Sources {
         let variables = || environment.iter().cloned();
         let mut sources = Sources::default();
         if let Some(path) = config {
@@ -129,16 +133,16 @@ impl Flags {
                 sources.flag(flag, name, value);
             }
         }
-        for (flag, name, on) in [
+        for (flag, name, is_set) in [
             ("--spin", "spin", self.spin),
             ("--insecure", "insecure", self.insecure),
         ] {
-            if on {
+            if is_set {
                 sources.flag(flag, name, "true");
             }
         }
-        for pair in &self.set {
-            sources.assignment(pair);
+        for assignment in &self.set {
+            sources.assignment(assignment);
         }
         sources
     }

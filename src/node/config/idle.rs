@@ -1,46 +1,50 @@
-//! Settings that were given and have no effect, and the line that names them.
+//! Kafka settings that are accepted but ignored, and the startup notice that lists them.
 
-/// One of Kafka's settings that has no effect here.
+/// A Kafka setting that was set but has no effect in corelog.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Idle {
+pub(super) struct Idle/*>IgnoredSetting*/ {
     pub(super) name: String,
     pub(super) value: String,
-    pub(super) from: String,
-    /// A few words.
-    pub(super) why: String,
+    /// The file, environment variable or flag that set it.
+    pub(super) from/*>origin*/: String,
+    /// A short explanation of why the setting is ignored.
+    pub(super) why/*>reason*/: String,
 }
 
-/// Names that a line has; the others are counted.
-const NAMES_TOLD_MAX: usize = 6;
+/// The maximum number of ignored settings that the notice names. The rest are only counted.
+const NAMES_TOLD_MAX/*>LISTED_NAMES_MAX*/: usize = 6;
 
-/// All in one line: those that can be said otherwise first.
-pub(super) fn idle_line(idle: &[Idle], explain: &str) -> Option<String> {
-    let mut reasons: Vec<(&str, Vec<&str>)> = Vec::new();
-    for one in idle {
-        match reasons.iter_mut().find(|(why, _)| *why == one.why) {
-            Some((_, names)) => names.push(&one.name),
-            None => reasons.push((&one.why, vec![&one.name])),
+/// Summarizes the ignored settings in one line, grouped by reason, and refers to `explain_command`
+/// for details. Returns `None` if there are none.
+pub(super) fn idle_line/*>ignored_settings_notice*/(ignored: &[Idle], explain_command: &str) -> Option<String> {
+    let mut names_by_reason: Vec<(&str, Vec<&str>)> = Vec::new();
+    for setting in ignored {
+        match names_by_reason.iter_mut().find(|(reason, _)| *reason == setting.why) {
+            Some((_, names)) => names.push(&setting.name),
+            None => names_by_reason.push((&setting.why, vec![&setting.name])),
         }
     }
-    reasons.sort_by_key(|(why, _)| (!why.starts_with("unknown"), !why.starts_with("use ")));
-    let mut told = 0;
+    // List first what the operator can act on: unknown names, then settings that have a
+    // replacement.
+    names_by_reason.sort_by_key(|(reason, _)| (!reason.starts_with("unknown"), !reason.starts_with("use ")));
+    let mut listed = 0;
     let mut parts = Vec::new();
-    for (why, names) in &reasons {
-        let room = NAMES_TOLD_MAX - told;
-        if room == 0 {
+    for (reason, names) in &names_by_reason {
+        let remaining = NAMES_TOLD_MAX - listed;
+        if remaining == 0 {
             break;
         }
-        let names = &names[..names.len().min(room)];
-        told += names.len();
-        parts.push(format!("{} ({why})", names.join(", ")));
+        let names = &names[..names.len().min(remaining)];
+        listed += names.len();
+        parts.push(format!("{} ({reason})", names.join(", ")));
     }
-    let more = match idle.len() - told {
-        0 if idle.is_empty() => return None,
+    let more = match ignored.len() - listed {
+        0 if ignored.is_empty() => return None,
         0 => String::new(),
         count => format!(", {count} more"),
     };
     Some(format!(
-        "without effect here: {}{more}: `{explain}`",
+        "without effect here: {}{more}: `{explain_command}`",
         parts.join(", ")
     ))
 }

@@ -1,44 +1,49 @@
-//! Kafka's broker settings that are not simply applied, and what becomes of them.
+//! The table of Kafka's broker settings that corelog ignores or refuses.
 //!
-//! Those that are applied stand in the table of `corelog-cluster`; addresses, ids and folders are
-//! translated in `kafka.rs`. Some names are no setting of Kafka's, but a variable of its images.
+//! The settings that are applied are in the table of `corelog-cluster`. Addresses, ids and
+//! directories are translated in `kafka.rs`. Some names here are not Kafka settings, but come from
+//! the environment variables of its Docker images.
 
-/// What becomes of a setting.
+/// The handling of a Kafka setting that corelog doesn't support.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Treatment {
-    /// It is taken, and has no effect.
-    Idle,
-    /// Who sets it relies on it: the start is refused.
+    /// The setting is accepted and has no effect.
+    Idle/*>Ignored*/,
+    /// The node refuses to start, because an operator who sets this relies on its effect.
     Refused,
 }
 
-/// One row: a name, or the beginning of names if it ends with a dot.
+/// The rule for one unsupported Kafka setting, or for all that have a common prefix.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rule {
+pub(super) struct Rule/*>UnsupportedSettingRule*/ {
+    /// The name of the setting, or a prefix if it ends with a dot.
     pub(super) name: &'static str,
     pub(super) treatment: Treatment,
-    /// With this value nothing is to be said: it is so anyway.
-    pub(super) silent: Option<&'static str>,
-    /// Why it has no effect, or what to do instead. A few words.
-    pub(super) why: &'static str,
+    /// A value that is accepted without a notice, because corelog behaves that way anyway.
+    pub(super) silent/*>redundant_value*/: Option<&'static str>,
+    /// A short explanation of why the setting has no effect, or of what to do instead.
+    pub(super) why/*>reason*/: &'static str,
 }
 
-const fn idle(name: &'static str, why: &'static str) -> Rule {
+/// Creates a rule that ignores the setting.
+const fn idle/*>ignored*/(name: &'static str, reason: &'static str) -> Rule {
     Rule {
         name,
         treatment: Treatment::Idle,
         silent: None,
-        why,
+        why: reason,
     }
 }
 
-const fn refused(name: &'static str, why: &'static str) -> Rule {
+/// Creates a rule that refuses the setting.
+const fn refused(name: &'static str, reason: &'static str) -> Rule {
     Rule {
         treatment: Treatment::Refused,
-        ..idle(name, why)
+        ..idle(name, reason)
     }
 }
 
+/// Exempts `value` from `rule`, so that this value is accepted without a notice.
 const fn unless(value: &'static str, rule: Rule) -> Rule {
     Rule {
         silent: Some(value),
@@ -46,31 +51,32 @@ const fn unless(value: &'static str, rule: Rule) -> Rule {
     }
 }
 
-const CORES: &str = "use --cores";
-const KERNEL: &str = "the kernel decides";
-const MEMORY: &str = "memory and open files are the limit";
-const BY_ITSELF: &str = "corelog does this by itself";
-const NO_ZOOKEEPER: &str = "there is no ZooKeeper";
-const CONTROLLER: &str = "every node takes part in the metadata";
-const REPLICATION: &str = "leaders send to followers by themselves";
-const METRICS: &str = "metrics are at /metrics";
-const DURABILITY: &str = "use corelog.durability";
-const TIERED: &str = "there is no tiered storage";
-const FORMATS: &str = "formats follow corelog's version";
-const COMPACTION: &str = "use log.compaction_bytes";
-const LEVEL: &str = "corelog chooses the compression level itself";
-const ONE_FOLDER: &str = "there is one data directory";
-const TLS_KEYS: &str = "there is no such setting of TLS here: docs/tls.md lists them";
-const SAFE_TLS: &str = "TLS uses only safe algorithms";
-const SASL_KEYS: &str = "there is no such setting of SASL here: docs/authentication.md lists them";
-const USERS: &str =
+// Reasons that several rules share.
+const CORES/*>HINT_USE_CORES*/: &str = "use --cores";
+const KERNEL/*>REASON_KERNEL_DECIDES*/: &str = "the kernel decides";
+const MEMORY/*>REASON_RESOURCE_LIMITS*/: &str = "memory and open files are the limit";
+const BY_ITSELF/*>REASON_AUTOMATIC*/: &str = "corelog does this by itself";
+const NO_ZOOKEEPER/*>REASON_NO_ZOOKEEPER*/: &str = "there is no ZooKeeper";
+const CONTROLLER/*>REASON_NO_CONTROLLER_ROLE*/: &str = "every node takes part in the metadata";
+const REPLICATION/*>REASON_PUSH_REPLICATION*/: &str = "leaders send to followers by themselves";
+const METRICS/*>HINT_METRICS_ENDPOINT*/: &str = "metrics are at /metrics";
+const DURABILITY/*>HINT_USE_DURABILITY*/: &str = "use corelog.durability";
+const TIERED/*>REASON_NO_TIERED_STORAGE*/: &str = "there is no tiered storage";
+const FORMATS/*>REASON_FIXED_FORMATS*/: &str = "formats follow corelog's version";
+const COMPACTION/*>HINT_USE_COMPACTION_BYTES*/: &str = "use log.compaction_bytes";
+const LEVEL/*>REASON_COMPRESSION_LEVEL*/: &str = "corelog chooses the compression level itself";
+const ONE_FOLDER/*>REASON_ONE_DATA_DIR*/: &str = "there is one data directory";
+const TLS_KEYS/*>REASON_UNKNOWN_TLS_SETTING*/: &str = "there is no such setting of TLS here: docs/tls.md lists them";
+const SAFE_TLS/*>REASON_SAFE_TLS*/: &str = "TLS uses only safe algorithms";
+const SASL_KEYS/*>REASON_UNKNOWN_SASL_SETTING*/: &str = "there is no such setting of SASL here: docs/authentication.md lists them";
+const USERS/*>HINT_CREATE_USERS*/: &str =
     "create users with `corelog user create`, and the first one with sasl.admin_password_file";
-const BY_CERTIFICATES: &str = "nodes authenticate each other by certificates";
-const NO_CLASSES: &str = "corelog runs no Java classes: leave it out if you can do without";
-const LISTEN: &str = "write listeners=PLAINTEXT://HOST:PORT (kafka.listen)";
-const ADVERTISE: &str = "write advertised.listeners=PLAINTEXT://HOST:PORT (kafka.advertise)";
+const BY_CERTIFICATES/*>REASON_NODE_CERTIFICATES*/: &str = "nodes authenticate each other by certificates";
+const NO_CLASSES/*>REASON_NO_JAVA_CLASSES*/: &str = "corelog runs no Java classes: leave it out if you can do without";
+const LISTEN/*>HINT_USE_LISTENERS*/: &str = "write listeners=PLAINTEXT://HOST:PORT (kafka.listen)";
+const ADVERTISE/*>HINT_USE_ADVERTISED_LISTENERS*/: &str = "write advertised.listeners=PLAINTEXT://HOST:PORT (kafka.advertise)";
 
-/// The longest name that fits counts.
+/// The rules for all unsupported Kafka settings. The longest matching name wins.
 pub(super) static RULES: &[Rule] = &[
     idle("add.partitions.to.txn.", BY_ITSELF),
     refused("advertised.host.name", ADVERTISE),
@@ -145,13 +151,13 @@ pub(super) static RULES: &[Rule] = &[
     idle("log.cleaner.dedupe.buffer.size", COMPACTION),
     unless(
         "true",
-        idle("log.cleaner.enable", "topics that say so are compacted"),
+        idle("log.cleaner.enable", "cleanup.policy decides which topics are compacted"),
     ),
     idle("log.cleaner.io.", BY_ITSELF),
     idle("log.cleaner.threads", CORES),
     idle("log.dir.failure.timeout.ms", ONE_FOLDER),
     idle("log.flush.", DURABILITY),
-    idle("log.index.", "indexes grow as they must"),
+    idle("log.index.", "indexes grow as needed"),
     idle("log.initial.task.delay.ms", BY_ITSELF),
     idle("log.local.retention.bytes", TIERED),
     idle("log.local.retention.ms", TIERED),
@@ -173,7 +179,7 @@ pub(super) static RULES: &[Rule] = &[
     idle("log.roll.jitter.ms", BY_ITSELF),
     idle(
         "log.segment.delete.delay.ms",
-        "files go as soon as nobody reads them",
+        "files are deleted as soon as nobody reads them",
     ),
     idle("max.connection.creation.rate", MEMORY),
     idle("max.connections", MEMORY),
@@ -287,14 +293,14 @@ pub(super) static RULES: &[Rule] = &[
     idle("zookeeper.", NO_ZOOKEEPER),
 ];
 
-/// The rule for a name; none if it is applied, or nobody's.
-pub(super) fn rule(name: &str) -> Option<&'static Rule> {
-    let fits = |rule: &&Rule| {
+/// Returns the rule with the longest match for `name`, or `None` if no rule matches.
+pub(super) fn rule/*>find_rule*/(name: &str) -> Option<&'static Rule> {
+    let matches_name = |rule: &&Rule| {
         if rule.name.ends_with('.') {
             name.starts_with(rule.name)
         } else {
             name == rule.name
         }
     };
-    RULES.iter().filter(fits).max_by_key(|rule| rule.name.len())
+    RULES.iter().filter(matches_name).max_by_key(|rule| rule.name.len())
 }

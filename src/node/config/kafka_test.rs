@@ -1,7 +1,7 @@
 use super::*;
 use corelog_cluster::broker_definitions;
 
-/// All that Kafka 4.4 has.
+/// The names of all broker settings of Kafka 4.4, one per line.
 const NAMES: &str = include_str!("kafka-4.4.txt");
 
 #[test]
@@ -17,7 +17,7 @@ fn every_setting_of_kafka_has_a_meaning() {
 }
 
 #[test]
-fn what_the_broker_does_not_obey_says_so() {
+fn what_the_broker_does_not_obey_says_so/*>only_configs_that_the_broker_obeys_count_as_applied*/() {
     for definition in broker_definitions() {
         if definition.is_obeyed() || definition.name.starts_with("corelog.") {
             let value = definition.default.unwrap_or("1");
@@ -28,26 +28,26 @@ fn what_the_broker_does_not_obey_says_so() {
                 definition.name
             );
         } else {
-            let found = meaning(definition.name, "77");
-            assert_ne!(found, Meaning::Applied, "{}", definition.name);
+            let translation = meaning(definition.name, "77");
+            assert_ne!(translation, Meaning::Applied, "{}", definition.name);
         }
     }
 }
 
 #[test]
 fn settings_that_people_bring() {
-    let idle = |name, value, why: &str| match meaning(name, value) {
-        Meaning::Idle(found) => assert!(found.contains(why), "{name}: {found}"),
+    let ignored = |name, value, expected: &str| match meaning(name, value) {
+        Meaning::Idle(reason) => assert!(reason.contains(expected), "{name}: {reason}"),
         other => panic!("{name}: {other:?}"),
     };
-    idle("num.io.threads", "8", "--cores");
-    idle("zookeeper.connect", "zoo:2181", "no ZooKeeper");
-    idle("transaction.state.log.min.isr", "2", "a quorum of replicas");
-    idle("unclean.leader.election.enable", "true", "never elected");
-    idle("log.flush.interval.messages", "10000", "corelog.durability");
-    idle("replica.fetch.max.bytes", "8000000", "leaders");
-    let refused = |name, value, why: &str| match meaning(name, value) {
-        Meaning::Refused(found) => assert!(found.contains(why), "{name}: {found}"),
+    ignored("num.io.threads", "8", "--cores");
+    ignored("zookeeper.connect", "zoo:2181", "no ZooKeeper");
+    ignored("transaction.state.log.min.isr", "2", "a quorum of replicas");
+    ignored("unclean.leader.election.enable", "true", "never elected");
+    ignored("log.flush.interval.messages", "10000", "corelog.durability");
+    ignored("replica.fetch.max.bytes", "8000000", "leaders");
+    let refused = |name, value, expected: &str| match meaning(name, value) {
+        Meaning::Refused(reason) => assert!(reason.contains(expected), "{name}: {reason}"),
         other => panic!("{name}: {other:?}"),
     };
     assert_eq!(
@@ -69,13 +69,13 @@ fn settings_that_people_bring() {
     );
     refused("process.roles", "controller", "file of a broker");
     refused("log.dirs", "/a,/b", "one folder");
-    let same = |name, value| assert_eq!(meaning(name, value), Meaning::Silent, "{name}");
-    same("unclean.leader.election.enable", "FALSE");
-    same("log.cleaner.enable", "true");
-    same("security.inter.broker.protocol", "PLAINTEXT");
-    same("process.roles", "broker,controller");
-    same("broker.id", "-1");
-    same("transaction.state.log.min.isr", "1");
+    let redundant = |name, value| assert_eq!(meaning(name, value), Meaning::Silent, "{name}");
+    redundant("unclean.leader.election.enable", "FALSE");
+    redundant("log.cleaner.enable", "true");
+    redundant("security.inter.broker.protocol", "PLAINTEXT");
+    redundant("process.roles", "broker,controller");
+    redundant("broker.id", "-1");
+    redundant("transaction.state.log.min.isr", "1");
     assert_eq!(meaning("node.id", "4"), Meaning::Own("node_id", "4".into()));
     assert_eq!(meaning("log.dirs", "/a"), Meaning::Own("data", "/a".into()));
     assert_eq!(
@@ -90,16 +90,16 @@ fn settings_that_people_bring() {
     }
 }
 
-fn of(pairs: &[(&str, &str)]) -> Result<ClientListeners, (&'static str, String)> {
-    let all = pairs
+fn of/*>translate_listeners*/(pairs: &[(&str, &str)]) -> Result<ClientListeners, (&'static str, String)> {
+    let settings = pairs
         .iter()
         .map(|(name, value)| ((*name).into(), (*value).into()));
-    client_listeners(&all.collect())
+    client_listeners(&settings.collect())
 }
 
 #[test]
 fn controllers_listen_nowhere() {
-    let found = of(&[
+    let listeners = of(&[
         ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
         (
             "advertised.listeners",
@@ -110,24 +110,24 @@ fn controllers_listen_nowhere() {
             "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL",
         ),
     ]);
-    let found = found.unwrap();
-    assert_eq!(found.listen.as_deref(), Some("PLAINTEXT://:9092"));
+    let listeners = listeners.unwrap();
+    assert_eq!(listeners.listen.as_deref(), Some("PLAINTEXT://:9092"));
     assert_eq!(
-        found.advertise.as_deref(),
+        listeners.advertise.as_deref(),
         Some("PLAINTEXT://localhost:9092")
     );
-    assert_eq!(found.dropped, ["CONTROLLER"]);
-    let found = of(&[
+    assert_eq!(listeners.dropped, ["CONTROLLER"]);
+    let listeners = of(&[
         ("listeners", "A://h:1,K://h:2"),
         ("controller.listener.names", "k"),
     ]);
-    assert_eq!(found.unwrap().listen.as_deref(), Some("A://h:1"));
+    assert_eq!(listeners.unwrap().listen.as_deref(), Some("A://h:1"));
 }
 
 #[test]
 fn a_listener_that_is_no_address_is_refused() {
-    let (name, why) = of(&[("listeners", "nonsense")]).unwrap_err();
-    assert!(name == "listeners" && why.contains("HOST:PORT"), "{why}");
+    let (name, reason) = of(&[("listeners", "nonsense")]).unwrap_err();
+    assert!(name == "listeners" && reason.contains("HOST:PORT"), "{reason}");
 }
 
 #[test]
@@ -150,6 +150,6 @@ fn variables_of_the_images() {
     ] {
         check(other, None);
     }
-    // Of Kubernetes, for a service called kafka.
+    // Kubernetes sets this for a service named kafka.
     check("KAFKA_PORT_9092_TCP_ADDR", None);
 }

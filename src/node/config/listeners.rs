@@ -1,28 +1,28 @@
-//! Where clients of Kafka's protocol come in, and what they are told to connect to.
+//! The listen addresses and advertised addresses of the Kafka listeners.
 //!
-//! As in Kafka, there may be several listeners, each with a name: one for containers, one for the host.
-//! A client is told the address of the listener that it came by.
+//! As in Kafka, there may be several named listeners, for example one for containers and one for
+//! the host. A client receives the advertised address of the listener that it connected to.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use corelog_front::kafka::Listener;
 
-/// The name of a listener that is given none.
+/// The default name of a listener.
 pub(crate) const PLAINTEXT: &str = "PLAINTEXT";
 
-/// Each has tables of its own.
+/// The maximum number of Kafka listeners. Each one needs tables of its own.
 const LISTENERS_MAX: usize = 8;
 
-/// An address, and whose it is: `INTERNAL://broker:9092`, or without a name.
+/// An address with an optional listener name: `INTERNAL://broker:9092` or `broker:9092`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct HostPort {
-    /// In capitals.
+    /// The listener name, in upper case.
     pub(crate) name: Option<String>,
-    /// Empty: every address.
+    /// A host name or an IP address. Empty means the wildcard address.
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// The address of `host`, once the start has looked it up.
+    /// The IP address of `host`, cached once it has been resolved at startup.
     pub(crate) resolved: Option<IpAddr>,
 }
 
@@ -40,7 +40,8 @@ impl fmt::Display for HostPort {
 }
 
 impl HostPort {
-    pub(crate) fn of(host: String, port: u16) -> Self {
+    /// Creates an address without a listener name.
+    pub(crate) fn of/*>new*/(host: String, port: u16) -> Self {
         Self {
             name: None,
             host,
@@ -53,22 +54,24 @@ impl HostPort {
         Self::of("127.0.0.1".into(), port)
     }
 
-    /// A host and a port that others can reach.
+    /// Parses an address that other hosts can connect to.
     ///
     /// # Errors
-    /// As [`HostPort::for_clients`].
-    pub(crate) fn reachable(text: &str) -> Result<Self, String> {
+    /// If the text is malformed, or [`HostPort::for_clients`] rejects it.
+    pub(crate) fn reachable/*>parse_connectable*/(text: &str) -> Result<Self, String> {
         Self::parse(text.trim())?.for_clients()
     }
 
-    /// What clients are told. An IPv6 address may stand without brackets: there is always a port behind it.
-    /// `0.0.0.0` leads each client to its own machine, which is enough for those beside the broker.
+    /// Parses a comma-separated list of advertised addresses.
+    ///
+    /// An IPv6 address needs no brackets, because a port always follows it. `0.0.0.0` is accepted:
+    /// it sends each client to its own machine, which works for clients on the broker's host.
     ///
     /// # Errors
-    /// As [`HostPort::all`]; a host or a port is missing.
-    pub(crate) fn advertised(text: &str) -> Result<Vec<Self>, String> {
+    /// If [`HostPort::all`] fails, or a host or a port is missing.
+    pub(crate) fn advertised/*>parse_advertised_list*/(text: &str) -> Result<Vec<Self>, String> {
         let parts = text.split(',').map(str::trim).map(|part| {
-            let (name, address) = part.split_at(part.find("://").map_or(0, |at| at + 3));
+            let (name, address) = part.split_at(part.find("://").map_or(0, |index| index + "://".len()));
             match address.rsplit_once(':') {
                 Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => {
                     format!("{name}[{host}]:{port}")
@@ -76,19 +79,19 @@ impl HostPort {
                 _ => part.to_owned(),
             }
         });
-        let places = Self::all(&parts.collect::<Vec<_>>().join(","))?;
-        let of_clients = |place: Self| {
-            if place.is_anywhere() && place.port > 0 {
-                Ok(place)
+        let addresses = Self::all(&parts.collect::<Vec<_>>().join(","))?;
+        let validate = |address: Self| {
+            if address.is_anywhere() && address.port > 0 {
+                Ok(address)
             } else {
-                place.for_clients()
+                address.for_clients()
             }
         };
-        places.into_iter().map(of_clients).collect()
+        addresses.into_iter().map(validate).collect()
     }
 
-    /// As in Kafka, an advertised address without a host has the name of this machine. It stays without one if the
-    /// kernel doesn't tell.
+    /// Fills in an empty host with this machine's host name, as Kafka does for an advertised
+    /// address. The host stays empty if the name can't be read.
     pub(crate) fn or_host_name(mut self) -> Self {
         if self.host.is_empty() {
             let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
@@ -97,67 +100,70 @@ impl HostPort {
         self
     }
 
-    /// Whether it is written as the address that stands for every one.
-    pub(crate) fn is_anywhere(&self) -> bool {
+    /// Returns whether the host is written as `0.0.0.0` or `::`.
+    pub(crate) fn is_anywhere/*>is_wildcard*/(&self) -> bool {
         let address = self.host.parse::<IpAddr>();
         address.is_ok_and(|address| address.is_unspecified())
     }
 
-    /// None if it is written as an address, or stands for every one.
+    /// Returns the host if it is a name, and `None` if it is an IP address or a wildcard.
     pub(crate) fn host_name(&self) -> Option<&str> {
-        // An IPv6 address with a zone doesn't parse, and is no name either.
+        // An IPv6 address with a zone doesn't parse as an `IpAddr`, but it is not a name either.
         let is_address = self.host.contains(':') || self.host.parse::<IpAddr>().is_ok();
         Some(self.host.as_str()).filter(|host| !is_address && !matches!(*host, "" | "*"))
     }
 
+    /// Returns the listener name, or `PLAINTEXT` if there is none.
     pub(crate) fn name_or_default(&self) -> &str {
         self.name.as_deref().unwrap_or(PLAINTEXT)
     }
 
-    /// Each part of a list.
+    /// Parses a comma-separated list of addresses.
     ///
     /// # Errors
-    /// A part that is no address; two of one name.
-    pub(crate) fn all(text: &str) -> Result<Vec<Self>, String> {
+    /// If an element is malformed, two have the same listener name, or the list is empty.
+    pub(crate) fn all/*>parse_list*/(text: &str) -> Result<Vec<Self>, String> {
         let parts = text.split(',').map(str::trim);
         let parts = parts.filter(|part| !part.is_empty());
-        let places: Vec<Self> = parts.map(Self::parse).collect::<Result<_, _>>()?;
-        for (at, place) in places.iter().enumerate() {
-            if places[..at].iter().any(|other| other.name == place.name) {
-                let name = place.name.as_deref().unwrap_or(PLAINTEXT);
+        let addresses: Vec<Self> = parts.map(Self::parse).collect::<Result<_, _>>()?;
+        for (index, address) in addresses.iter().enumerate() {
+            if addresses[..index].iter().any(|other| other.name == address.name) {
+                let name = address.name.as_deref().unwrap_or(PLAINTEXT);
                 return Err(format!("has two addresses of the name {name}"));
             }
         }
-        if places.is_empty() {
+        if addresses.is_empty() {
             return Err("has no address".into());
         }
-        Ok(places)
+        Ok(addresses)
     }
 
+    /// Parses `[NAME://]HOST:PORT`. The name is converted to upper case, and the host to lower
+    /// case.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (name, address) = match text.split_once("://") {
             Some((name, address)) => (Some(name.trim().to_uppercase()), address),
             None => (None, text),
         };
-        let wrong = || {
-            let address = "is HOST:PORT, such as broker1.example.org:9092";
+        let malformed = || {
+            let expected = "must be HOST:PORT, such as broker1.example.org:9092";
             match &name {
-                Some(name) => format!("{address}; here behind {name}://"),
-                None => address.to_owned(),
+                Some(name) => format!("{expected}; here after {name}://"),
+                None => expected.to_owned(),
             }
         };
         if name.as_deref().is_some_and(str::is_empty) {
-            return Err(wrong());
+            return Err(malformed());
         }
         let (host, port) = address
             .trim_end_matches('/')
             .rsplit_once(':')
-            .ok_or_else(wrong)?;
-        let port = port.parse().map_err(|_| wrong())?;
-        // Brackets are how an IPv6 address is told from its port; clients get it without them.
+            .ok_or_else(malformed)?;
+        let port = port.parse().map_err(|_| malformed())?;
+        // Brackets separate an IPv6 address from its port. Clients receive the host without them.
         let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
         if bare.is_none() && host.contains(':') || bare == Some("") || host.contains(' ') {
-            return Err(wrong());
+            return Err(malformed());
         }
         let host = bare.unwrap_or(host).to_lowercase();
         Ok(Self {
@@ -166,28 +172,30 @@ impl HostPort {
         })
     }
 
-    /// For clients: a host and a port are needed.
+    /// Returns the address unchanged if a client could connect to it.
     ///
     /// # Errors
-    /// One of them is missing.
-    pub(crate) fn for_clients(self) -> Result<Self, String> {
+    /// If the host is empty or a wildcard, or the port is 0.
+    pub(crate) fn for_clients/*>require_connectable*/(self) -> Result<Self, String> {
         if matches!(self.host.as_str(), "" | "*" | "0.0.0.0" | "::") || self.port == 0 {
             let example = "such as broker1.example.org:9092";
             return Err(format!(
-                "is a host and a port that clients can reach, {example}"
+                "must be a host and a port that clients can reach, {example}"
             ));
         }
         Ok(self)
     }
 
-    /// Where to listen. A name is looked up here and now, unless it is resolved already.
+    /// Returns the socket address to listen on. Blocks on DNS if the host is a name that has not
+    /// been resolved yet.
     ///
     /// # Errors
-    /// This host does not know the name.
+    /// If the name doesn't resolve.
     pub(crate) fn resolve(&self) -> Result<SocketAddr, String> {
-        let any = matches!(self.host.as_str(), "" | "*");
-        let host = if any { "0.0.0.0" } else { self.host.as_str() };
-        // Which of its addresses a host's table names first differs; clients and tests mean this one.
+        let is_wildcard = matches!(self.host.as_str(), "" | "*");
+        let host = if is_wildcard { "0.0.0.0" } else { self.host.as_str() };
+        // Hosts differ in which address of `localhost` they list first. Clients and tests expect
+        // IPv4.
         let host = if host == "localhost" {
             "127.0.0.1"
         } else {
@@ -196,109 +204,117 @@ impl HostPort {
         if let Some(address) = self.resolved.or(host.parse().ok()) {
             return Ok(SocketAddr::new(address, self.port));
         }
-        let found = (host, self.port).to_socket_addrs();
-        let found = found.map_err(|error| error.to_string());
-        let found = found.and_then(|mut found| found.next().ok_or("it has no address".into()));
-        found.map_err(|why| {
+        let resolved = (host, self.port).to_socket_addrs();
+        let resolved = resolved.map_err(|error| error.to_string());
+        let resolved = resolved.and_then(|mut addresses| addresses.next().ok_or("it has no address".into()));
+        resolved.map_err(|reason| {
             format!(
-                "names {host}, which this host does not know ({why}): give an address such as \
+                "names {host}, which this host does not know ({reason}): give an address such as \
                  127.0.0.1:{port}, or 0.0.0.0:{port} for every address of this host",
                 port = self.port
             )
         })
     }
 
-    /// The address of a setting that has only one, and no name: `PLAINTEXT://` is passed over.
+    /// Parses and resolves the value of a setting that takes a single address. A listener name such
+    /// as `PLAINTEXT://` is ignored.
     ///
     /// # Errors
-    /// As [`HostPort::parse`] and [`HostPort::resolve`].
-    pub(crate) fn one(text: &str) -> Result<SocketAddr, String> {
+    /// If [`HostPort::parse`] or [`HostPort::resolve`] fails.
+    pub(crate) fn one/*>parse_and_resolve*/(text: &str) -> Result<SocketAddr, String> {
         Self::parse(text.trim())?.resolve()
     }
 }
 
-/// What clients are told, as Kafka writes it.
-pub(crate) fn told(listener: &Listener) -> String {
-    let place = HostPort {
+/// Formats the advertised address of a listener as Kafka does: `NAME://HOST:PORT`.
+pub(crate) fn told/*>format_advertised*/(listener: &Listener) -> String {
+    let address = HostPort {
         name: Some(listener.name.clone()),
         ..HostPort::of(listener.host.clone(), listener.port)
     };
-    place.to_string()
+    address.to_string()
 }
 
-/// Puts listeners and what clients are told together.
+/// Builds the Kafka listeners by pairing each listen address with the advertised address of the
+/// same name.
 ///
 /// # Errors
-/// What clients can't be told, and what to say instead.
-pub(crate) fn listeners(
+/// If there are too many listeners, two share a port, an advertised name matches no listener, or
+/// [`listener`] fails.
+pub(crate) fn listeners/*>build_listeners*/(
     listen: &[HostPort],
     advertise: &[HostPort],
 ) -> Result<Vec<Listener>, String> {
     if listen.len() > LISTENERS_MAX {
         let count = listen.len();
         return Err(format!(
-            "there are {count} listeners, and {LISTENERS_MAX} are possible"
+            "there are {count} listeners, but at most {LISTENERS_MAX} are allowed"
         ));
     }
-    // One listener and one address belong together, whatever they are called.
+    // A single listener and a single advertised address are paired even if their names differ.
     let is_pair = listen.len() == 1 && advertise.len() == 1;
-    let stranger = advertise.iter().map(HostPort::name_or_default);
-    let stranger = stranger.into_iter().find(|name| {
-        let known = listen.iter().any(|place| place.name_or_default() == *name);
-        !known && !is_pair
+    let unmatched = advertise.iter().map(HostPort::name_or_default).find(|name| {
+        let has_listener = listen.iter().any(|address| address.name_or_default() == *name);
+        !has_listener && !is_pair
     });
-    if let Some(stranger) = stranger {
+    if let Some(unmatched) = unmatched {
         let names: Vec<&str> = listen.iter().map(HostPort::name_or_default).collect();
         return Err(format!(
-            "clients are told an address of {stranger}, and the listeners are {}: name each as \
+            "an address of {unmatched} is advertised, but the listeners are {}: name each as \
              NAME://HOST:PORT",
             names.join(", ")
         ));
     }
-    let mut all: Vec<Listener> = Vec::new();
-    for place in listen {
-        let name = place.name_or_default();
-        let told = advertise
+    let mut built: Vec<Listener> = Vec::new();
+    for address in listen {
+        let name = address.name_or_default();
+        let advertised = advertise
             .iter()
-            .find(|told| is_pair || told.name_or_default() == name);
-        let listener = listener(place, told)?;
+            .find(|advertised| is_pair || advertised.name_or_default() == name);
+        let listener = listener(address, advertised)?;
         let overlaps = |other: &&Listener| {
-            let one = other.at;
-            let two = listener.at;
-            let any = one.ip().is_unspecified() || two.ip().is_unspecified();
-            one.port() == two.port() && (any || one.ip() == two.ip())
+            let existing = other.at;
+            let added = listener.at;
+            let has_wildcard = existing.ip().is_unspecified() || added.ip().is_unspecified();
+            existing.port() == added.port() && (has_wildcard || existing.ip() == added.ip())
         };
-        if let Some(other) = all.iter().find(overlaps) {
+        if let Some(other) = built.iter().find(overlaps) {
             return Err(format!(
                 "the listeners {} and {name} share port {}: give each its own",
-                other.name, place.port
+                other.name, address.port
             ));
         }
-        all.push(listener);
+        built.push(listener);
     }
-    Ok(all)
+    Ok(built)
 }
 
-fn listener(place: &HostPort, told: Option<&HostPort>) -> Result<Listener, String> {
-    let at = place
+/// Builds one Kafka listener. Without `advertised`, the listen address is advertised.
+///
+/// # Errors
+/// If the listen address doesn't resolve, or would be advertised although it is a wildcard or has
+/// port 0.
+fn listener/*>build_listener*/(address: &HostPort, advertised: Option<&HostPort>) -> Result<Listener, String> {
+    let socket_address = address
         .resolve()
-        .map_err(|why| format!("kafka.listen {why}"))?;
-    if told.is_none() && at.ip().is_unspecified() {
+        .map_err(|reason| format!("kafka.listen {reason}"))?;
+    if advertised.is_none() && socket_address.ip().is_unspecified() {
         return Err(format!(
-            "{at} listens on every address, so clients must be told one: \
+            "{socket_address} listens on every address, so it needs an advertised address: \
              add --advertise-kafka HOST:PORT"
         ));
     }
-    if told.is_none() && at.port() == 0 {
-        return Err("port 0 gives a port that clients cannot be told: name one".into());
+    if advertised.is_none() && socket_address.port() == 0 {
+        return Err("port 0 cannot be advertised to clients: choose a fixed port".into());
     }
-    // Clients check the host that they are told against the certificate, so a name must stay a name.
-    let host = told.map(|told| told.host.as_str()).or(place.host_name());
+    // Clients verify the advertised host against the certificate, so a name must not be replaced by
+    // its address.
+    let host = advertised.map(|advertised| advertised.host.as_str()).or(address.host_name());
     Ok(Listener {
-        name: place.name_or_default().to_owned(),
-        at,
-        host: host.map_or(at.ip().to_string(), str::to_owned),
-        port: told.map_or(at.port(), |told| told.port),
+        name: address.name_or_default().to_owned(),
+        at: socket_address,
+        host: host.map_or(socket_address.ip().to_string(), str::to_owned),
+        port: advertised.map_or(socket_address.port(), |advertised| advertised.port),
     })
 }
 
@@ -306,7 +322,7 @@ fn listener(place: &HostPort, told: Option<&HostPort>) -> Result<Listener, Strin
 mod tests {
     use super::*;
 
-    fn place(name: Option<&str>, host: &str, port: u16) -> HostPort {
+    fn place/*>host_port*/(name: Option<&str>, host: &str, port: u16) -> HostPort {
         HostPort {
             name: name.map(str::to_owned),
             ..HostPort::of(host.to_owned(), port)
@@ -326,7 +342,7 @@ mod tests {
         check("PLAINTEXT://:9092", place(Some("PLAINTEXT"), "", 9092));
         check("internal://b:1/", place(Some("INTERNAL"), "b", 1));
         check("[2001:DB8::1]:9092", place(None, "2001:db8::1", 9092));
-        for wrong in [
+        for invalid in [
             "",
             "host",
             "host:65536",
@@ -335,7 +351,7 @@ mod tests {
             "a b:1",
             "://a:1",
         ] {
-            assert!(HostPort::parse(wrong).is_err(), "{wrong}");
+            assert!(HostPort::parse(invalid).is_err(), "{invalid}");
         }
         assert!(
             HostPort::all("A://a:1,a://a:2")
@@ -351,17 +367,17 @@ mod tests {
     }
 
     #[test]
-    fn clients_may_be_told_an_address_without_brackets() {
+    fn clients_may_be_told_an_address_without_brackets/*>an_advertised_ipv6_address_needs_no_brackets*/() {
         let check = |text: &str, expected: &str| {
-            let places = HostPort::advertised(text).unwrap();
-            let texts: Vec<String> = places.iter().map(HostPort::to_string).collect();
+            let addresses = HostPort::advertised(text).unwrap();
+            let texts: Vec<String> = addresses.iter().map(HostPort::to_string).collect();
             assert_eq!(texts.join(","), expected);
         };
         check("2001:db8::1:9092", "[2001:db8::1]:9092");
         check("A://::1:1, B://b:2", "A://[::1]:1,B://b:2");
         check("0.0.0.0:9092", "0.0.0.0:9092");
-        for wrong in ["2001:db8::1", "0.0.0.0:0", "*:9092"] {
-            assert!(HostPort::advertised(wrong).is_err(), "{wrong}");
+        for invalid in ["2001:db8::1", "0.0.0.0:0", "*:9092"] {
+            assert!(HostPort::advertised(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -371,15 +387,15 @@ mod tests {
             "" => Vec::new(),
             text => HostPort::all(text).unwrap(),
         };
-        let found = listeners(&listen, &advertise)?;
-        let lines = found
+        let built = listeners(&listen, &advertise)?;
+        let lines = built
             .iter()
             .map(|l| format!("{} {} {}:{}", l.name, l.at, l.host, l.port));
         Ok(lines.collect::<Vec<_>>().join(", "))
     }
 
     #[test]
-    fn each_listener_has_what_its_clients_are_told() {
+    fn each_listener_has_what_its_clients_are_told/*>each_listener_gets_its_advertised_address*/() {
         let good = |listen, advertise, expected: &str| {
             assert_eq!(check(listen, advertise).as_deref(), Ok(expected));
         };
@@ -392,9 +408,9 @@ mod tests {
             "EXTERNAL://localhost:16,INTERNAL://b:5",
             "INTERNAL 0.0.0.0:5 b:5, EXTERNAL 0.0.0.0:6 localhost:16",
         );
-        let bad = |listen, advertise, why: &str| {
+        let bad = |listen, advertise, expected_error: &str| {
             let refused = check(listen, advertise).unwrap_err();
-            assert!(refused.contains(why), "{refused}");
+            assert!(refused.contains(expected_error), "{refused}");
         };
         bad("0.0.0.0:5", "", "--advertise-kafka");
         bad("127.0.0.1:0", "", "port 0");

@@ -1,7 +1,8 @@
-//! A node's settings, read from files, variables and flags, in corelog's words and in Kafka's.
+//! The node's settings, read from files, environment variables and flags, under corelog's names or
+//! Kafka's.
 //!
-//! Every source gives pairs of a name and a value. All errors are collected before any is reported, so that nobody
-//! has to start the node once per wrong line.
+//! Every source yields pairs of a name and a value. All errors are collected and reported together,
+//! so that an operator doesn't have to start the node once per invalid line.
 
 mod authorization;
 pub(crate) mod broker_configs;
@@ -9,7 +10,7 @@ mod explanation;
 mod exposure;
 mod file_format;
 mod flags;
-mod idle;
+mod idle/*>ignored*/;
 mod kafka;
 mod kafka_keys;
 pub(crate) mod listeners;

@@ -1,4 +1,4 @@
-//! The name by which other nodes know a node.
+//! The `HOST:PORT` names that identify nodes, and their resolution to IP addresses.
 
 use std::fmt;
 use std::io;
@@ -7,26 +7,27 @@ use std::str::FromStr;
 
 use crate::config::listeners::HostPort;
 
-/// How each reason starts for which a name leads nowhere.
-pub(crate) const UNRESOLVED: &str = "the name does not resolve";
+/// The prefix of every error message about a name that doesn't resolve.
+pub(crate) const UNRESOLVED/*>UNRESOLVED_PREFIX*/: &str = "the name does not resolve";
 
-/// `HOST:PORT`, as `--join` lists it. Case does not matter, so all is in lower case.
+/// The `HOST:PORT` at which other nodes reach a node, as listed in `--join`. The host is
+/// case-insensitive, and is stored in lower case.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct PeerName {
     pub(crate) host: String,
-    /// Where core 0 listens for peers; core `i` does at `port + i`.
+    /// The peer port of core 0. Core `i` listens on `port + i`.
     pub(crate) port: u16,
 }
 
 impl PeerName {
-    pub(crate) fn of(address: SocketAddr) -> Self {
+    pub(crate) fn of/*>from_address*/(address: SocketAddr) -> Self {
         Self {
             host: address.ip().to_string(),
             port: address.port(),
         }
     }
 
-    /// Whether it says itself that only this machine is meant.
+    /// Returns whether the host is `localhost` or a loopback address. No name is resolved.
     pub(crate) fn is_loopback(&self) -> bool {
         let address = self.host.parse::<IpAddr>();
         self.host == "localhost" || address.is_ok_and(|address| address.is_loopback())
@@ -52,39 +53,44 @@ impl fmt::Display for PeerName {
     }
 }
 
-/// Whether the address of this host may be unknown for a while, or change.
+/// Returns whether `host` needs a DNS lookup, so that its address may be unknown for a while or may
+/// change.
 pub(crate) fn needs_name_server(host: &str) -> bool {
     !matches!(host, "" | "*" | "localhost") && host.parse::<IpAddr>().is_err()
 }
 
-/// Asks the name server, and blocks until it answers; see [`in_order`].
+/// Resolves `host` with a blocking lookup, and returns the first address in the order of
+/// [`in_order`].
 ///
 /// # Errors
-/// Why the name has no address.
-pub(crate) fn first_address(host: &str) -> Result<IpAddr, String> {
-    let found = (host, 0).to_socket_addrs();
-    in_order(found.map(|all| all.map(|address| address.ip()).collect())).map(|all| all[0])
+/// If the name doesn't resolve.
+pub(crate) fn first_address/*>resolve_first_address*/(host: &str) -> Result<IpAddr, String> {
+    let lookup = (host, 0).to_socket_addrs();
+    in_order(lookup.map(|addresses| addresses.map(|address| address.ip()).collect())).map(|addresses| addresses[0])
 }
 
-/// Some systems add 127.0.1.1 to a machine's real addresses. No node listens there.
-pub(crate) fn for_others(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+/// Removes the loopback addresses, unless there are no others. Some systems add 127.0.1.1 to a
+/// machine's real addresses, but no node listens there.
+pub(crate) fn for_others/*>prefer_non_loopback*/(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     if addresses.iter().any(|address| !address.is_loopback()) {
         addresses.retain(|address| !address.is_loopback());
     }
     addresses
 }
 
-/// Where a name leads, each address once. Nodes of version 0.1 listen on the first one, and look for others only
-/// there. So the order is the same for all, whatever a name server makes of it; addresses that only one
-/// machine reaches come last.
+/// Sorts and deduplicates the result of a DNS lookup: IPv4 before IPv6, and loopback addresses
+/// last.
+///
+/// Nodes of version 0.1 listen only on the first address, and connect to their peers only there. So
+/// all nodes must use the same order, whatever order the name server returns.
 ///
 /// # Errors
-/// Why there is none.
-pub(crate) fn in_order(found: io::Result<Vec<IpAddr>>) -> Result<Vec<IpAddr>, String> {
-    let mut addresses = found.map_err(|error| {
-        let why = error.to_string();
-        let why = why.trim_start_matches("failed to lookup address information: ");
-        format!("{UNRESOLVED}: {why}")
+/// If the lookup has failed or has returned no address.
+pub(crate) fn in_order/*>normalize_lookup*/(lookup: io::Result<Vec<IpAddr>>) -> Result<Vec<IpAddr>, String> {
+    let mut addresses = lookup.map_err(|error| {
+        let reason = error.to_string();
+        let reason = reason.trim_start_matches("failed to lookup address information: ");
+        format!("{UNRESOLVED}: {reason}")
     })?;
 
     addresses.sort_by_key(|address| (address.is_loopback(), address.is_ipv6(), *address));
@@ -96,33 +102,36 @@ pub(crate) fn in_order(found: io::Result<Vec<IpAddr>>) -> Result<Vec<IpAddr>, St
     }
 }
 
-/// More nodes would decide about the metadata than are good for it.
-const NAMES_MAX: usize = 5;
+/// The maximum number of names in `--join`. More would make the controller quorum too large.
+const NAMES_MAX/*>JOIN_NAMES_MAX*/: usize = 5;
 
-/// What `--join` lists: sorted, each once.
-pub(crate) fn names(text: &str) -> Result<Vec<PeerName>, String> {
-    let all = text.split(',').filter(|name| !name.trim().is_empty());
-    let all: Result<Vec<PeerName>, _> = all.map(str::parse).collect();
-    let wrong = || String::from("is a list of HOST:PORT, such as a:9292,b:9292,c:9292");
-    let mut all = all.map_err(|_| wrong())?;
-    all.sort();
-    if all.is_empty() {
-        return Err(wrong());
+/// Parses the value of `--join` into a sorted list.
+///
+/// # Errors
+/// If the list is empty, malformed or too long, or has a duplicate.
+pub(crate) fn names/*>parse_peer_names*/(text: &str) -> Result<Vec<PeerName>, String> {
+    let parts = text.split(',').filter(|name| !name.trim().is_empty());
+    let peers: Result<Vec<PeerName>, _> = parts.map(str::parse).collect();
+    let malformed = || String::from("must be a list of HOST:PORT, such as a:9292,b:9292,c:9292");
+    let mut peers = peers.map_err(|_| malformed())?;
+    peers.sort();
+    if peers.is_empty() {
+        return Err(malformed());
     }
-    if let Some(twice) = all.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(format!("names {} twice", twice[0]));
+    if let Some(duplicate) = peers.windows(2).find(|pair| pair[0] == pair[1]) {
+        return Err(format!("names {} twice", duplicate[0]));
     }
-    if all.len() > NAMES_MAX {
-        let count = all.len();
+    if peers.len() > NAMES_MAX {
+        let count = peers.len();
         return Err(format!(
             "names {count} nodes, and a cluster is formed by {NAMES_MAX} at most"
         ));
     }
-    Ok(all)
+    Ok(peers)
 }
 
-/// As people write them.
-pub(crate) fn list(names: &[PeerName]) -> String {
+/// Joins the names with commas, as `--join` takes them.
+pub(crate) fn list/*>format_peer_names*/(names: &[PeerName]) -> String {
     let names: Vec<String> = names.iter().map(PeerName::to_string).collect();
     names.join(",")
 }
@@ -133,10 +142,10 @@ mod tests {
 
     #[test]
     fn all_choose_the_same_address() {
-        let check = |all: [&str; 4], expected: [&str; 3]| {
-            let all = all.map(|text| SocketAddr::new(text.parse().unwrap(), 0));
-            let found = in_order(Ok(all.iter().map(SocketAddr::ip).collect())).unwrap();
-            assert_eq!(found, expected.map(|text| text.parse::<IpAddr>().unwrap()));
+        let check = |addresses: [&str; 4], expected: [&str; 3]| {
+            let addresses = addresses.map(|text| SocketAddr::new(text.parse().unwrap(), 0));
+            let sorted = in_order(Ok(addresses.iter().map(SocketAddr::ip).collect())).unwrap();
+            assert_eq!(sorted, expected.map(|text| text.parse::<IpAddr>().unwrap()));
         };
         let expected = ["10.0.0.2", "10.0.0.10", "2001:db8::1"];
         check(
@@ -155,23 +164,23 @@ mod tests {
     #[test]
     fn a_name_that_does_not_resolve_is_called_so() {
         let error = io::Error::other("failed to lookup address information: Name not known");
-        let why = in_order(Err(error)).unwrap_err();
-        assert_eq!(why, "the name does not resolve: Name not known");
+        let reason = in_order(Err(error)).unwrap_err();
+        assert_eq!(reason, "the name does not resolve: Name not known");
     }
 
     #[test]
     fn lists_are_the_same_in_any_order_and_case() {
-        let one = names("B:9292, a:9292,[2001:DB8::1]:1,").unwrap();
-        assert_eq!(list(&one), "[2001:db8::1]:1,a:9292,b:9292");
-        assert_eq!(names(&list(&one)), Ok(one));
-        for (text, says) in [
+        let parsed = names("B:9292, a:9292,[2001:DB8::1]:1,").unwrap();
+        assert_eq!(list(&parsed), "[2001:db8::1]:1,a:9292,b:9292");
+        assert_eq!(names(&list(&parsed)), Ok(parsed));
+        for (text, expected) in [
             ("", "a list of HOST:PORT"),
             ("a:9292,b", "a list of HOST:PORT"),
             ("a:1,A:1", "names a:1 twice"),
             ("a:1,a:2,a:3,a:4,a:5,a:6", "by 5 at most"),
         ] {
             let refused = names(text).unwrap_err();
-            assert!(refused.contains(says), "{refused}");
+            assert!(refused.contains(expected), "{refused}");
         }
     }
 }

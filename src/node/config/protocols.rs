@@ -1,6 +1,6 @@
 //! The security protocol of each listener.
 //!
-//! The first that is given counts:
+//! In each column, the first setting that is present wins:
 //!
 //! | Kafka's listeners | the native one | HTTP |
 //! |---|---|---|
@@ -19,10 +19,12 @@ use crate::config::Settings;
 use crate::config::listeners::{HostPort, PLAINTEXT};
 use crate::config::sasl::ClearPasswords;
 
-/// The names of the two listeners that have no other, as in `listener.name.native.ssl.client.auth`.
-pub(crate) const NATIVE: &str = "NATIVE";
-pub(crate) const HTTP: &str = "HTTP";
+/// The fixed name of the native listener, as in `listener.name.native.ssl.client.auth`.
+pub(crate) const NATIVE/*>NATIVE_LISTENER_NAME*/: &str = "NATIVE";
+/// The fixed name of the HTTP listener.
+pub(crate) const HTTP/*>HTTP_LISTENER_NAME*/: &str = "HTTP";
 
+/// The application protocol that a client listener serves.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum ListenerKind {
     Kafka,
@@ -30,32 +32,37 @@ pub(crate) enum ListenerKind {
     Http,
 }
 
-/// A listener for clients.
+/// A client listener with its address and its effective security protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Endpoint {
     pub(crate) kind: ListenerKind,
-    /// In capitals.
+    /// The listener name, in upper case.
     pub(crate) name: String,
-    /// None if its host doesn't resolve.
-    pub(crate) at: Option<SocketAddr>,
+    /// The listen address, or `None` if the host doesn't resolve.
+    pub(crate) at/*>address*/: Option<SocketAddr>,
     pub(crate) protocol: Protocol,
-    /// It also serves clients without TLS, as `User:ANONYMOUS`: see [`Settings::is_turning_secure`].
-    pub(crate) takes_plaintext: bool,
+    /// Whether this TLS listener also accepts clients without TLS, as `User:ANONYMOUS`. See
+    /// [`Settings::is_turning_secure`].
+    pub(crate) takes_plaintext/*>accepts_plaintext*/: bool,
 }
 
-/// What the settings say.
+/// The security protocols that are set explicitly, before defaults apply.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Protocols {
-    pub(super) all: Option<Protocol>,
+pub(crate) struct Protocols/*>ProtocolSettings*/ {
+    /// The setting `protocol`, which applies to each listener without a more specific one.
+    pub(super) all/*>global*/: Option<Protocol>,
     pub(super) native: Option<Protocol>,
     pub(super) http: Option<Protocol>,
+    /// The entry of `kafka.protocol` that has no listener name.
     kafka: Option<Protocol>,
-    /// By the names of Kafka's listeners, also of those that only Kafka has, such as the controllers'.
+    /// The entries of `kafka.protocol`, by listener name. They may include listeners that exist
+    /// only in Kafka, such as the controller's.
     by_name: BTreeMap<String, Protocol>,
 }
 
 impl Protocols {
-    /// `kafka.protocol`, which is also Kafka's `listener.security.protocol.map`.
+    /// Parses and stores `kafka.protocol`, the equivalent of Kafka's
+    /// `listener.security.protocol.map`.
     pub(super) fn set_kafka(&mut self, value: &str) -> Result<(), String> {
         let mut kafka = None;
         let mut by_name = BTreeMap::new();
@@ -69,7 +76,7 @@ impl Protocols {
             let name = name.trim().to_uppercase();
             let protocol: Protocol = protocol
                 .parse()
-                .map_err(|why| format!("is wrong: {name} {why}"))?;
+                .map_err(|reason| format!("is wrong: {name} {reason}"))?;
             if by_name
                 .insert(name.clone(), protocol)
                 .is_some_and(|old| old != protocol)
@@ -81,100 +88,108 @@ impl Protocols {
         Ok(())
     }
 
-    pub(super) fn knows(&self, listener: &str) -> bool {
+    /// Returns whether `kafka.protocol` has an entry for this listener name.
+    pub(super) fn knows/*>has_entry_for*/(&self, listener: &str) -> bool {
         self.by_name.contains_key(listener)
     }
 
-    fn of_name(&self, name: &str) -> Option<Protocol> {
+    /// Returns the protocol that `kafka.protocol` maps `name` to, or else the protocol that is
+    /// called `name`.
+    fn of_name/*>for_listener_name*/(&self, name: &str) -> Option<Protocol> {
         self.by_name.get(name).copied().or(name.parse().ok())
     }
 }
 
-/// The protocol of a secure node's listener that no setting gives one. HTTP on loopback has no TLS, so that a browser and
-/// Prometheus on this machine need no trust store.
-fn secure_protocol(kind: ListenerKind, at: Option<SocketAddr>) -> Protocol {
+/// Returns the default protocol of a listener on a secured node. HTTP on loopback has no TLS, so
+/// that a browser or Prometheus on this machine needs no trust store.
+fn secure_protocol/*>default_secure_protocol*/(kind: ListenerKind, address: Option<SocketAddr>) -> Protocol {
     match kind {
-        ListenerKind::Http if at.is_some_and(|at| at.ip().is_loopback()) => Protocol::Plaintext,
+        ListenerKind::Http if address.is_some_and(|address| address.ip().is_loopback()) => Protocol::Plaintext,
         ListenerKind::Http => Protocol::Ssl,
         ListenerKind::Kafka | ListenerKind::Native => Protocol::SaslSsl,
     }
 }
 
 impl Settings {
-    /// Kafka's listeners in their order, the native one unless it is off, and HTTP.
+    /// Returns all client listeners: the Kafka listeners in their configured order, the native
+    /// listener unless it is off, and HTTP.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        // `--insecure` keeps listeners as they were, also on a node that has got a certificate since.
+        // With `--insecure` the default stays PLAINTEXT, even after the node has got a certificate.
         let is_open = self.insecure || !self.is_secure();
-        let endpoint = |kind, name: &str, at, given: Option<Protocol>| Endpoint {
+        let new_endpoint = |kind, name: &str, address, configured: Option<Protocol>| Endpoint {
             kind,
             name: name.to_owned(),
-            at,
-            protocol: given.or(self.protocols.all).unwrap_or(if is_open {
+            at: address,
+            protocol: configured.or(self.protocols.all).unwrap_or(if is_open {
                 Protocol::Plaintext
             } else {
-                secure_protocol(kind, at)
+                secure_protocol(kind, address)
             }),
             takes_plaintext: false,
         };
-        let kafka = self.kafka_places().into_iter().map(|place| {
-            let at = place.resolve().ok();
-            let given = self.given_protocol(&place);
-            endpoint(ListenerKind::Kafka, place.name_or_default(), at, given)
+        let kafka = self.kafka_places().into_iter().map(|host_port| {
+            let address = host_port.resolve().ok();
+            let configured = self.given_protocol(&host_port);
+            new_endpoint(ListenerKind::Kafka, host_port.name_or_default(), address, configured)
         });
-        let mut all: Vec<Endpoint> = kafka.collect();
-        let is_turning = self.is_turning_secure(&all);
-        let single = |kind, name: &str, at, given: Option<Protocol>| {
-            let mut one = endpoint(kind, name, Some(at), given);
-            // A node whose settings for SASL are complete only for its other listeners must still start.
+        let mut endpoints: Vec<Endpoint> = kafka.collect();
+        let is_migrating = self.is_turning_secure(&endpoints);
+        let native_or_http = |kind, name: &str, address, configured: Option<Protocol>| {
+            let mut listener = new_endpoint(kind, name, Some(address), configured);
+            // The node must still start if its SASL settings are complete only for the other
+            // listeners.
             let can_log_in = || self.sasl.of(name, ClearPasswords::Allowed).is_ok();
-            if is_turning && given.or(self.protocols.all).is_none() && can_log_in() {
-                one.protocol = secure_protocol(kind, Some(at));
-                one.takes_plaintext = one.protocol.has_tls();
+            if is_migrating && configured.or(self.protocols.all).is_none() && can_log_in() {
+                listener.protocol = secure_protocol(kind, Some(address));
+                listener.takes_plaintext = listener.protocol.has_tls();
             }
-            one
+            listener
         };
         let native = self.native_listen().ok().flatten();
-        all.extend(
-            native.map(|at| single(ListenerKind::Native, NATIVE, at, self.protocols.native)),
+        endpoints.extend(
+            native.map(|address| native_or_http(ListenerKind::Native, NATIVE, address, self.protocols.native)),
         );
-        all.push(single(
+        endpoints.push(native_or_http(
             ListenerKind::Http,
             HTTP,
             self.http_listen,
             self.protocols.http,
         ));
-        all
+        endpoints
     }
 
-    /// Whether clients are moving to TLS and logins. Kafka's clients get a second listener for that. There is only one
-    /// native listener and one for HTTP, so each of them serves old and new clients.
-    fn is_turning_secure(&self, kafka: &[Endpoint]) -> bool {
-        let authenticates = |one: &Endpoint| {
-            one.protocol.has_sasl()
-                || one.protocol.has_tls() && self.tls.config(one).client_auth != ClientAuth::None
+    /// Returns whether clients are being migrated to TLS and logins. Kafka clients get a second
+    /// listener for the migration. There is only one native listener and one HTTP listener, so each
+    /// of these serves both old and new clients.
+    fn is_turning_secure/*>is_migrating_to_secure*/(&self, kafka: &[Endpoint]) -> bool {
+        let authenticates = |endpoint: &Endpoint| {
+            endpoint.protocol.has_sasl()
+                || endpoint.protocol.has_tls() && self.tls.config(endpoint).client_auth != ClientAuth::None
         };
         self.insecure && kafka.iter().any(authenticates) && self.is_secure()
     }
 
-    /// Whether HTTP gives a visitor without a login what `User:ANONYMOUS` gets from one of Kafka's listeners anyway.
-    pub(crate) fn http_takes_anonymous(&self) -> bool {
+    /// Returns whether HTTP treats a request without a login as `User:ANONYMOUS`. It does so only
+    /// while a PLAINTEXT Kafka listener grants the same access anyway.
+    pub(crate) fn http_takes_anonymous/*>http_allows_anonymous*/(&self) -> bool {
         let is_open =
-            |one: &Endpoint| one.kind == ListenerKind::Kafka && one.protocol == Protocol::Plaintext;
-        let asked = self.protocols.http.or(self.protocols.all);
+            |endpoint: &Endpoint| endpoint.kind == ListenerKind::Kafka && endpoint.protocol == Protocol::Plaintext;
+        let configured = self.protocols.http.or(self.protocols.all);
         self.insecure
-            && !asked.is_some_and(Protocol::has_sasl)
+            && !configured.is_some_and(Protocol::has_sasl)
             && self.endpoints().iter().any(is_open)
     }
 
-    /// PLAINTEXT for a listener that there is not.
+    /// Returns the security protocol of a listener, or PLAINTEXT if there is no such listener.
     pub(crate) fn protocol_of(&self, kind: ListenerKind, name: &str) -> Protocol {
         let mut endpoints = self.endpoints().into_iter();
-        let found = endpoints.find(|one| one.kind == kind && one.name == name);
-        found.map(|one| one.protocol).unwrap_or_default()
+        let matching = endpoints.find(|endpoint| endpoint.kind == kind && endpoint.name == name);
+        matching.map(|endpoint| endpoint.protocol).unwrap_or_default()
     }
 
-    /// The value that holds for one of the four settings, if it is the same for all its listeners.
-    pub(super) fn shown_protocol(&self, setting: &str) -> Option<String> {
+    /// Returns the effective value of `protocol`, `kafka.protocol`, `native.protocol` or
+    /// `http.protocol`. Returns `None` if the listeners that the setting covers differ.
+    pub(super) fn shown_protocol/*>common_protocol*/(&self, setting: &str) -> Option<String> {
         let kind = match setting {
             "kafka.protocol" => Some(ListenerKind::Kafka),
             "native.protocol" => Some(ListenerKind::Native),
@@ -182,55 +197,59 @@ impl Settings {
             _ => None,
         };
         let endpoints = self.endpoints().into_iter();
-        let all = endpoints.filter(|one| kind.is_none_or(|kind| kind == one.kind));
-        // No value stands for a listener that takes two protocols.
-        let mut all = all.map(|one| Some(one.protocol).filter(|_| !one.takes_plaintext));
-        let first = all.next()??;
-        all.all(|protocol| protocol == Some(first))
+        let covered = endpoints.filter(|endpoint| kind.is_none_or(|kind| kind == endpoint.kind));
+        // No single value describes a listener that accepts two protocols.
+        let mut protocols = covered.map(|endpoint| Some(endpoint.protocol).filter(|_| !endpoint.takes_plaintext));
+        let first = protocols.next()??;
+        protocols.all(|protocol| protocol == Some(first))
             .then(|| first.to_string())
     }
 
-    /// A line for each listener that would be less protected than its settings suggest.
-    pub(super) fn check_protocols(&self) -> Vec<String> {
-        let mut wrong = Vec::new();
+    /// Returns an error message for each listener that would be less protected than its settings
+    /// suggest.
+    pub(super) fn check_protocols/*>protocol_errors*/(&self) -> Vec<String> {
+        let mut errors = Vec::new();
         let endpoints = self.endpoints();
-        let places = self.kafka_places();
-        if let (Some(told), Some(first)) = (self.only_advertised_name(), endpoints.first())
-            && let Some(promised) = self.protocols.of_name(told)
+        let addresses = self.kafka_places();
+        if let (Some(advertised), Some(first)) = (self.only_advertised_name(), endpoints.first())
+            && let Some(promised) = self.protocols.of_name(advertised)
             && ![Protocol::Plaintext, first.protocol].contains(&promised)
         {
-            wrong.push(format!(
-                "clients are told an address of {told}, which is {promised}, and the listener {} is {}: give both the \
+            errors.push(format!(
+                "the advertised listener {advertised} is {promised}, but the listener {} is {}: give both the \
                  same name",
                 first.name, first.protocol
             ));
         }
-        // Kafka's own example names each protocol once, used or not. Any other name is somebody's listener.
-        let is_stray = |(name, protocol): &(&String, &Protocol)| {
-            let is_used = |place: &HostPort| self.written_name(place).unwrap_or(PLAINTEXT) == *name;
+        // Kafka's sample file maps each protocol to itself, whether it is used or not. Any other
+        // name is meant to match a listener.
+        let is_unmatched = |(name, protocol): &(&String, &Protocol)| {
+            let is_used = |address: &HostPort| self.written_name(address).unwrap_or(PLAINTEXT) == *name;
             **protocol != Protocol::Plaintext
                 && *name != protocol.name()
-                && !places.iter().any(is_used)
+                && !addresses.iter().any(is_used)
         };
-        let left = places
+        let without_protocol = addresses
             .iter()
-            .find(|place| self.given_protocol(place).or(self.protocols.all).is_none());
-        if let (Some((name, protocol)), Some(left)) =
-            (self.protocols.by_name.iter().find(is_stray), left)
+            .find(|address| self.given_protocol(address).or(self.protocols.all).is_none());
+        if let (Some((name, protocol)), Some(without_protocol)) =
+            (self.protocols.by_name.iter().find(is_unmatched), without_protocol)
         {
-            wrong.push(format!(
-                "{name} is to be {protocol}, but no listener has this name, and the listener {left} has no protocol: \
+            errors.push(format!(
+                "{name} is mapped to {protocol}, but no listener has this name, and the listener {without_protocol} has no protocol: \
                  correct kafka.protocol (listener.security.protocol.map)"
             ));
         }
-        wrong
+        errors
     }
 
-    /// Of one of Kafka's listeners, without the setting for all.
-    fn given_protocol(&self, place: &HostPort) -> Option<Protocol> {
-        let named = match self.written_name(place) {
+    /// Returns the protocol that a Kafka listener gets from its name or from `kafka.protocol`. The
+    /// global setting `protocol` is not considered.
+    fn given_protocol/*>configured_kafka_protocol*/(&self, address: &HostPort) -> Option<Protocol> {
+        let named = match self.written_name(address) {
             Some(name) => self.protocols.of_name(name),
-            // It is shown as PLAINTEXT, but nobody has asked for that.
+            // An unnamed listener is displayed as PLAINTEXT, but that default name must not select
+            // the protocol.
             None => self
                 .protocols
                 .of_name(PLAINTEXT)
@@ -239,11 +258,14 @@ impl Settings {
         named.or(self.protocols.kafka)
     }
 
-    fn written_name<'a>(&'a self, place: &'a HostPort) -> Option<&'a str> {
-        place.name.as_deref().or(self.only_advertised_name())
+    /// Returns the name that the operator gave a listener, in its listen address or in the single
+    /// advertised address.
+    fn written_name/*>explicit_listener_name*/<'a>(&'a self, address: &'a HostPort) -> Option<&'a str> {
+        address.name.as_deref().or(self.only_advertised_name())
     }
 
-    /// One listener and one advertised address belong together, whatever they are called.
+    /// Returns the listener name of the advertised address, if there is just one of them and one
+    /// listener. These two are paired even if their names differ.
     fn only_advertised_name(&self) -> Option<&str> {
         match self.kafka_advertise.as_slice() {
             [only] if self.kafka_listen.len() <= 1 => only.name.as_deref(),
@@ -266,35 +288,35 @@ mod tests {
 
     fn check(pairs: &[(&str, &str)], expected: &str) {
         let settings = settings(pairs);
-        let found: Vec<&str> = settings
+        let protocols: Vec<&str> = settings
             .endpoints()
             .iter()
             .map(|e| e.protocol.name())
             .collect();
-        assert_eq!(found.join(" "), expected, "{pairs:?}");
+        assert_eq!(protocols.join(" "), expected, "{pairs:?}");
         assert_eq!(settings.check_protocols(), [""; 0]);
     }
 
     #[test]
     fn the_nearest_setting_counts() {
-        let all = ("protocol", "ssl");
+        let global = ("protocol", "ssl");
         let map = "kafka.protocol";
         let three = (
             "kafka.listen",
             "A://127.0.0.1:1,PLAINTEXT://127.0.0.1:2,SSL://127.0.0.1:3",
         );
         check(&[], "PLAINTEXT PLAINTEXT PLAINTEXT");
-        check(&[all], "SSL SSL SSL");
+        check(&[global], "SSL SSL SSL");
         check(
             &[
-                all,
+                global,
                 (map, "PLAINTEXT:PLAINTEXT"),
                 ("http.protocol", "plaintext"),
             ],
             "SSL SSL PLAINTEXT",
         );
         check(
-            &[three, all, ("native.listen", "off")],
+            &[three, global, ("native.listen", "off")],
             "SSL PLAINTEXT SSL SSL",
         );
         check(
@@ -341,21 +363,21 @@ mod tests {
             (("security.dir", "off"), "", true),
         ] {
             let settings = settings(&[&turning[..], &[change]].concat());
-            let found = settings
+            let dual_protocol = settings
                 .endpoints()
                 .into_iter()
-                .filter(|one| one.takes_plaintext);
-            let found: Vec<String> = found.map(|one| one.name).collect();
-            assert_eq!(found.join(" "), both, "{change:?}");
+                .filter(|endpoint| endpoint.takes_plaintext);
+            let dual_protocol: Vec<String> = dual_protocol.map(|endpoint| endpoint.name).collect();
+            assert_eq!(dual_protocol.join(" "), both, "{change:?}");
             assert_eq!(settings.http_takes_anonymous(), anonymous, "{change:?}");
         }
     }
 
     #[test]
     fn a_slip_never_leaves_a_listener_without_protection() {
-        let refused = |pairs: &[(&str, &str)], why: &str| {
-            let wrong = settings(pairs).check_protocols();
-            assert!(wrong.iter().any(|line| line.contains(why)), "{wrong:?}");
+        let refused = |pairs: &[(&str, &str)], expected: &str| {
+            let errors = settings(pairs).check_protocols();
+            assert!(errors.iter().any(|line| line.contains(expected)), "{errors:?}");
         };
         let stray = ("kafka.protocol", "EXTRNAL:SSL");
         refused(&[stray], "no listener has this name");
@@ -368,10 +390,10 @@ mod tests {
             ("kafka.advertise", "SSL://b:1"),
         ];
         refused(&pair, "give both the same name");
-        for wrong in ["TLS", "A:SLL", "A:SSL,A:PLAINTEXT", "SSL,PLAINTEXT"] {
+        for invalid in ["TLS", "A:SLL", "A:SSL,A:PLAINTEXT", "SSL,PLAINTEXT"] {
             assert!(
-                Settings::default().set("kafka.protocol", wrong).is_err(),
-                "{wrong}"
+                Settings::default().set("kafka.protocol", invalid).is_err(),
+                "{invalid}"
             );
         }
     }

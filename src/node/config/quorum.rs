@@ -1,19 +1,20 @@
-//! What Kafka's settings say about the cluster that this node is to be part of.
+//! Derives the node's cluster membership from Kafka's controller quorum settings.
 //!
-//! Kafka's files name the controllers, never the brokers. Where each controller is a broker too, these names are
-//! the members, and stand for `--join`. Without `--join`, the first row that fits decides:
+//! Kafka's files list the controllers, never the brokers. If each controller is also a broker, that
+//! list is equivalent to `--join`. Without `--join`, the first matching row applies:
 //!
-//! | the data directory | the settings | the node |
+//! | data directory | the settings list | result |
 //! |---|---|---|
-//! | belongs to a cluster | name this member as a controller | goes back to its cluster, and listens as they say |
-//! | belongs to a cluster | any | starts as before; warns if it is alone and they say otherwise |
-//! | is empty | name several controllers, and this node is one | forms a cluster with them |
-//! | is empty | name several controllers, and this node is only a broker | is refused |
-//! | is empty | name one other controller, or ZooKeeper | starts alone, and warns |
-//! | is empty | name only this node, or nobody | starts alone |
+//! | in a cluster | this member as a controller | rejoins, on the controller's address |
+//! | in a cluster | anything else | starts as before; warns if it is unexpectedly alone |
+//! | empty | several controllers, including this node | forms a cluster with them |
+//! | empty | several controllers, but not this node | refuses to start |
+//! | empty | one other controller, or ZooKeeper | starts alone, with a warning |
+//! | empty | only this node, or nothing | starts alone |
 //!
-//! A broker with one controller, or with ZooKeeper, is often all that there is. With several controllers it hardly
-//! ever is, and each broker that started alone would take a part of every topic's records.
+//! A broker with one controller, or with ZooKeeper, is often the only broker. A broker with several
+//! controllers hardly ever is. If each such broker started alone, each would receive a part of
+//! every topic's records.
 
 use std::collections::BTreeMap;
 
@@ -26,41 +27,47 @@ use crate::config::peer_name::{PeerName, list, names};
 use crate::config::settings::CoreChoice;
 use crate::data_dir::member::Member;
 
-const VOTERS: &str = "controller.quorum.voters";
-const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
-const ZOOKEEPER: &str = "zookeeper.connect";
-const GUIDE: &str = "see \"A cluster\" in docs/from-kafka.md";
-/// Nodes of one machine whose ports are closer than this may have their clients' ports in between.
-const CORES_MAX: u16 = 256;
+const VOTERS/*>QUORUM_VOTERS*/: &str = "controller.quorum.voters";
+const BOOTSTRAP/*>QUORUM_BOOTSTRAP_SERVERS*/: &str = "controller.quorum.bootstrap.servers";
+const ZOOKEEPER/*>ZOOKEEPER_CONNECT*/: &str = "zookeeper.connect";
+const GUIDE/*>MIGRATION_GUIDE_HINT*/: &str = "see \"A cluster\" in docs/from-kafka.md";
+/// The distance that the peer ports of two nodes on one machine need for the largest number of
+/// cores. If they are closer, the other node's client ports may lie between them.
+const CORES_MAX/*>PEER_PORT_DISTANCE_MIN*/: u16 = 256;
 
-/// What follows from Kafka's settings about the cluster.
+/// The corelog settings and the messages that follow from Kafka's controller quorum settings.
 #[derive(Default, Debug)]
-pub(super) struct Outcome {
-    /// Kafka's setting that says it.
+pub(super) struct Outcome/*>QuorumTranslation*/ {
+    /// The name of the Kafka setting that was translated.
     pub(super) source: &'static str,
-    /// corelog's own settings, with their values.
+    /// The corelog settings to apply, as names and values.
     pub(super) settings: Vec<(&'static str, String)>,
-    /// The name of the controller's listener, if other nodes connect there.
-    pub(super) listener: Option<String>,
-    /// To tell at the start.
-    pub(super) lines: Vec<String>,
+    /// The name of Kafka's controller listener, if it becomes the peer listener.
+    pub(super) listener/*>peer_listener_name*/: Option<String>,
+    /// Notices and warnings to print at startup.
+    pub(super) lines/*>notices*/: Vec<String>,
+    /// The reason why the node must not start, if any.
     pub(super) refusal: Option<String>,
 }
 
-/// What the data directory says of its cluster.
+/// The cluster membership that the data directory records.
 #[derive(Clone, Debug)]
-pub(super) enum Directory {
+pub(super) enum Directory/*>StoredMembership*/ {
+    /// The directory belongs to no cluster.
     Empty,
-    /// It belongs to a cluster, or has agreed to form one.
+    /// The node belongs to a cluster, or has agreed to form one.
     Member {
+        /// The node's stored peer name.
         name: Option<PeerName>,
+        /// Whether the node is the only member.
         is_alone: bool,
     },
 }
 
 impl Directory {
-    /// Only reads. The start itself says what is wrong with these files.
-    pub(super) fn of(settings: &Settings) -> Self {
+    /// Reads the membership from the data directory, without changing any file. Errors are ignored,
+    /// because startup reports them later.
+    pub(super) fn of/*>read*/(settings: &Settings) -> Self {
         let has_node = settings.data.join("node.json").exists();
         let member = Member::peek(&settings.data).ok().flatten();
         let member = member.map(|member| if has_node { member } else { member.or_blank() });
@@ -74,20 +81,23 @@ impl Directory {
     }
 }
 
-/// `kafka` has all of Kafka's settings that were given. `cores` is how many `settings` ask for on this machine.
-pub(super) fn decide(
+/// Translates Kafka's controller quorum settings according to the table in the module
+/// documentation. `kafka` holds all Kafka settings that were given. `cores` is the number of cores
+/// that `settings` select on this machine.
+pub(super) fn decide/*>translate_quorum*/(
     kafka: &BTreeMap<String, String>,
     settings: &Settings,
-    directory: &Directory,
+    membership: &Directory,
     cores: usize,
 ) -> Outcome {
-    let file = File { kafka, settings };
-    // Kafka prefers the voters too. A broker that is leaving ZooKeeper has both, and no roles yet.
-    let is_zookeepers = !file.text(ZOOKEEPER).is_empty() && file.text(ROLES).is_empty();
+    let config = File { kafka, settings };
+    // Like Kafka, prefer the voters to the bootstrap servers. A broker that is migrating from
+    // ZooKeeper has both ZooKeeper and a quorum, but no roles yet.
+    let uses_zookeeper = !config.text(ZOOKEEPER).is_empty() && config.text(ROLES).is_empty();
     let mut sources = [VOTERS, BOOTSTRAP].into_iter();
-    let source = match sources.find(|name| file.entries(name).next().is_some()) {
+    let source = match sources.find(|name| config.entries(name).next().is_some()) {
         _ if !settings.join.is_empty() => return Outcome::default(),
-        _ if is_zookeepers => ZOOKEEPER,
+        _ if uses_zookeeper => ZOOKEEPER,
         Some(source) => source,
         None => return Outcome::default(),
     };
@@ -95,45 +105,45 @@ pub(super) fn decide(
         source,
         ..Outcome::default()
     };
-    let count = file.entries(source).count();
-    let is_controller = source != ZOOKEEPER && file.is_controller(source);
-    let is_single = is_controller && count == 1 && file.is_only_controller(source);
-    let controllers = file.controllers(source);
-    match (directory, controllers) {
+    let count = config.entries(source).count();
+    let is_controller = source != ZOOKEEPER && config.is_controller(source);
+    let is_single = is_controller && count == 1 && config.is_only_controller(source);
+    let controllers = config.controllers(source);
+    match (membership, controllers) {
         _ if is_single => {}
         (Directory::Member { name, is_alone }, controllers) => {
             let controllers = controllers.unwrap_or_default();
-            if let Some(own) = name.as_ref().filter(|own| controllers.contains(own)) {
-                file.listen(Some(own), &controllers, cores, &mut outcome);
+            if let Some(local_name) = name.as_ref().filter(|local_name| controllers.contains(local_name)) {
+                config.listen(Some(local_name), &controllers, cores, &mut outcome);
             }
             if *is_alone {
-                let forms = is_controller && controllers.len() > 1;
-                let join = forms.then(|| list(&controllers));
-                outcome.lines.push(file.stays_alone(source, join));
+                let could_form_cluster = is_controller && controllers.len() > 1;
+                let join = could_form_cluster.then(|| list(&controllers));
+                outcome.lines.push(config.stays_alone(source, join));
             }
         }
         (Directory::Empty, _) if source == ZOOKEEPER || count == 1 => {
             outcome.lines.push(format!(
                 "warning: this node will be alone, a cluster of its own: {}",
-                file.lacks_brokers(source)
+                config.lacks_brokers(source)
             ));
         }
-        (Directory::Empty, Err(why)) => outcome.refusal = Some(why),
+        (Directory::Empty, Err(reason)) => outcome.refusal = Some(reason),
         (Directory::Empty, Ok(controllers)) if is_controller => {
             let join = list(&controllers);
             outcome.lines.push(format!(
                 "{source} stands for --join {join}: these nodes form one cluster, once all have started"
             ));
             outcome.settings.push(("join", join));
-            let own = file.own_name(source, &controllers);
-            file.listen(own.as_ref(), &controllers, cores, &mut outcome);
+            let local_name = config.own_name(source, &controllers);
+            config.listen(local_name.as_ref(), &controllers, cores, &mut outcome);
         }
         (Directory::Empty, Ok(controllers)) => {
             outcome.refusal = Some(format!(
                 "this node is none of these controllers, and would be a cluster of its own: {}. If the \
                  controllers are brokers too and run corelog, add --join {} instead. For a single node, \
                  leave this setting out",
-                file.lacks_brokers(source),
+                config.lacks_brokers(source),
                 list(&controllers)
             ));
         }
@@ -141,17 +151,22 @@ pub(super) fn decide(
     outcome
 }
 
-struct File<'a> {
+/// A view of Kafka's and corelog's settings, for queries about the controller quorum. The methods
+/// take the name of the setting that lists the controllers as `source`.
+struct File/*>QuorumConfig*/<'a> {
+    /// All Kafka settings that were given, by name.
     kafka: &'a BTreeMap<String, String>,
     settings: &'a Settings,
 }
 
 impl File<'_> {
-    fn text(&self, name: &str) -> &str {
+    /// Returns the trimmed value of a Kafka setting, or an empty string if it is not set.
+    fn text/*>value*/(&self, name: &str) -> &str {
         self.kafka.get(name).map_or("", |value| value.trim())
     }
 
-    /// The parts of a list of `ID@HOST:PORT` or `HOST:PORT`, each with its id if it has one.
+    /// Splits the setting `name`, a list of `ID@HOST:PORT` or `HOST:PORT`, into optional ids and
+    /// addresses.
     fn entries(&self, name: &str) -> impl Iterator<Item = (Option<NodeId>, &str)> {
         let parts = self.text(name).split(',').map(str::trim);
         let parts = parts.filter(|part| !part.is_empty());
@@ -161,18 +176,21 @@ impl File<'_> {
         })
     }
 
+    /// Parses the controller addresses in the setting `source` as a `--join` list.
     fn controllers(&self, source: &str) -> Result<Vec<PeerName>, String> {
         let addresses: Vec<&str> = self.entries(source).map(|(_, address)| address).collect();
-        names(&addresses.join(",")).map_err(|why| format!("it stands for --join, which {why}"))
+        names(&addresses.join(",")).map_err(|reason| format!("it stands for --join, which {reason}"))
     }
 
-    /// The address that the list gives for this node's id.
-    fn voter(&self, source: &str) -> Option<&str> {
-        let own = self.settings.node_id?;
+    /// Returns the address that the setting `source` lists for this node's id.
+    fn voter/*>local_voter_address*/(&self, source: &str) -> Option<&str> {
+        let local_id = self.settings.node_id?;
         let mut entries = self.entries(source);
-        entries.find_map(|(id, address)| (id == Some(own)).then_some(address))
+        entries.find_map(|(id, address)| (id == Some(local_id)).then_some(address))
     }
 
+    /// Returns whether this node may be a controller: neither `process.roles` nor the ids in
+    /// `source` exclude it.
     fn is_controller(&self, source: &str) -> bool {
         let roles = self.text(ROLES);
         let has_role = roles.is_empty() || roles.split(',').any(|r| r.trim() == "controller");
@@ -182,54 +200,57 @@ impl File<'_> {
         has_role && !is_left_out
     }
 
-    /// Of a list with one entry. Kafka lets further controllers name only the first one in `bootstrap.servers`.
+    /// Returns whether the single entry of `source` is this node. It need not be, because Kafka
+    /// lets additional controllers list only the first one in `bootstrap.servers`.
     fn is_only_controller(&self, source: &str) -> bool {
-        // An address that leads nowhere, such as 0.0.0.0, is of no other node.
-        let Some(only) = self.controllers(source).ok().and_then(|mut all| all.pop()) else {
+        // An address that nobody can connect to, such as 0.0.0.0, can't be another node's.
+        let Some(only) = self.controllers(source).ok().and_then(|mut controllers| controllers.pop()) else {
             return true;
         };
         let listeners = [LISTEN, ADVERTISE].map(|name| HostPort::all(self.text(name)));
         let mut listeners = listeners.into_iter().flatten().flatten();
-        let is_here = only.is_loopback() || listeners.any(|place| place.host == only.host);
+        let is_local = only.is_loopback() || listeners.any(|address| address.host == only.host);
         let listener = controller_listener(self.kafka, LISTEN);
-        source == VOTERS || is_here && listener.is_none_or(|place| place.port == only.port)
+        source == VOTERS || is_local && listener.is_none_or(|address| address.port == only.port)
     }
 
-    /// Which of the controllers this node is. If the settings don't say, the start goes by this machine's addresses.
-    fn own_name(&self, source: &str, controllers: &[PeerName]) -> Option<PeerName> {
+    /// Returns the entry of `controllers` that is this node. If the settings don't determine it,
+    /// returns `None`, and startup decides by this machine's addresses.
+    fn own_name/*>local_peer_name*/(&self, source: &str, controllers: &[PeerName]) -> Option<PeerName> {
         if let Some(address) = self.voter(source) {
             return address.parse().ok();
         }
-        let places = [ADVERTISE, LISTEN].map(|name| controller_listener(self.kafka, name));
-        let fits = |place: HostPort| {
-            let mut all = controllers.iter();
-            all.find(|name| name.port == place.port && name.host == place.host)
+        let addresses = [ADVERTISE, LISTEN].map(|name| controller_listener(self.kafka, name));
+        let find_controller = |address: HostPort| {
+            let mut candidates = controllers.iter();
+            candidates.find(|name| name.port == address.port && name.host == address.host)
         };
         let on_loopback = || {
             let port = controller_listener(self.kafka, LISTEN)?.port;
-            let mut all = controllers.iter().filter(|name| name.port == port);
-            all.next()
-                .filter(|name| name.is_loopback() && all.next().is_none())
+            let mut candidates = controllers.iter().filter(|name| name.port == port);
+            candidates.next()
+                .filter(|name| name.is_loopback() && candidates.next().is_none())
         };
-        let named = places.into_iter().flatten().find_map(fits);
+        let named = addresses.into_iter().flatten().find_map(find_controller);
         named.or_else(on_loopback).cloned()
     }
 
-    /// Other nodes connect where Kafka's controller listened, unless corelog's own settings say otherwise.
-    fn listen(
+    /// Adds the settings that make peers connect to the address of Kafka's controller listener.
+    /// Explicit values of `peers.listen` and `peers.advertise` take precedence.
+    fn listen/*>derive_peer_settings*/(
         &self,
-        own: Option<&PeerName>,
-        all: &[PeerName],
+        local_name: Option<&PeerName>,
+        controllers: &[PeerName],
         cores: usize,
         outcome: &mut Outcome,
     ) {
-        if let (Some(own), None) = (own, &self.settings.peers_advertise) {
-            outcome.settings.push(("peers.advertise", own.to_string()));
+        if let (Some(local_name), None) = (local_name, &self.settings.peers_advertise) {
+            outcome.settings.push(("peers.advertise", local_name.to_string()));
         }
         if let Some(listen) = self.settings.peers_listen {
-            if let Some(own) = own.filter(|own| own.port != listen.port()) {
+            if let Some(local_name) = local_name.filter(|local_name| local_name.port != listen.port()) {
                 outcome.lines.push(format!(
-                    "warning: other nodes look for this one at {own}, as {} says, but peers.listen is \
+                    "warning: other nodes connect to this one at {local_name}, according to {}, but peers.listen is \
                      {listen}: leave it out, unless one port is forwarded to the other",
                     outcome.source
                 ));
@@ -237,69 +258,74 @@ impl File<'_> {
             return;
         }
         let listener = controller_listener(self.kafka, LISTEN);
-        let port = listener.as_ref().map(|place| place.port);
+        let port = listener.as_ref().map(|address| address.port);
         if let Some(HostPort {
             name, host, port, ..
         }) = listener
         {
             outcome.listener = name;
-            // The start finds the address of this node's own name. Nodes on loopback serve no other host.
+            // `peers.listen` is not needed if startup can resolve it from the node's name. A node
+            // with a loopback name must not serve other hosts.
             let is_named =
-                |own: &PeerName| own.port == port && (own.host == host || own.is_loopback());
-            if !own.is_some_and(is_named) {
-                let place = HostPort::of(host, port);
-                outcome.settings.push(("peers.listen", place.to_string()));
+                |local_name: &PeerName| local_name.port == port && (local_name.host == host || local_name.is_loopback());
+            if !local_name.is_some_and(is_named) {
+                let address = HostPort::of(host, port);
+                outcome.settings.push(("peers.listen", address.to_string()));
             }
         }
-        if let Some(port) = port.or(own.map(|own| own.port)) {
+        if let Some(port) = port.or(local_name.map(|local_name| local_name.port)) {
             let is_neighbour =
-                |name: &&PeerName| own.is_some_and(|o| o.host == name.host && o != *name);
-            let neighbours: Vec<u16> = all.iter().filter(is_neighbour).map(|n| n.port).collect();
+                |name: &&PeerName| local_name.is_some_and(|o| o.host == name.host && o != *name);
+            let neighbours: Vec<u16> = controllers.iter().filter(is_neighbour).map(|n| n.port).collect();
             self.fit_cores(port, &neighbours, cores, outcome);
         }
     }
 
-    /// Kafka's controller has one port, and a node has one per core from `port` on. `neighbours` are the first ports
-    /// of other nodes on this machine.
-    fn fit_cores(&self, port: u16, neighbours: &[u16], cores: usize, outcome: &mut Outcome) {
-        let clients = self.settings.kafka_places().into_iter().map(|at| at.port);
+    /// Limits the number of cores so that their peer ports don't collide with other listeners. An
+    /// explicit `--cores` that doesn't fit is refused.
+    ///
+    /// Kafka's controller needs one port, but a node needs one per core, starting at `port`.
+    /// `neighbours` are the first peer ports of the other nodes on this machine.
+    fn fit_cores/*>limit_cores_to_free_ports*/(&self, port: u16, neighbours: &[u16], cores: usize, outcome: &mut Outcome) {
+        let clients = self.settings.kafka_places().into_iter().map(|address| address.port);
         let native = self.settings.native_listen().ok().flatten();
         let others = native.into_iter().chain([self.settings.http_listen]);
-        let taken = clients.chain(others.map(|at| at.port()));
+        let taken = clients.chain(others.map(|address| address.port()));
         let taken = taken.chain(neighbours.iter().copied());
-        let next = taken.filter(|taken| *taken > port).min();
-        let room = usize::from(next.unwrap_or(u16::MAX) - port);
+        let next_taken = taken.filter(|taken| *taken > port).min();
+        let free_ports = usize::from(next_taken.unwrap_or(u16::MAX) - port);
         let is_crowded = neighbours.iter().any(|n| n.abs_diff(port) < CORES_MAX);
-        let why = format!(
+        let reason = format!(
             "each core listens for other nodes at a port of its own, from {port} on, and other \
              listeners are in the way"
         );
-        let cure = "give the controllers ports with more free ones after them";
+        let remedy = "give the controllers ports with more free ones after them";
         match self.settings.cores {
             CoreChoice::All => {
-                let room = if is_crowded { 1 } else { room };
-                if cores > room {
-                    outcome.settings.push(("cores", room.to_string()));
+                let free_ports = if is_crowded { 1 } else { free_ports };
+                if cores > free_ports {
+                    outcome.settings.push(("cores", free_ports.to_string()));
                     outcome.lines.push(format!(
-                        "warning: this node uses {room} of {cores} cores: {why}. To use more, {cure}"
+                        "warning: this node uses {free_ports} of {cores} cores: {reason}. To use more, {remedy}"
                     ));
                 }
             }
-            _ if cores > room => {
+            _ if cores > free_ports => {
                 outcome.refusal = Some(format!(
-                    "{cores} cores don't fit: {why}. Start with --cores {room}, or {cure}"
+                    "{cores} cores don't fit: {reason}. Start with --cores {free_ports}, or {remedy}"
                 ));
             }
             _ => {}
         }
     }
 
-    /// Why the node can't find the other brokers, and the line that names them.
-    fn lacks_brokers(&self, source: &str) -> String {
-        let told = self.settings.kafka_advertise.iter();
-        let told = told.chain(&self.settings.kafka_listen);
-        let told = told.filter_map(|place| place.to_string().parse::<PeerName>().ok());
-        let host = told.into_iter().find(|name| !name.is_loopback());
+    /// Returns a message that explains why the other brokers are unknown, and shows the `--join`
+    /// flag to use.
+    fn lacks_brokers/*>missing_brokers_hint*/(&self, source: &str) -> String {
+        let addresses = self.settings.kafka_advertise.iter();
+        let addresses = addresses.chain(&self.settings.kafka_listen);
+        let addresses = addresses.filter_map(|address| address.to_string().parse::<PeerName>().ok());
+        let host = addresses.into_iter().find(|name| !name.is_loopback());
         let host = host.map_or("HOST1".to_owned(), |name| name.host);
         format!(
             "{source} does not name the other brokers. If there are any, start each with the same list of \
@@ -308,8 +334,9 @@ impl File<'_> {
         )
     }
 
-    /// `join` is the list that an empty directory would form a cluster with.
-    fn stays_alone(&self, source: &str, join: Option<String>) -> String {
+    /// Returns the warning that the data directory keeps this node in a cluster of its own. `join`
+    /// lists the nodes with which an empty directory would form a cluster.
+    fn stays_alone/*>single_node_warning*/(&self, source: &str, join: Option<String>) -> String {
         let data = self.settings.data.display();
         let alone =
             format!("warning: this node stays alone, because {data} holds a cluster of one node");

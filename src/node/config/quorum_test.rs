@@ -4,7 +4,8 @@ const THREE: &str = "controller.quorum.voters=1@a:9093,2@b:9093,3@c:9093";
 const COMBINED: &str = "process.roles=broker,controller";
 const LISTENERS: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093";
 
-/// Of node 2 on a machine with four CPUs. Lines with a name of corelog's own are its settings.
+/// Translates `lines` for node 2 on a machine with four CPUs. Lines with a corelog name are applied
+/// as its settings.
 fn outcome(lines: &[&str], directory: &Directory) -> Outcome {
     let mut kafka = BTreeMap::new();
     let mut settings = Settings {
@@ -21,33 +22,34 @@ fn outcome(lines: &[&str], directory: &Directory) -> Outcome {
     decide(&kafka, &settings, directory, 4)
 }
 
-/// `says` is a part of the last line, or of the refusal; empty if nothing is said.
+/// Asserts the derived `settings`. `expected_message` is a part of the refusal or of the last
+/// notice, and is empty if there is neither.
 #[track_caller]
-fn check_in(directory: &Directory, lines: &[&str], settings: &str, says: &str) {
-    let found = outcome(lines, directory);
-    let set = found.settings.iter().map(|(k, v)| format!("{k}={v}"));
+fn check_in(directory: &Directory, lines: &[&str], settings: &str, expected_message: &str) {
+    let translation = outcome(lines, directory);
+    let set = translation.settings.iter().map(|(k, v)| format!("{k}={v}"));
     assert_eq!(set.collect::<Vec<_>>().join(" "), settings);
-    let refusal = found.refusal.map(|why| format!("refused: {why}"));
-    let said = refusal.or(found.lines.last().cloned()).unwrap_or_default();
-    assert!(said.contains(says), "{said}");
-    assert_eq!(said.is_empty(), says.is_empty(), "{said}");
+    let refusal = translation.refusal.map(|reason| format!("refused: {reason}"));
+    let message = refusal.or(translation.lines.last().cloned()).unwrap_or_default();
+    assert!(message.contains(expected_message), "{message}");
+    assert_eq!(message.is_empty(), expected_message.is_empty(), "{message}");
 }
 
 #[track_caller]
-fn check(lines: &[&str], settings: &str, says: &str) {
-    check_in(&Directory::Empty, lines, settings, says);
+fn check(lines: &[&str], settings: &str, expected_message: &str) {
+    check_in(&Directory::Empty, lines, settings, expected_message);
 }
 
 #[test]
 fn controllers_that_are_brokers_form_a_cluster() {
     let join = "join=a:9093,b:9093,c:9093";
-    let all = format!("{join} peers.advertise=b:9093 peers.listen=:9093");
-    check(&[THREE, COMBINED, LISTENERS], &all, "stands for --join");
+    let derived = format!("{join} peers.advertise=b:9093 peers.listen=:9093");
+    check(&[THREE, COMBINED, LISTENERS], &derived, "stands for --join");
     let named = format!("{join} peers.advertise=b:9093");
     check(&[THREE], &named, "stands for --join");
     let servers = "controller.quorum.bootstrap.servers=C:9093, b:9093,a:9093";
-    let told = "advertised.listeners=CONTROLLER://b:9093";
-    check(&[servers, COMBINED, LISTENERS, told], &all, "stands for");
+    let advertised = "advertised.listeners=CONTROLLER://b:9093";
+    check(&[servers, COMBINED, LISTENERS, advertised], &derived, "stands for");
     // The start finds this node by the addresses of its machine.
     let unnamed = format!("{join} peers.listen=:9093");
     check(&[servers, COMBINED, LISTENERS], &unnamed, "stands for");
@@ -74,28 +76,28 @@ fn a_single_node_starts_without_a_word() {
         "controller.quorum.bootstrap.servers=localhost:9093",
         "controller.quorum.bootstrap.servers=b:9093",
     ] {
-        let told = "advertised.listeners=PLAINTEXT://b:9092";
-        check(&[only, COMBINED, LISTENERS, told], "", "");
+        let advertised = "advertised.listeners=PLAINTEXT://b:9092";
+        check(&[only, COMBINED, LISTENERS, advertised], "", "");
     }
 }
 
 #[test]
-fn a_node_that_cannot_know_the_other_brokers_says_so() {
-    let told = "kafka.advertise=IN://localhost:1,OUT://b:2";
+fn a_node_that_cannot_know_the_other_brokers_says_so/*>a_node_that_cannot_know_the_other_brokers_reports_it*/() {
+    let advertised = "kafka.advertise=IN://localhost:1,OUT://b:2";
     let line = "--join b:9292,HOST2:9292,HOST3:9292";
-    check(&["zookeeper.connect=z:2181", told], "", line);
+    check(&["zookeeper.connect=z:2181", advertised], "", line);
     let alone = "warning: this node will be alone";
     check(&["zookeeper.connect=z:2181", THREE], "", alone);
-    let one = "controller.quorum.voters=1@a:9093";
-    check(&[one, "process.roles=broker"], "", alone);
+    let one_voter = "controller.quorum.voters=1@a:9093";
+    check(&[one_voter, "process.roles=broker"], "", alone);
     let first = "controller.quorum.bootstrap.servers=a:9093";
     check(&[first, COMBINED, LISTENERS], "", alone);
     let refused = "refused: this node is none of these controllers";
     let servers = "controller.quorum.bootstrap.servers=a:9093,c:9093";
     check(&[servers, "process.roles=broker"], "", refused);
     check(&[THREE, COMBINED, "node_id=4"], "", refused);
-    let wrong = "controller.quorum.voters=1@a,2@b";
-    check(&[wrong], "", "refused: it stands for --join, which is a");
+    let malformed = "controller.quorum.voters=1@a,2@b";
+    check(&[malformed], "", "refused: it stands for --join, which must be a");
 }
 
 #[test]

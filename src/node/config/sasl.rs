@@ -1,4 +1,4 @@
-//! How clients log in: the settings for all listeners, and those that one listener has of its own.
+//! The SASL settings: global values, and overrides for individual listeners.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use corelog_tls::Protocol;
 use crate::config::values::folder;
 
 pub(crate) const MECHANISMS: &str = "sasl.mechanisms";
-pub(crate) const SESSION: &str = "sasl.session_max_ms";
+pub(crate) const SESSION/*>SESSION_MAX*/: &str = "sasl.session_max_ms";
 pub(crate) const FAILURE_DELAY: &str = "sasl.failure_delay_ms";
 pub(crate) const JWKS_URL: &str = "sasl.oauth.jwks_url";
 pub(crate) const JWKS_REFRESH: &str = "sasl.oauth.jwks_refresh_ms";
@@ -20,81 +20,104 @@ pub(crate) const ISSUER: &str = "sasl.oauth.issuer";
 pub(crate) const AUDIENCE: &str = "sasl.oauth.audience";
 pub(crate) const PRINCIPAL_CLAIM: &str = "sasl.oauth.principal_claim";
 pub(crate) const CLOCK_SKEW: &str = "sasl.oauth.clock_skew_seconds";
-/// Only Kafka's format has it. Its value is never repeated.
+/// The key of Kafka's JAAS line, which has no corelog name. Its value is never printed.
 pub(super) const JAAS: &str = "sasl.jaas.config";
 
+const DEFAULT_FAILURE_DELAY: Duration = Duration::from_millis(100);
+const DEFAULT_JWKS_REFRESH: Duration = Duration::from_secs(3600);
+const DEFAULT_CLOCK_SKEW: Duration = Duration::from_secs(30);
+
+/// The SASL settings of a node as they were given, before defaults apply.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SaslSettings {
-    pub(crate) all: Layer,
-    /// By the listener's name, in capitals.
-    pub(super) own: BTreeMap<String, Layer>,
-    /// Holds the password of the first administrator.
+    /// The settings for all listeners.
+    pub(crate) global: Layer,
+    /// The overrides of each listener, by its name in upper case.
+    pub(super) own/*>per_listener*/: BTreeMap<String, Layer>,
+    /// The file that holds the password of the first administrator.
     pub(crate) admin_password_file: Option<PathBuf>,
-    /// What Kafka's `security.inter.broker.protocol` asks for.
-    pub(super) between_nodes: Option<Protocol>,
+    /// The value of Kafka's `security.inter.broker.protocol`.
+    pub(super) between_nodes/*>inter_broker_protocol*/: Option<Protocol>,
 }
 
-/// What has been set. A listener's own layer lies over that of all listeners.
+/// The SASL values that are set either globally or for one listener. A listener's layer overrides
+/// the global one.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Layer {
+pub(crate) struct Layer/*>SaslLayer*/ {
     mechanisms: Option<Vec<Mechanism>>,
+    /// The PLAIN users of a JAAS line.
     passwords: Option<Passwords>,
+    /// The time after which a client must authenticate again. Zero means never.
     session_max: Option<Duration>,
+    /// The delay before the response to a failed login.
     failure_delay: Option<Duration>,
     jwks_url: Option<Url>,
     jwks_refresh: Option<Duration>,
+    /// The file with the certificate authorities of the JWKS server.
     jwks_authority: Option<PathBuf>,
     issuer: Option<String>,
     audiences: Option<Vec<String>>,
+    /// The token claim that holds the user name.
     principal_claim: Option<String>,
     clock_skew: Option<Duration>,
 }
 
-/// What holds at one listener.
+/// The effective SASL settings of one listener.
 #[derive(Debug)]
 pub(crate) struct ListenerSasl {
     pub(crate) mechanisms: Vec<Mechanism>,
+    /// The users of a JAAS line. Empty unless PLAIN is enabled.
     pub(crate) passwords: Passwords,
+    /// The time after which a client must authenticate again, if there is a limit.
     pub(crate) session_max: Option<Duration>,
+    /// The delay before the response to a failed login.
     pub(crate) failure_delay: Duration,
+    /// The token validation settings, if OAUTHBEARER is enabled.
     pub(crate) oauth: Option<OAuth>,
 }
 
+/// The settings for validating OAUTHBEARER tokens.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct OAuth {
-    pub(crate) url: Url,
-    pub(crate) refresh: Duration,
-    /// Without it, the host's authorities are trusted.
+pub(crate) struct OAuth/*>OAuthSettings*/ {
+    pub(crate) url/*>jwks_url*/: Url,
+    /// The interval at which the key set is fetched again.
+    pub(crate) refresh/*>refresh_interval*/: Duration,
+    /// The file with the certificate authorities of the JWKS server. If `None`, the host's
+    /// authorities are trusted.
     pub(crate) authority: Option<PathBuf>,
     pub(crate) rules: TokenRules,
 }
 
-/// Whether a listener may receive a password as it is.
+/// Whether a listener may receive unhashed passwords, as PLAIN sends them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ClearPasswords {
-    /// It has TLS, or the risk is accepted.
+    /// The listener has TLS, or the operator has accepted the risk.
     Allowed,
     Refused,
 }
 
 impl SaslSettings {
-    /// Of one listener, or of all.
-    pub(super) fn layer(&mut self, listener: Option<String>) -> &mut Layer {
+    /// Returns the layer of `listener`, and creates it if needed. `None` selects the global layer.
+    pub(super) fn layer/*>layer_mut*/(&mut self, listener: Option<String>) -> &mut Layer {
         match listener {
             Some(name) => self.own.entry(name).or_default(),
-            None => &mut self.all,
+            None => &mut self.global,
         }
     }
 
+    /// Returns the effective settings of a listener, from its overrides, the global values and the
+    /// defaults.
+    ///
     /// # Errors
-    /// The settings contradict each other, or would let tokens pass unchecked.
-    pub(crate) fn of(&self, listener: &str, clear: ClearPasswords) -> Result<ListenerSasl, String> {
+    /// If PLAIN is enabled although `clear` refuses it, or OAUTHBEARER lacks a setting that token
+    /// validation needs.
+    pub(crate) fn of/*>for_listener*/(&self, listener: &str, clear: ClearPasswords) -> Result<ListenerSasl, String> {
         let layer = self
             .own
             .get(listener)
             .cloned()
             .unwrap_or_default()
-            .over(self.all.clone());
+            .over(self.global.clone());
         let is_default = |mechanism: &Mechanism| match mechanism {
             Mechanism::Scram(Hash::Sha256 | Hash::Sha512) => true,
             Mechanism::Plain => clear == ClearPasswords::Allowed,
@@ -111,21 +134,25 @@ impl SaslSettings {
         let oauth = mechanisms
             .contains(&Mechanism::OAuthBearer)
             .then(|| layer.oauth(listener));
-        // The users of a JAAS line are PLAIN's. HTTP would otherwise take them where PLAIN is turned off.
+        // The users of a JAAS line belong to PLAIN. Drop them if PLAIN is off, or HTTP would still
+        // accept them.
         let has_plain = mechanisms.contains(&Mechanism::Plain);
         Ok(ListenerSasl {
             oauth: oauth.transpose()?,
             mechanisms,
             passwords: layer.passwords.filter(|_| has_plain).unwrap_or_default(),
             session_max: layer.session_max.filter(|max| !max.is_zero()),
-            failure_delay: layer.failure_delay.unwrap_or(Duration::from_millis(100)),
+            failure_delay: layer.failure_delay.unwrap_or(DEFAULT_FAILURE_DELAY),
         })
     }
 }
 
 impl Layer {
+    /// Parses and stores one SASL setting.
+    ///
     /// # Errors
-    /// The end of a sentence that starts with the setting.
+    /// If the name or the value is invalid. The message continues a sentence that starts with the
+    /// name.
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         const HOUR_MS: u64 = 3_600_000;
         let list = || {
@@ -137,10 +164,10 @@ impl Layer {
         let millis =
             |min, max| amount(value, Unit::Milliseconds, min, max).map(Duration::from_millis);
         match name {
-            MECHANISMS | AUDIENCE if list().next().is_none() => return Err("names none".into()),
+            MECHANISMS | AUDIENCE if list().next().is_none() => return Err("must not be an empty list".into()),
             MECHANISMS => {
-                let all: Result<_, String> = list().map(str::parse).collect();
-                self.mechanisms = Some(all.map_err(|why| format!("can't be used: {why}"))?);
+                let mechanisms: Result<_, String> = list().map(str::parse).collect();
+                self.mechanisms = Some(mechanisms.map_err(|reason| format!("can't be used: {reason}"))?);
             }
             SESSION => self.session_max = Some(millis(0, i64::MAX.unsigned_abs())?),
             FAILURE_DELAY => self.failure_delay = Some(millis(0, HOUR_MS)?),
@@ -154,13 +181,14 @@ impl Layer {
                 self.clock_skew = Some(Duration::from_secs(amount(value, Unit::Seconds, 0, 3600)?))
             }
             JAAS => self.take_jaas(&Jaas::parse(value)?)?,
-            _ => return Err("is no setting of SASL".into()),
+            _ => return Err("is not a SASL setting".into()),
         }
         Ok(())
     }
 
-    /// `username` and `password` are for logins between Kafka's brokers, and mean nothing here.
-    fn take_jaas(&mut self, jaas: &Jaas) -> Result<(), String> {
+    /// Validates a JAAS line, and stores its `user_NAME` passwords if it is for PLAIN. The options
+    /// `username` and `password` are ignored, because they are for logins between Kafka's brokers.
+    fn take_jaas/*>apply_jaas*/(&mut self, jaas: &Jaas) -> Result<(), String> {
         let mut options = jaas.options();
         match jaas.kind() {
             Some(LoginModule::Plain) => {
@@ -181,62 +209,68 @@ impl Layer {
         }
     }
 
-    fn over(self, below: Layer) -> Layer {
+    /// Fills in each unset value from `fallback`.
+    fn over/*>with_fallback*/(self, fallback: Layer) -> Layer {
         Layer {
-            mechanisms: self.mechanisms.or(below.mechanisms),
-            passwords: self.passwords.or(below.passwords),
-            session_max: self.session_max.or(below.session_max),
-            failure_delay: self.failure_delay.or(below.failure_delay),
-            jwks_url: self.jwks_url.or(below.jwks_url),
-            jwks_refresh: self.jwks_refresh.or(below.jwks_refresh),
-            jwks_authority: self.jwks_authority.or(below.jwks_authority),
-            issuer: self.issuer.or(below.issuer),
-            audiences: self.audiences.or(below.audiences),
-            principal_claim: self.principal_claim.or(below.principal_claim),
-            clock_skew: self.clock_skew.or(below.clock_skew),
+            mechanisms: self.mechanisms.or(fallback.mechanisms),
+            passwords: self.passwords.or(fallback.passwords),
+            session_max: self.session_max.or(fallback.session_max),
+            failure_delay: self.failure_delay.or(fallback.failure_delay),
+            jwks_url: self.jwks_url.or(fallback.jwks_url),
+            jwks_refresh: self.jwks_refresh.or(fallback.jwks_refresh),
+            jwks_authority: self.jwks_authority.or(fallback.jwks_authority),
+            issuer: self.issuer.or(fallback.issuer),
+            audiences: self.audiences.or(fallback.audiences),
+            principal_claim: self.principal_claim.or(fallback.principal_claim),
+            clock_skew: self.clock_skew.or(fallback.clock_skew),
         }
     }
 
-    /// Whether somebody has said how clients are to log in.
+    /// Returns whether mechanisms, passwords or a key set are configured, which shows that the
+    /// operator expects clients to log in.
     pub(super) fn expects_logins(&self) -> bool {
         self.mechanisms.is_some() || self.passwords.is_some() || self.jwks_url.is_some()
     }
 
+    /// Builds the OAUTHBEARER settings. `listener` is used only in messages.
+    ///
+    /// # Errors
+    /// If the JWKS URL, the issuer or the audience is not set.
     fn oauth(&self, listener: &str) -> Result<OAuth, String> {
-        let lacks = |own: &str, kafkas: &str| {
+        let missing = |key: &str, kafka_key: &str| {
             format!(
-                "listener {listener} has OAUTHBEARER, which needs {own} (Kafka's sasl.oauthbearer.{kafkas})"
+                "listener {listener} has OAUTHBEARER, which needs {key} (Kafka's sasl.oauthbearer.{kafka_key})"
             )
         };
         Ok(OAuth {
             url: self
                 .jwks_url
                 .clone()
-                .ok_or_else(|| lacks(JWKS_URL, "jwks.endpoint.url"))?,
-            refresh: self.jwks_refresh.unwrap_or(Duration::from_secs(3600)),
+                .ok_or_else(|| missing(JWKS_URL, "jwks.endpoint.url"))?,
+            refresh: self.jwks_refresh.unwrap_or(DEFAULT_JWKS_REFRESH),
             authority: self.jwks_authority.clone(),
             rules: TokenRules {
                 issuer: self
                     .issuer
                     .clone()
-                    .ok_or_else(|| lacks(ISSUER, "expected.issuer"))?,
+                    .ok_or_else(|| missing(ISSUER, "expected.issuer"))?,
                 audiences: self
                     .audiences
                     .clone()
-                    .ok_or_else(|| lacks(AUDIENCE, "expected.audience"))?,
+                    .ok_or_else(|| missing(AUDIENCE, "expected.audience"))?,
                 principal_claim: self.principal_claim.as_deref().unwrap_or("sub").to_owned(),
-                clock_skew: self.clock_skew.unwrap_or(Duration::from_secs(30)),
+                clock_skew: self.clock_skew.unwrap_or(DEFAULT_CLOCK_SKEW),
             },
         })
     }
 }
 
-/// A number of this unit, or a time such as `15min`. Both bounds are inclusive.
-fn amount(value: &str, unit: Unit, min: u64, max: u64) -> Result<u64, String> {
+/// Parses a number of `unit`, or a time with a suffix such as `15min`. Both bounds are inclusive.
+fn amount/*>parse_amount*/(value: &str, unit: Unit, min: u64, max: u64) -> Result<u64, String> {
     let converted = unit
         .convert(value)
         .and_then(|number| u64::try_from(number).ok());
     let number = converted.or_else(|| value.parse().ok());
     let within = number.filter(|number| (min..=max).contains(number));
-    within.ok_or_else(|| format!("is a number from {min} to {max}, or {}", unit.example()))
+    within.ok_or_else(|| format!("must be a number from {min} to {max}, or {}", unit.example()))
 }

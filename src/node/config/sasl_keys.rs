@@ -1,4 +1,5 @@
-//! Kafka's settings for SASL. Each may stand behind `listener.name.NAME.`, and there behind a mechanism.
+//! The table of Kafka's SASL settings. Each may have the prefix `listener.name.NAME.`, optionally
+//! followed by a mechanism.
 
 use corelog_auth::Mechanism;
 
@@ -7,38 +8,49 @@ use super::sasl::{
     PRINCIPAL_CLAIM, SESSION,
 };
 
-/// What one of them asks for.
+/// The way corelog handles one of Kafka's SASL settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum SaslKey {
-    /// A setting of `sasl.rs`, for one listener (in capitals) or for all.
+pub(super) enum SaslKey/*>SaslTranslation*/ {
+    /// The setting maps to one of those in `sasl.rs`.
     Applied {
+        /// The listener name in upper case, or `None` for all listeners.
         listener: Option<String>,
+        /// The name of the corelog setting.
         name: &'static str,
     },
-    /// It is so anyway.
-    Silent,
-    Idle(&'static str),
+    /// The value is empty, or requests what corelog does anyway.
+    Silent/*>Redundant*/,
+    /// The setting has no effect, for the given reason.
+    Idle/*>Ignored*/(&'static str),
+    /// The setting prevents startup, for the given reason.
     Refused(&'static str),
 }
 
+/// The rule for one of Kafka's SASL settings in [`KEYS`].
 #[derive(Clone, Copy)]
-enum Use {
-    As(&'static str),
-    /// Only these values ask for what is so anyway. A class counts by its last name, if it is Kafka's own.
-    Only(&'static [&'static str], &'static str),
-    Idle(&'static str),
+enum Use/*>SaslRule*/ {
+    /// Applies the value to the corelog setting with this name.
+    As/*>MapTo*/(&'static str),
+    /// Accepts the listed values, which request what corelog does anyway, and refuses others with
+    /// the given reason. Kafka's built-in classes are listed without their package.
+    Only/*>AllowOnly*/(&'static [&'static str], &'static str),
+    /// Ignores the setting, for the given reason.
+    Idle/*>Ignore*/(&'static str),
 }
 
-const BETWEEN_NODES: Use = Use::Idle("nodes authenticate each other by certificates");
-const NO_CLASSES: &str = "corelog runs no Java classes: it checks stored users, user_NAME of a JAAS line, and \
+/// The rule for settings with which Kafka's brokers log in to each other.
+const BETWEEN_NODES/*>INTER_BROKER_ONLY*/: Use = Use::Idle("nodes authenticate each other by certificates");
+const NO_CLASSES/*>REASON_NO_JAVA_CLASSES*/: &str = "corelog runs no Java classes: it checks stored users, user_NAME of a JAAS line, and \
                           tokens against sasl.oauthbearer.jwks.endpoint.url";
-const VERIFIED: Use = Use::Only(
+/// The rule for settings that would turn off a check of tokens.
+const VERIFIED/*>ALWAYS_VERIFIED*/: Use = Use::Only(
     &["false"],
     "a token's issuer and audience are always checked",
 );
 
-/// A name, or the beginning of names if it ends with a dot. The first that fits counts.
-const KEYS: &[(&str, Use)] = &[
+/// The rule for each of Kafka's SASL settings. A name that ends with a dot is a prefix. The first
+/// match wins.
+const KEYS/*>SASL_RULES*/: &[(&str, Use)] = &[
     (
         "connection.failed.authentication.delay.ms",
         Use::As(FAILURE_DELAY),
@@ -103,49 +115,50 @@ const KEYS: &[(&str, Use)] = &[
     ),
 ];
 
-/// None if the name is none of these.
-pub(super) fn sasl_key(name: &str, value: &str) -> Option<SaslKey> {
-    let (listener, bare) = split(name);
-    let fits = |(known, _): &&(&str, Use)| {
-        *known == bare || known.ends_with('.') && bare.starts_with(known)
+/// Decides how to handle a Kafka SASL setting. Returns `None` if `name` is not one.
+pub(super) fn sasl_key/*>classify_sasl_setting*/(name: &str, value: &str) -> Option<SaslKey> {
+    let (listener, key) = split(name);
+    let matches_name = |(pattern, _): &&(&str, Use)| {
+        *pattern == key || pattern.ends_with('.') && key.starts_with(pattern)
     };
-    let (_, usage) = KEYS.iter().find(fits)?;
+    let (_, rule) = KEYS.iter().find(matches_name)?;
     let value = value.trim();
-    let short = match value.strip_prefix("org.apache.kafka.common.security.") {
+    let short_value = match value.strip_prefix("org.apache.kafka.common.security.") {
         Some(class) => class.rsplit('.').next().unwrap_or(class),
         None => value,
     };
-    Some(match *usage {
+    Some(match *rule {
         _ if value.is_empty() => SaslKey::Silent,
         Use::As(name) => SaslKey::Applied { listener, name },
-        Use::Only(same, _) if same.iter().any(|word| word.eq_ignore_ascii_case(short)) => {
+        Use::Only(allowed, _) if allowed.iter().any(|word| word.eq_ignore_ascii_case(short_value)) => {
             SaslKey::Silent
         }
-        Use::Only(_, why) => SaslKey::Refused(why),
-        Use::Idle(why) => SaslKey::Idle(why),
+        Use::Only(_, reason) => SaslKey::Refused(reason),
+        Use::Idle(reason) => SaslKey::Idle(reason),
     })
 }
 
-/// The listener, and the name without it and without a mechanism. A variable makes dots of the underscores in a
-/// listener's name, so `listener.name.sasl.ssl.` is SASL_SSL's too.
-fn split(name: &str) -> (Option<String>, &str) {
+/// Splits a setting into its listener name, if any, and the key without listener and mechanism. An
+/// environment variable turns the underscores of a listener name into dots, so
+/// `listener.name.sasl.ssl.` also means SASL_SSL.
+fn split/*>split_listener_prefix*/(name: &str) -> (Option<String>, &str) {
     let Some(rest) = name.strip_prefix("listener.name.") else {
         return (None, name);
     };
-    let beginnings = [".sasl.", ".connections.max.", ".connection.failed."];
-    let Some(at) = beginnings
+    let key_prefixes = [".sasl.", ".connections.max.", ".connection.failed."];
+    let Some(dot) = key_prefixes
         .iter()
-        .filter_map(|beginning| rest.rfind(beginning))
+        .filter_map(|prefix| rest.rfind(prefix))
         .max()
     else {
         return (None, name);
     };
-    let listener = match rest[..at].rsplit_once('.') {
+    let listener = match rest[..dot].rsplit_once('.') {
         Some((listener, last)) if last.parse::<Mechanism>().is_ok() || last == "gssapi" => listener,
-        _ => &rest[..at],
+        _ => &rest[..dot],
     };
     (
         Some(listener.replace('.', "_").to_uppercase()),
-        &rest[at + 1..],
+        &rest[dot + 1..],
     )
 }

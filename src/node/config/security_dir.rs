@@ -1,14 +1,14 @@
-//! Which security directory a node uses, and whether it requires TLS of other nodes from its start.
+//! Selects the node's security directory, and the stage of TLS between nodes with which it starts.
 //!
-//! The first row that fits decides:
+//! The first matching row applies:
 //!
 //! | the node | its stage |
 //! |---|---|
 //! | has no security directory, and no token | none: it has no certificate |
 //! | has stored a stage in `member.json` | that one |
 //! | belongs to no cluster yet | require |
-//! | is alone in its cluster, has finalized its upgrade, and starts without `--insecure` | require |
-//! | any other | off, until `corelog security enable`: other nodes or clients count on it as it was |
+//! | is alone, has finalized its upgrade, and starts without `--insecure` | require |
+//! | any other | off until `corelog security enable`, because peers or clients depend on that |
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,38 +26,44 @@ use crate::data_dir::member::Member;
 use crate::error::{Context, Error};
 
 const DAY_SECONDS: u64 = 24 * 3600;
-/// Certificates count in whole seconds, and are renewed at half of their lifetime.
+/// The shortest lifetime of a node certificate. Certificates have a resolution of one second, and
+/// are renewed after half of their lifetime.
 const LIFETIME_SECONDS_MIN: u64 = 5;
+/// The longest lifetime of a node certificate: ten years.
 const LIFETIME_SECONDS_MAX: u64 = 3650 * DAY_SECONDS;
 
-/// The section `security`.
+/// The settings `security.*`, and the TLS state that startup derives from them.
 #[derive(Clone, Debug)]
 pub(crate) struct SecuritySettings {
     dir: DirChoice,
     token: Option<TokenSource>,
-    /// For the certificate, beside those that the node finds by itself.
+    /// Additional host names for the node's certificate, beside those that the node detects.
     pub(crate) names: Vec<String>,
     pub(crate) certificate_lifetime: Duration,
-    /// None before the start. From then on nobody looks at files for these answers.
+    /// The state that startup has fixed, or `None` before that. Once it is set, queries no longer
+    /// read files.
     started: Option<Started>,
 }
 
+/// The value of `security.dir`.
 #[derive(Clone, Debug)]
-enum DirChoice {
-    /// Where one is found.
-    Any,
-    At(Directory),
+enum DirChoice/*>SecurityDirChoice*/ {
+    /// The default locations are searched.
+    Any/*>Auto*/,
+    At/*>Explicit*/(Directory),
     Off,
 }
 
+/// The join token, or the file that holds it.
 #[derive(Clone, Debug)]
 enum TokenSource {
     Text(Token),
     File(PathBuf),
 }
 
+/// The security directory and the TLS between nodes with which the node has started.
 #[derive(Clone, Debug)]
-struct Started {
+struct Started/*>StartupSecurity*/ {
     dir: Option<Directory>,
     stage: Stage,
     tls: Option<MutualTls>,
@@ -76,6 +82,7 @@ impl Default for SecuritySettings {
 }
 
 impl SecuritySettings {
+    /// Parses and stores `security.dir`: a path, or `off`.
     pub(super) fn set_dir(&mut self, value: &str) -> Result<(), String> {
         self.dir = match value {
             Directory::OFF => DirChoice::Off,
@@ -85,7 +92,7 @@ impl SecuritySettings {
     }
 
     pub(super) fn set_token(&mut self, value: &str) -> Result<(), String> {
-        let token = value.parse().map_err(|why| format!("is refused: {why}"))?;
+        let token = value.parse().map_err(|reason| format!("is refused: {reason}"))?;
         self.token = Some(TokenSource::Text(token));
         Ok(())
     }
@@ -95,27 +102,29 @@ impl SecuritySettings {
         Ok(())
     }
 
+    /// Parses and stores `security.names`, a comma-separated list of hosts.
     pub(super) fn set_names(&mut self, value: &str) -> Result<(), String> {
         let names = value.split(',').map(|name| host(name.trim()));
         self.names = names.collect::<Result<_, _>>()?;
         Ok(())
     }
 
+    /// Parses and stores `security.certificate_seconds`.
     pub(super) fn set_lifetime(&mut self, value: &str) -> Result<(), String> {
         let converted = Unit::Seconds
             .convert(value)
             .and_then(|n| u64::try_from(n).ok());
         let seconds = converted.or_else(|| value.parse().ok());
         let seconds = seconds.filter(|n| (LIFETIME_SECONDS_MIN..=LIFETIME_SECONDS_MAX).contains(n));
-        let wrong = || format!("is from {LIFETIME_SECONDS_MIN} seconds to 10 years, such as 90d");
-        self.certificate_lifetime = Duration::from_secs(seconds.ok_or_else(wrong)?);
+        let out_of_range = || format!("must be from {LIFETIME_SECONDS_MIN} seconds to 10 years, such as 90d");
+        self.certificate_lifetime = Duration::from_secs(seconds.ok_or_else(out_of_range)?);
         Ok(())
     }
 
-    /// Reads the file, if the token is in one.
+    /// Returns the join token, if one is configured. A token file is read at each call.
     ///
     /// # Errors
-    /// The file can't be read, or holds no token.
+    /// If the file can't be read, or holds no valid token.
     pub(crate) fn token(&self) -> Result<Option<Token>, Error> {
         match &self.token {
             None => Ok(None),
@@ -133,7 +142,8 @@ impl SecuritySettings {
 }
 
 impl Settings {
-    /// Some if this node has a certificate, or is to get one by its token. The files may not exist before the start.
+    /// Returns the security directory, if this node has a certificate or will get one with its
+    /// token. The files may not exist before startup.
     pub(crate) fn security_dir(&self) -> Option<Directory> {
         let SecuritySettings {
             dir,
@@ -150,7 +160,8 @@ impl Settings {
         }
     }
 
-    /// The node's own certificate, and the authority's, for listeners that have no key store of their own.
+    /// Returns the node's certificate as key store and the authority's as trust store, for
+    /// listeners without their own. Returns `None` if there is no security directory.
     pub fn node_stores(&self) -> Option<Stores> {
         self.security_dir().map(|dir| Stores {
             keystore: Some(dir.node_key_store()),
@@ -159,11 +170,13 @@ impl Settings {
         })
     }
 
-    /// Whether this node requires TLS of other nodes from its start.
+    /// Returns whether this node requires TLS from its peers when it starts.
     pub(crate) fn is_secure(&self) -> bool {
         self.stage_at_start() == Stage::Require
     }
 
+    /// Returns the stage of TLS between nodes with which this node starts, according to the table
+    /// in the module documentation.
     pub(crate) fn stage_at_start(&self) -> Stage {
         if let Some(started) = &self.security.started {
             return started.stage;
@@ -171,26 +184,29 @@ impl Settings {
         if self.security_dir().is_none() {
             return Stage::Off;
         }
-        // The start itself says what is wrong with this file.
+        // Ignore errors here, because startup reports them later.
         let member = Member::peek(&self.data).ok().flatten();
         let member = member.unwrap_or_else(|| Member::blank(0));
-        // Below that level there are no users. A node without a port for peers never notes more than the lowest one.
+        // Users exist only from `LEVEL_OF_SAFETY_RULES` on. The lowest feature level is exempt,
+        // because a node without a peer port never records a higher one.
         let is_unfinalized = (LEVELS.start() + 1..LEVEL_OF_SAFETY_RULES).contains(&member.level);
-        let is_free = member.all().count() <= 1 && !is_unfinalized && !self.insecure;
+        let can_require_tls = member.all().count() <= 1 && !is_unfinalized && !self.insecure;
         match member.tls {
-            Stage::Off if self.is_blank() || is_free => Stage::Require,
+            Stage::Off if self.is_blank() || can_require_tls => Stage::Require,
             stored => stored,
         }
     }
 
-    fn is_blank(&self) -> bool {
+    /// Returns whether the data directory has no `node.json` yet.
+    fn is_blank/*>has_new_data_dir*/(&self) -> bool {
         !self.data.join("node.json").exists()
     }
 
-    /// A member that has used TLS never starts without it.
+    /// Checks that the node has a security directory if it needs one. A member that has used TLS
+    /// never starts without it.
     ///
     /// # Errors
-    /// The node has no security directory, and needs one.
+    /// If there is none, although a token is set or the node has used TLS.
     pub(super) fn check_security_dir(&self) -> Result<(), String> {
         if self.security.started.is_some() || self.security_dir().is_some() {
             return Ok(());
@@ -210,14 +226,16 @@ impl Settings {
         }
     }
 
-    /// Fixes the answers above. `secured` is None if the node has no certificate.
-    pub(crate) fn start_security(&mut self, secured: Option<(Directory, MutualTls)>) {
+    /// Records the security directory and the TLS state, so that later queries read no files.
+    /// `secured` is `None` if the node has no certificate.
+    pub(crate) fn start_security/*>set_startup_security*/(&mut self, secured: Option<(Directory, MutualTls)>) {
         let (dir, tls) = secured.unzip();
         let stage = tls.as_ref().map_or(Stage::Off, MutualTls::stage);
         self.security.started = Some(Started { dir, stage, tls });
     }
 
-    /// Nodes without a secret share the empty one.
+    /// Returns the credentials for connections between nodes. Nodes without `cluster.secret` use
+    /// the empty secret.
     pub(crate) fn credentials(&self) -> Credentials {
         let started = self.security.started.as_ref();
         Credentials {
@@ -236,7 +254,8 @@ mod tests {
 
     use super::*;
 
-    /// `members` is 0 for a directory without a cluster.
+    /// Prepares a data directory and returns its settings. `members` is 0 for a directory without a
+    /// cluster.
     fn settings(data: &std::path::Path, members: usize, stored: Stage) -> Settings {
         let mut member = Member::new().alone(NodeId(1));
         member.voters = vec![member.voters[0].clone(); members];

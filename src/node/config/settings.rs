@@ -1,6 +1,7 @@
-//! What a node obeys: one table of keys. `sources.rs` reads them from files, variables and flags.
+//! The node's settings and their validation. `keys.rs` has the table of keys, and `sources.rs`
+//! reads their values from files, environment variables and flags.
 //!
-//! A key that is not in the table is refused, with the one that was probably meant.
+//! An unknown key is rejected, and the error suggests the most similar one.
 
 mod keys;
 
@@ -26,103 +27,115 @@ use crate::config::sasl_keys::{SaslKey, sasl_key};
 use crate::config::security_dir::SecuritySettings;
 use crate::config::tls::{TlsSettings, tls_key};
 use crate::config::values::{
-    bytes, core_choice, flag, folder, host, number, runtime_kind, seconds,
+    core_choice, flag, folder, host, number, parse_bytes, runtime_kind, seconds,
 };
 use crate::data_dir::member::Member;
 
 pub use keys::{KEYS, Key};
 
-/// Everything that `serve` obeys. The defaults are for a laptop: loopback, data beside it.
+/// The complete configuration of a node. The defaults suit a laptop: listeners on loopback, and
+/// data below the working directory.
 #[derive(Clone, Debug)]
-pub struct Settings {
-    pub data: PathBuf,
+pub struct Settings/*>NodeSettings*/ {
+    pub data/*>data_dir*/: PathBuf,
     pub node_id: Option<NodeId>,
-    /// CPU numbers to pin to, or how many cores to take.
+    /// The CPUs to pin the cores to, or the number of cores.
     pub cores: CoreChoice,
-    /// None leaves the choice to the start: the ring, or epoll where io_uring is refused.
+    /// The I/O runtime. If `None`, startup selects `ring`, or `epoll` where io_uring is
+    /// unavailable.
     pub runtime: Option<RuntimeKind>,
+    /// Whether idle cores busy-poll instead of parking.
     pub spin: bool,
     pub latency: LatencyChoice,
-    /// Serve other hosts also without TLS and authentication.
+    /// Whether other hosts may be served without TLS and authentication.
     pub insecure: bool,
-    /// The nodes that form a cluster with this one, and itself. Empty for a cluster of one.
+    /// The nodes of `--join`, with which this node forms a cluster or which it joins. Empty for a
+    /// single node.
     pub join: Vec<PeerName>,
-    /// Where core 0 listens for other nodes; core i does at the port + i. None: as `join` has it.
+    /// The address on which core 0 listens for peers. Core `i` uses the port plus `i`. If `None`,
+    /// the address is derived from `join`.
     pub peers_listen: Option<SocketAddr>,
-    /// The name of this node for others, if it cannot be found among those of `join`.
+    /// The name that is advertised to peers. It is needed if the node can't identify itself in
+    /// `join`.
     pub peers_advertise: Option<PeerName>,
-    /// Where this node stands: replicas of a partition go to different racks.
+    /// The node's rack. The replicas of a partition are placed in different racks.
     pub rack: Option<String>,
-    /// What only the nodes of this cluster know.
+    /// The shared secret with which the nodes of the cluster authenticate each other.
     pub secret: Option<Secret>,
     pub(crate) security: SecuritySettings,
-    /// Where Kafka's protocol is served; on loopback if nothing is said.
+    /// The addresses of the Kafka listeners. Empty means the default, on loopback.
     pub(crate) kafka_listen: Vec<HostPort>,
-    /// What clients are told; the listen address where there is none.
+    /// The addresses that are advertised to Kafka clients. A listener without one advertises its
+    /// listen address.
     pub(crate) kafka_advertise: Vec<HostPort>,
     pub(crate) protocols: Protocols,
     pub(crate) tls: TlsSettings,
     pub(crate) sasl: SaslSettings,
-    /// Where core 0 listens for corelog's own protocol; core i listens at the port + i.
+    /// The address on which core 0 serves the native protocol. Core `i` uses the port plus `i`.
     pub native: Native,
-    /// Host that clients of it are told; the listen address if none.
+    /// The host that is advertised to native clients. The default is the listen address.
     pub native_advertise: Option<String>,
-    /// The host of `native.listen`, if it is written as a name.
-    pub(crate) native_name: Option<String>,
-    /// A core's; fewer where memory or descriptors are short.
+    /// The host of `native.listen`, if it is a name and not an IP address.
+    pub(crate) native_name/*>native_host_name*/: Option<String>,
+    /// The maximum number of client connections per core. The effective limit is lower if memory or
+    /// file descriptors are short.
     pub connections_max: u32,
-    /// A core's pool for requests and responses; None for as much as they need.
+    /// The size of each core's memory pool for requests and responses. See
+    /// [`Settings::request_memory`] for the default.
     pub request_memory_bytes: Option<u64>,
-    /// How long a request may take to arrive, beside a second for each MiB of it.
+    /// The time that a request may take to arrive, in addition to one second per MiB.
     pub request_wait: Duration,
-    /// How long a client may take to receive 1 MiB of a response.
+    /// The time that a client may take to receive 1 MiB of a response.
     pub response_wait: Duration,
     pub http_listen: SocketAddr,
-    /// How long a connection may go without a response.
+    /// The time after which an HTTP connection without a response is closed.
     pub http_wait: Duration,
-    /// Where only `/metrics` is served, to anybody.
+    /// An additional address that serves only `/metrics`, without authentication.
     pub metrics_listen: Option<SocketAddr>,
+    /// The options of the storage layer.
     pub log: corelog_log::Options,
     pub(crate) authorization: Authorization,
     pub log_level: corelog_logging::Level,
     pub log_format: corelog_logging::Format,
-    /// Kafka's broker configurations, by Kafka's names.
+    /// The broker configs of the section `broker`, by their Kafka names.
     pub broker: BTreeMap<String, String>,
-    /// A warning per host of `max.connections.per.ip.overrides` that has no address.
-    pub(crate) skipped_overrides: Vec<String>,
+    /// A warning for each host in `max.connections.per.ip.overrides` that doesn't resolve.
+    pub(crate) skipped_overrides/*>override_warnings*/: Vec<String>,
 }
 
-/// Where corelog's own protocol is served.
+/// The value of `native.listen`: where the native protocol is served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Native {
-    /// On loopback, 100 ports above Kafka's protocol: 9192 beside 9092.
-    Beside,
-    At(SocketAddr),
+pub enum Native/*>NativeListen*/ {
+    /// The listener is on loopback, 100 ports above the first Kafka listener: 9192 for 9092.
+    Beside/*>Default*/,
+    At/*>Address*/(SocketAddr),
     Off,
 }
 
-/// Where Kafka's protocol is served, if nothing is said.
-pub(crate) const KAFKA_PORT: u16 = 9092;
-/// For requests and responses of a core, if nothing is said.
-const REQUEST_MEMORY_BYTES: u64 = 256 << 20;
-/// How far above the port of Kafka's protocol the native one is, if nothing is said.
-const NATIVE_PORTS_ABOVE: u16 = 100;
+pub(crate) const KAFKA_PORT/*>DEFAULT_KAFKA_PORT*/: u16 = 9092;
+/// The default size of a core's memory pool for requests and responses.
+const REQUEST_MEMORY_BYTES/*>DEFAULT_REQUEST_MEMORY_BYTES*/: u64 = 256 << 20;
+/// The distance from the Kafka port to the default port of the native protocol.
+const NATIVE_PORTS_ABOVE/*>NATIVE_PORT_OFFSET*/: u16 = 100;
 
+/// The value of `cores`: how many cores the node runs, and on which CPUs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CoreChoice {
-    /// One for each CPU of this process.
+    /// One core per CPU that the process may use.
     All,
+    /// This number of cores.
     Count(u16),
+    /// One core pinned to each of these CPUs.
     Cpus(Vec<usize>),
 }
 
-/// How long a wake-up may take.
+/// The value of `latency`: how long an idle CPU may take to wake up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum LatencyChoice {
-    /// What the host's idle governor decides.
+    /// The host's idle governor decides.
     #[default]
     Normal,
-    /// As little as the CPUs can do without polling, at the cost of their idle power.
+    /// The CPUs wake up as fast as they can without polling, and use more power when idle.
     Low,
 }
 
@@ -168,132 +181,139 @@ impl Default for Settings {
     }
 }
 
-const BROKER: &str = "broker.";
-pub(crate) const SECRET: &str = "cluster.secret";
-const TOKEN: &str = "security.token";
+const BROKER/*>BROKER_PREFIX*/: &str = "broker.";
+pub(crate) const SECRET/*>CLUSTER_SECRET_KEY*/: &str = "cluster.secret";
+const TOKEN/*>JOIN_TOKEN_KEY*/: &str = "security.token";
 
-/// Whether the key's value is never repeated.
+/// Returns whether the value of the setting `name` must never be printed.
 pub(crate) fn is_secret(name: &str) -> bool {
     [SECRET, TOKEN].contains(&name) || name.ends_with(sasl::JAAS)
 }
 
 impl Settings {
-    /// Whether this is a setting of corelog's own.
-    pub(crate) fn has(name: &str) -> bool {
+    /// Returns whether `name` is a corelog setting, including the TLS settings of individual
+    /// listeners.
+    pub(crate) fn has/*>is_known_key*/(name: &str) -> bool {
         KEYS.iter().any(|key| key.name == name) || tls_key(name).is_some()
     }
 
-    /// Sets one key.
+    /// Parses `value` and stores it as the setting `name`.
     ///
     /// # Errors
-    /// An unknown key, with a suggestion; a value that the key does not take.
+    /// If the value is invalid or the key is unknown. The message suggests a similar key.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        if let Some(kafka) = name.strip_prefix(BROKER) {
+        if let Some(kafka_name) = name.strip_prefix(BROKER) {
             let mut value = value.to_owned();
-            if kafka == corelog_cluster::ConnectionLimits::OVERRIDES {
+            if kafka_name == corelog_cluster::ConnectionLimits::OVERRIDES {
                 (value, self.skipped_overrides) = with_addresses(&value);
             }
-            let mut check = Local::new(NodeId(0));
-            check.set(kafka, &value).map_err(|e| e.to_string())?;
-            self.broker.insert(kafka.to_owned(), value);
+            // Validate the value on a scratch configuration. Only its text is stored.
+            let mut scratch = Local::new(NodeId(0));
+            scratch.set(kafka_name, &value).map_err(|e| e.to_string())?;
+            self.broker.insert(kafka_name.to_owned(), value);
             return Ok(());
         }
         if let Some((listener, key)) = tls_key(name) {
-            let set = self.tls.set(listener, key, value);
-            return set.map_err(|why| format!("{name} {why}"));
+            let result = self.tls.set(listener, key, value);
+            return result.map_err(|reason| format!("{name} {reason}"));
         }
         if let Some(SaslKey::Applied {
             listener,
-            name: own,
+            name: sasl_name,
         }) = sasl_key(name, value)
         {
-            let set = self.sasl.layer(listener).set(own, value.trim());
-            return set.map_err(|why| format!("{name} {why}"));
+            let result = self.sasl.layer(listener).set(sasl_name, value.trim());
+            return result.map_err(|reason| format!("{name} {reason}"));
         }
         let Some(key) = KEYS.iter().find(|key| key.name == name) else {
-            let near = nearest(name, KEYS.iter().map(|key| key.name));
-            let hint = near.map_or(String::new(), |known| format!(": did you mean {known}?"));
+            let suggestion = nearest(name, KEYS.iter().map(|key| key.name));
+            let hint = suggestion.map_or(String::new(), |similar| format!(": did you mean {similar}?"));
             return Err(format!("there is no setting {name}{hint}"));
         };
         let trimmed = value.trim();
         if trimmed.is_empty() {
             return Err(format!("{name} has no value: give it one, or leave it out"));
         }
-        // A URL that is refused may hold a password.
+        // Keep the value out of the error message. A rejected URL may contain a password.
         if is_secret(name) || name == sasl::JWKS_URL {
-            return (key.set)(self, value).map_err(|why| format!("{name} {why}"));
+            return (key.set)(self, value).map_err(|reason| format!("{name} {reason}"));
         }
-        (key.set)(self, trimmed).map_err(|why| format!("{name} = {trimmed:?} {why}"))
+        (key.set)(self, trimmed).map_err(|reason| format!("{name} = {trimmed:?} {reason}"))
     }
 
-    /// What contradicts itself or would serve others by accident.
+    /// Checks that the settings are consistent, and don't expose the node by accident.
     ///
     /// # Errors
-    /// What to change, in words: a line for each fault.
+    /// One line per problem, with what to change.
     pub fn check(&self) -> Result<(), String> {
         self.check_with(|_| Ok(()))
     }
 
-    /// As [`Settings::check`]. `resolves` says why a host has no address. It is asked only if `join` is refused: a
-    /// node that starts waits for its names.
+    /// Validates like [`Settings::check`], and uses `check_resolves` to detect misspelled hosts. It
+    /// is called only if `join` is rejected anyway, because a node that starts waits for its names
+    /// to resolve.
     pub(crate) fn check_with(
         &self,
-        resolves: impl Fn(&str) -> Result<(), String>,
+        check_resolves: impl Fn(&str) -> Result<(), String>,
     ) -> Result<(), String> {
-        let mut wrong = [self.check_protocols(), self.check_tls()].concat();
-        if let Err(why) = self.listeners() {
-            wrong.push(why);
+        let mut errors = [self.check_protocols(), self.check_tls()].concat();
+        if let Err(reason) = self.listeners() {
+            errors.push(reason);
         }
-        let native = self.native_listen().unwrap_or_else(|why| {
-            wrong.push(why);
+        let native = self.native_listen().unwrap_or_else(|reason| {
+            errors.push(reason);
             None
         });
         if native.is_some_and(|native| native.ip().is_unspecified())
             && self.native_advertise.is_none()
         {
-            wrong.push(
-                "native.listen is every address, so clients must be told one: \
+            errors.push(
+                "native.listen is every address, so it needs an advertised host: \
                  add --advertise-native HOST"
                     .into(),
             );
         }
-        wrong.extend(self.check_security_dir().err());
+        errors.extend(self.check_security_dir().err());
         if self.peers_listen.is_some_and(|peers| peers.port() == 0) {
-            wrong.push("peers.listen needs a port that other nodes can be told".into());
+            errors.push("peers.listen needs a fixed port to advertise to other nodes".into());
         }
-        wrong.extend(self.check_authorization().err());
-        wrong.extend(self.exposures(resolves));
+        errors.extend(self.check_authorization().err());
+        errors.extend(self.exposures(check_resolves));
         if let Err(error) = configured(self) {
-            wrong.push(error.to_string());
+            errors.push(error.to_string());
         }
         let memory = self.request_memory();
         let request = self.request_bytes_max();
+        // The largest request must fit into three quarters of the pool.
         if memory / 4 * 3 < request {
-            wrong.push(format!(
+            errors.push(format!(
                 "kafka.memory_bytes of {memory} cannot hold one request of socket.request.max.bytes \
                  {request}: raise the one or lower the other"
             ));
         }
-        if wrong.is_empty() {
+        if errors.is_empty() {
             Ok(())
         } else {
-            Err(wrong.join("\n"))
+            Err(errors.join("\n"))
         }
     }
 
-    /// The ring, until a start has chosen or unless another is named.
+    /// Returns the configured or selected I/O runtime. Before startup has selected one, the default
+    /// is `ring`.
     pub(crate) fn runtime(&self) -> RuntimeKind {
         self.runtime.unwrap_or_default()
     }
 
-    /// What requests and responses of a core may take.
+    /// Returns the size in bytes of a core's memory pool for requests and responses. The default
+    /// grows with `socket.request.max.bytes`.
     pub(crate) fn request_memory(&self) -> u64 {
+        // The largest request must fit into three quarters of the pool. Adding 4 rounds up.
         let needed = self.request_bytes_max() / 3 * 4 + 4;
         self.request_memory_bytes
             .unwrap_or(REQUEST_MEMORY_BYTES.max(needed))
     }
 
-    /// `socket.request.max.bytes`; 0 if the configurations are wrong.
+    /// Returns `socket.request.max.bytes`, or 0 if the broker configs are invalid.
     fn request_bytes_max(&self) -> u64 {
         configured(self).map_or(0, |local| {
             let image = Image::new(Arc::new(local));
@@ -301,24 +321,24 @@ impl Settings {
         })
     }
 
-    /// Looks up the names of listeners, so that no later step has to. One that is not known stays, and
-    /// [`Settings::check`] refuses it.
+    /// Resolves and caches the host names of the Kafka listeners, so that no later step blocks on
+    /// DNS. A name that doesn't resolve is left for [`Settings::check`] to reject.
     pub(crate) fn resolve_listeners(&mut self) {
-        for place in &mut self.kafka_listen {
-            place.resolved = place.resolve().ok().map(|found| found.ip());
+        for address in &mut self.kafka_listen {
+            address.resolved = address.resolve().ok().map(|resolved| resolved.ip());
         }
     }
 
-    /// Where Kafka's protocol is served, and what clients are told there. At least one.
+    /// Returns the Kafka listeners with their advertised addresses. There is at least one.
     ///
     /// # Errors
-    /// What clients cannot be told.
+    /// If the listen addresses and the advertised addresses are invalid or don't match.
     pub fn listeners(&self) -> Result<Vec<Listener>, String> {
         listeners(&self.kafka_places(), &self.kafka_advertise)
     }
 
-    /// Where Kafka's protocol is served. At least one.
-    pub(crate) fn kafka_places(&self) -> Vec<HostPort> {
+    /// Returns the listen addresses of the Kafka listeners, or the default address if none is set.
+    pub(crate) fn kafka_places/*>kafka_listen_addresses*/(&self) -> Vec<HostPort> {
         if self.kafka_listen.is_empty() {
             vec![HostPort::loopback(KAFKA_PORT)]
         } else {
@@ -326,32 +346,33 @@ impl Settings {
         }
     }
 
-    /// What is taken, and may not be what was meant: a sentence each.
-    pub(crate) fn doubts(&self) -> Vec<String> {
-        let mut doubts = Vec::new();
+    /// Returns a warning for each setting that is valid but probably not intended.
+    pub(crate) fn doubts/*>warnings*/(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
         let data = self.data.display().to_string();
-        // See `folder`.
+        // A leading `~` stays unexpanded only if a directory with that literal name holds a
+        // broker's data.
         if data.starts_with('~') {
-            doubts.push(format!(
+            warnings.push(format!(
                 "{data} is taken for a folder that is called ~, because this broker's data is there: \
                  write ./{data}, or stop the broker and move the folder to where ~ leads"
             ));
         }
-        if let Some(told) = self.kafka_advertise.iter().find(|told| told.is_anywhere()) {
-            doubts.push(format!(
-                "clients are told {told}, which leads each of them to its own machine"
+        if let Some(advertised) = self.kafka_advertise.iter().find(|advertised| advertised.is_anywhere()) {
+            warnings.push(format!(
+                "the advertised address {advertised} sends each client to its own machine"
             ));
         }
-        doubts.extend(self.beyond_one_broker());
-        doubts.extend(self.two_replicas());
-        doubts.extend_from_slice(&self.skipped_overrides);
-        doubts.extend(self.doubts_of_logins());
-        doubts
+        warnings.extend(self.beyond_one_broker());
+        warnings.extend(self.two_replicas());
+        warnings.extend_from_slice(&self.skipped_overrides);
+        warnings.extend(self.doubts_of_logins());
+        warnings
     }
 
-    /// The nodes of `join`; or this one's own name, if it was told one at an earlier start: then it goes back to its
-    /// cluster without being told.
-    pub(crate) fn names(&self) -> Vec<PeerName> {
+    /// Returns the nodes of `join`. Without `join`, returns the node's own name if an earlier start
+    /// has stored one, because the node then rejoins its cluster automatically.
+    pub(crate) fn names/*>peer_names*/(&self) -> Vec<PeerName> {
         if !self.join.is_empty() {
             return self.join.clone();
         }
@@ -360,8 +381,9 @@ impl Settings {
         name.into_iter().collect()
     }
 
-    /// Kafka goes on with one of two replicas, so many a `server.properties` asks for two. Raft doesn't.
-    fn two_replicas(&self) -> Vec<String> {
+    /// Returns a warning for each replication factor of 2. Many a `server.properties` has it,
+    /// because Kafka stays available with one of two replicas. Raft doesn't.
+    fn two_replicas/*>two_replica_warnings*/(&self) -> Vec<String> {
         let internal = "internal topics get three replicas once there are three nodes";
         let advice = [
             ("default.replication.factor", "use 3"),
@@ -379,11 +401,12 @@ impl Settings {
         lines.collect()
     }
 
-    /// What can't come true on one broker alone.
-    fn beyond_one_broker(&self) -> Option<String> {
+    /// Returns a warning if a single broker has a default replication factor or a minimum ISR above
+    /// 1.
+    fn beyond_one_broker/*>single_broker_warning*/(&self) -> Option<String> {
         let is_alone = self.names().is_empty();
-        let wanted = ["default.replication.factor", "min.insync.replicas"];
-        let above_one = wanted.iter().filter_map(|name| {
+        let keys = ["default.replication.factor", "min.insync.replicas"];
+        let above_one = keys.iter().filter_map(|name| {
             let value = self.broker.get(*name)?;
             (value.trim().parse::<u32>().ok()? > 1).then(|| format!("{name}={value}"))
         });
@@ -392,42 +415,44 @@ impl Settings {
             .then(|| format!("{} needs as many brokers", above_one.join(", ")))
     }
 
-    /// Where core 0 listens for corelog's own protocol; none if it is off.
+    /// Returns the address on which core 0 serves the native protocol, or `None` if the protocol is
+    /// off.
     ///
     /// # Errors
-    /// A port that the other cores' cannot follow.
+    /// If the port is 0, or the default port would exceed 65535.
     pub fn native_listen(&self) -> Result<Option<SocketAddr>, String> {
         let address = match self.native {
             Native::Off => return Ok(None),
             Native::At(address) => Some(address).filter(|address| address.port() > 0),
             Native::Beside => {
-                let first = self.kafka_places().first().map_or(0, |place| place.port);
-                let port = first.checked_add(NATIVE_PORTS_ABOVE);
+                let kafka_port = self.kafka_places().first().map_or(0, |kafka| kafka.port);
+                let port = kafka_port.checked_add(NATIVE_PORTS_ABOVE);
                 port.map(|port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port))
             }
         };
-        let none = "clients cannot be told the ports of the native protocol: \
+        let message = "the native protocol has no port that can be advertised: \
              name one with --listen-native ADDR, or off";
-        address.map(Some).ok_or_else(|| none.into())
+        address.map(Some).ok_or_else(|| message.into())
     }
 
+    /// Parses and stores `native.listen`: an address, or `off`. May block on DNS.
     fn set_native_listen(&mut self, value: &str) -> Result<(), String> {
         (self.native, self.native_name) = if value.eq_ignore_ascii_case("off") {
             (Native::Off, None)
         } else {
-            let place = HostPort::parse(value.trim())?;
+            let address = HostPort::parse(value.trim())?;
             (
-                Native::At(place.resolve()?),
-                place.host_name().map(str::to_owned),
+                Native::At(address.resolve()?),
+                address.host_name().map(str::to_owned),
             )
         };
         Ok(())
     }
 
-    /// The host that native clients are told.
-    pub(crate) fn native_host(&self, listen: SocketAddr) -> String {
-        let told = self.native_advertise.clone().or(self.native_name.clone());
-        told.unwrap_or_else(|| listen.ip().to_string())
+    /// Returns the host that is advertised to native clients.
+    pub(crate) fn native_host/*>native_advertised_host*/(&self, listen: SocketAddr) -> String {
+        let advertised = self.native_advertise.clone().or(self.native_name.clone());
+        advertised.unwrap_or_else(|| listen.ip().to_string())
     }
 }
 

@@ -1,6 +1,6 @@
 use super::*;
 
-/// Sets a key and shows the settings before and after: they must differ.
+/// Sets a key, and asserts that this changes the settings.
 fn flip(name: &str, value: &str) -> Settings {
     let mut settings = Settings::default();
     let before = format!("{settings:?}");
@@ -15,7 +15,7 @@ fn token() -> String {
     token.text().expose_secret().to_owned()
 }
 
-/// Of logins, ACLs and the audit log.
+/// Sample values for the settings of SASL, ACLs and the audit log.
 const ACCESS_VALUES: [(&str, &str); 15] = [
     ("sasl.admin_password_file", "/x"),
     ("sasl.mechanisms", "plain, SCRAM-SHA-512"),
@@ -166,8 +166,8 @@ fn cores_are_a_count_or_a_list() {
     assert_eq!(core_choice("2"), Ok(CoreChoice::Count(2)));
     assert_eq!(core_choice("0,2-3"), Ok(CoreChoice::Cpus(vec![0, 2, 3])));
     assert_eq!(core_choice("1,"), Ok(CoreChoice::Cpus(vec![1])));
-    for wrong in ["0", "", "a", "3-1", "1,1", "257"] {
-        assert!(core_choice(wrong).is_err(), "{wrong}");
+    for invalid in ["0", "", "a", "3-1", "1,1", "257"] {
+        assert!(core_choice(invalid).is_err(), "{invalid}");
     }
 }
 
@@ -205,7 +205,7 @@ fn others_are_served_only_on_purpose() {
 }
 
 #[test]
-fn a_name_that_does_not_resolve_is_told_before_the_risk() {
+fn a_name_that_does_not_resolve_is_told_before_the_risk/*>a_name_that_does_not_resolve_is_reported_before_the_risk*/() {
     let mut settings = Settings::default();
     settings.set("join", "a:9292,typo:9292").unwrap();
     let refused = settings.check_with(|host| match host {
@@ -213,10 +213,10 @@ fn a_name_that_does_not_resolve_is_told_before_the_risk() {
         _ => Ok(()),
     });
     let refused = refused.unwrap_err();
-    let says = "--join names typo:9292 (no such name): correct the name";
-    assert!(refused.starts_with(says), "{refused}");
+    let expected = "--join names typo:9292 (no such name): correct the name";
+    assert!(refused.starts_with(expected), "{refused}");
     assert_eq!(refused.lines().count(), 1, "{refused}");
-    // Machines that start together get their names late.
+    // When machines boot together, their names may resolve late.
     settings.set("insecure", "true").unwrap();
     assert_eq!(settings.check_with(|_| Err("not yet".into())), Ok(()));
 }
@@ -242,9 +242,9 @@ fn other_machines_are_joined_only_on_purpose() {
     );
 }
 
-/// Of other machines: clients of each may come then, and nobody's typing error makes a topic.
+/// If clients of other machines can connect, a typing error must not create a topic.
 #[test]
-fn topics_come_by_themselves_on_one_machine_only() {
+fn topics_come_by_themselves_on_one_machine_only/*>topics_are_auto_created_on_one_machine_only*/() {
     let check = |pairs: &[(&str, &str)], expected: bool| {
         let mut settings = Settings::default();
         for (name, value) in pairs {
@@ -266,7 +266,7 @@ fn topics_come_by_themselves_on_one_machine_only() {
 }
 
 #[test]
-fn what_needs_other_brokers_is_told_to_a_lone_one() {
+fn what_needs_other_brokers_is_told_to_a_lone_one/*>a_single_broker_warns_of_settings_that_need_more_brokers*/() {
     let dir = tempfile::tempdir().unwrap();
     let mut settings = Settings::default();
     settings.set("data", dir.path().to_str().unwrap()).unwrap();
@@ -292,7 +292,7 @@ fn a_secret_is_never_repeated() {
 }
 
 #[test]
-fn the_native_protocol_is_beside_kafkas_unless_it_is_told_otherwise() {
+fn the_native_protocol_is_beside_kafkas_unless_it_is_told_otherwise/*>the_native_port_follows_the_kafka_port_by_default*/() {
     let listen = |pairs: &[(&str, &str)]| {
         let mut settings = Settings::default();
         for (name, value) in pairs {
@@ -300,10 +300,10 @@ fn the_native_protocol_is_beside_kafkas_unless_it_is_told_otherwise() {
         }
         settings
             .native_listen()
-            .map(|at| at.map(|at| at.to_string()))
+            .map(|address| address.map(|address| address.to_string()))
     };
     assert_eq!(listen(&[]), Ok(Some("127.0.0.1:9192".into())));
-    // Never open to others by itself.
+    // The default is never reachable from other hosts.
     let moved = listen(&[("kafka.listen", "0.0.0.0:5000")]);
     assert_eq!(moved, Ok(Some("127.0.0.1:5100".into())));
     assert_eq!(listen(&[("native.listen", "off")]), Ok(None));
@@ -316,7 +316,7 @@ fn the_native_protocol_is_beside_kafkas_unless_it_is_told_otherwise() {
 }
 
 #[test]
-fn every_fault_is_told_at_once() {
+fn every_fault_is_told_at_once/*>all_errors_are_reported_together*/() {
     let mut settings = Settings::default();
     settings.set("kafka.listen", "0.0.0.0:9092").unwrap();
     let refused = settings.check().unwrap_err();
@@ -325,24 +325,24 @@ fn every_fault_is_told_at_once() {
 }
 
 #[test]
-fn clients_are_told_what_they_can_connect_to() {
+fn clients_are_told_what_they_can_connect_to/*>an_advertised_address_must_be_connectable*/() {
     let mut settings = Settings::default();
-    for wrong in [":1", "*:1", "host:0"] {
-        assert!(settings.set("kafka.advertise", wrong).is_err(), "{wrong}");
+    for invalid in [":1", "*:1", "host:0"] {
+        assert!(settings.set("kafka.advertise", invalid).is_err(), "{invalid}");
     }
     settings.set("kafka.advertise", "0.0.0.0:1").unwrap();
-    let doubts = settings.doubts();
-    assert!(doubts[0].contains("its own machine"), "{doubts:?}");
+    let warnings = settings.doubts();
+    assert!(warnings[0].contains("its own machine"), "{warnings:?}");
 }
 
 #[test]
 fn a_replication_factor_of_two_gets_a_warning() {
     for topics in ["default", "offsets.topic", "transaction.state.log"] {
-        for (factor, warnings) in [("1", 0), ("2", 1), ("3", 0)] {
+        for (factor, expected_count) in [("1", 0), ("2", 1), ("3", 0)] {
             let settings = flip(&format!("broker.{topics}.replication.factor"), factor);
-            let doubts = settings.doubts();
-            let told = doubts.iter().filter(|doubt| doubt.contains("needs both"));
-            assert_eq!(told.count(), warnings, "{doubts:?}");
+            let warnings = settings.doubts();
+            let matching = warnings.iter().filter(|warning| warning.contains("needs both"));
+            assert_eq!(matching.count(), expected_count, "{warnings:?}");
         }
     }
 }
@@ -354,5 +354,5 @@ fn an_override_for_a_host_without_an_address_is_skipped() {
     let host = "x".repeat(64);
     let settings = flip(&format!("broker.{name}"), &format!("{host}:1,10.0.0.7:2"));
     assert_eq!(settings.broker[name], "10.0.0.7:2");
-    assert!(settings.doubts().iter().any(|doubt| doubt.contains(&host)));
+    assert!(settings.doubts().iter().any(|warning| warning.contains(&host)));
 }

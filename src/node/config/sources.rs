@@ -1,4 +1,5 @@
-//! The sources of settings, in the order in which they count.
+//! Merges the settings from a file, environment variables and flags, and records the origin of each
+//! value.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,82 +20,98 @@ use crate::config::peer_name::{first_address, needs_name_server};
 use crate::config::settings::{CoreChoice, is_secret};
 use crate::config::tls::is_tls_secret;
 
-/// The section of Kafka's settings in TOML, in variables and behind `--set`.
-pub(super) const BROKER: &str = "broker.";
-const LISTEN: &str = "kafka.listen";
-/// Shown in the place of what may be a secret.
+/// The prefix of Kafka's settings in TOML, in environment variables and in `--set`.
+pub(super) const BROKER/*>BROKER_PREFIX*/: &str = "broker.";
+const LISTEN/*>KAFKA_LISTEN_KEY*/: &str = "kafka.listen";
+/// The placeholder that is shown instead of a value that may be a secret.
 const HIDDEN: &str = "hidden";
 
-/// A setting as a source gives it.
+/// An unparsed setting, as one source provides it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Pair {
+pub(super) struct Pair/*>RawSetting*/ {
     pub(super) name: String,
     pub(super) value: String,
-    /// Where it stands, for whoever looks for it.
-    pub(super) from: String,
+    /// The file and line, environment variable or flag that set it, for messages.
+    pub(super) from/*>origin*/: String,
 }
 
-/// What was given under a name, and where.
+/// The value of an applied setting with its origin, for display.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Value {
+pub(super) struct Value/*>AppliedValue*/ {
+    /// The value as it was written, or [`HIDDEN`] for a secret.
     pub(super) text: String,
-    pub(super) from: String,
+    /// The file and line, environment variable or flag that set it.
+    pub(super) from/*>origin*/: String,
 }
 
-/// Settings out of several sources; a later one wins.
+/// The handling of a Kafka setting whose name is unknown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum UnknownNames {
+    /// The setting is an error. This applies to corelog's own formats.
+    Reject,
+    /// The setting is listed as ignored. This applies to Kafka's formats.
+    Ignore,
+}
+
+/// Builds the node's settings from several sources, and collects their errors and warnings. A later
+/// source overrides an earlier one.
 #[derive(Debug, Default)]
-pub struct Sources {
+pub struct Sources/*>SettingsLoader*/ {
     pub(super) settings: Settings,
-    /// By corelog's names.
+    /// The values that were applied, by their corelog names.
     pub(super) values: BTreeMap<String, Value>,
-    /// All of Kafka's that were given, by its names.
+    /// All Kafka settings that were given, by their Kafka names.
     kafka: BTreeMap<String, String>,
-    idle: BTreeMap<String, Idle>,
-    wrong: Vec<String>,
-    /// Warnings about how the file was read.
-    doubts: Vec<String>,
-    /// Variables that Kafka's images would read, and corelog does not.
-    unread: Vec<String>,
-    /// `kafka.listen` follows from `advertised.listeners`.
-    listens_as_told: bool,
-    /// Where to listen, by setting, before any name is resolved.
-    places: BTreeMap<String, Vec<HostPort>>,
-    /// What the start says about the cluster; None until [`Sources::find_cluster`] has looked.
-    of_cluster: Option<Vec<String>>,
+    /// The Kafka settings that have no effect, by name.
+    idle/*>ignored*/: BTreeMap<String, Idle>,
+    wrong/*>errors*/: Vec<String>,
+    /// Warnings about how the sources were parsed.
+    doubts/*>warnings*/: Vec<String>,
+    /// The `KAFKA_*` variables that Kafka's Docker images would read, and that corelog skips
+    /// without `--kafka-env`.
+    unread/*>unread_env_vars*/: Vec<String>,
+    /// Whether `kafka.listen` was derived from `advertised.listeners`.
+    listens_as_told/*>is_listen_implied*/: bool,
+    /// The unresolved addresses of each `*.listen` setting.
+    places/*>listen_addresses*/: BTreeMap<String, Vec<HostPort>>,
+    /// The startup notices about Kafka's quorum settings. `None` until [`Sources::find_cluster`]
+    /// has run.
+    of_cluster/*>quorum_notices*/: Option<Vec<String>>,
 }
 
 impl Sources {
-    /// A file, in TOML or in Kafka's format.
-    pub fn file(&mut self, path: &Path) {
+    /// Loads a file in TOML or in Kafka's properties format.
+    pub fn file/*>load_file*/(&mut self, path: &Path) {
         let shown = path.display().to_string();
         let bytes = std::fs::read(path).map_err(|e| format!("read {shown}: {e}"));
         let decode =
-            |bytes: Vec<u8>| SavedText::decode(&bytes).map_err(|why| format!("{shown} {why}"));
+            |bytes: Vec<u8>| SavedText::decode(&bytes).map_err(|reason| format!("{shown} {reason}"));
         let file = bytes.and_then(decode).and_then(|saved| {
             self.doubts.extend(guessed_lines(&saved, &shown));
             read(&saved.text, &shown)
         });
         match file {
-            Ok(File::Toml(pairs)) => self.take(pairs, true),
-            Ok(File::Kafka { pairs, doubts }) => {
-                self.doubts.extend(doubts);
+            Ok(File::Toml(pairs)) => self.take(pairs),
+            Ok(File::Kafka { pairs, doubts: warnings }) => {
+                self.doubts.extend(warnings);
                 self.take_kafkas(pairs);
             }
-            Err(why) => self.wrong.push(why),
+            Err(reason) => self.wrong.push(reason),
         }
     }
 
-    /// Variables that begin with `CORELOG_`: two underscores divide a section from its key; in the section
-    /// `broker`, further ones stand for the dots of Kafka's names. An empty one counts as not set.
-    pub fn variables(&mut self, variables: impl Iterator<Item = (String, String)>) {
+    /// Loads the environment variables that start with `CORELOG_`. Two underscores separate a
+    /// section from its key. In the section `broker`, single underscores stand for the dots in
+    /// Kafka's names. An empty variable counts as unset.
+    pub fn variables/*>load_env*/(&mut self, variables: impl Iterator<Item = (String, String)>) {
         let pairs = variables.filter_map(|(variable, value)| {
             let name = variable.strip_prefix("CORELOG_")?;
             // These belong to the client commands.
-            let is_other = matches!(
+            let is_for_clients = matches!(
                 name,
                 "BOOTSTRAP" | "NATIVE_BOOTSTRAP" | "FORMAT" | "LOG" | "CONFIG" | "COMMAND_CONFIG"
             );
-            if is_other || name.starts_with("MIRROR_") || is_of_a_service(name) || value.is_empty()
+            if is_for_clients || name.starts_with("MIRROR_") || is_of_a_service(name) || value.is_empty()
             {
                 return None;
             }
@@ -103,93 +120,97 @@ impl Sources {
                 Some(kafka) => format!("{BROKER}{}", kafka.replace('_', ".")),
                 None => name,
             };
-            let from = format!("environment variable {variable}");
-            Some(Pair { name, value, from })
+            let origin = format!("environment variable {variable}");
+            Some(Pair { name, value, from: origin })
         });
         let pairs = self.readable(pairs);
-        self.take(pairs, true);
+        self.take(pairs);
     }
 
-    /// Variables as Kafka's images read them, such as `KAFKA_LOG_DIRS`.
-    pub fn kafka_variables(&mut self, variables: impl Iterator<Item = (String, String)>) {
+    /// Loads environment variables such as `KAFKA_LOG_DIRS`, as Kafka's Docker images do.
+    pub fn kafka_variables/*>load_kafka_env*/(&mut self, variables: impl Iterator<Item = (String, String)>) {
         let pairs = variables.filter_map(|(variable, value)| {
             let name = setting_of(&variable).filter(|_| !value.is_empty())?;
-            let from = format!("environment variable {variable}");
-            Some(Pair { name, value, from })
+            let origin = format!("environment variable {variable}");
+            Some(Pair { name, value, from: origin })
         });
         let pairs = self.readable(pairs);
-        self.translate(pairs, false);
+        self.translate(pairs, UnknownNames::Ignore);
     }
 
-    /// Refuses variables that were not UTF-8. The caller has put U+FFFD in the place of such bytes, so that they do
-    /// no harm in the variables of other programs.
-    fn readable(&mut self, pairs: impl Iterator<Item = Pair>) -> Vec<Pair> {
-        let (broken, readable): (Vec<_>, _) =
+    /// Records an error for each value that was not UTF-8, and returns the other settings. The
+    /// caller has replaced invalid bytes with U+FFFD, so that they do no harm in the variables of
+    /// other programs.
+    fn readable/*>reject_non_utf8*/(&mut self, pairs: impl Iterator<Item = Pair>) -> Vec<Pair> {
+        let (invalid, valid): (Vec<_>, _) =
             pairs.partition(|pair| pair.value.contains(char::REPLACEMENT_CHARACTER));
-        let wrong = broken
+        let errors = invalid
             .iter()
             .map(|pair| format!("{} is not UTF-8", pair.from));
-        self.wrong.extend(wrong);
-        readable
+        self.wrong.extend(errors);
+        valid
     }
 
-    /// Notes variables that somebody means for a broker, and that are not read.
-    pub fn unread_variables(&mut self, variables: impl Iterator<Item = (String, String)>) {
-        // Others, such as KAFKA_BOOTSTRAP_SERVERS, are of a client that runs beside the broker.
-        let is_brokers = |name: &String| setting_of(name).is_some_and(|name| is_kafkas(&name));
+    /// Records the `KAFKA_*` variables that are meant for a broker, in order to warn that they are
+    /// not read.
+    pub fn unread_variables/*>record_unread_kafka_env*/(&mut self, variables: impl Iterator<Item = (String, String)>) {
+        // Other variables, such as KAFKA_BOOTSTRAP_SERVERS, belong to a client on the same host.
+        let is_broker_setting = |name: &String| setting_of(name).is_some_and(|name| is_kafkas(&name));
         let names = variables.map(|(variable, _)| variable);
-        self.unread = names.filter(is_brokers).collect();
+        self.unread = names.filter(is_broker_setting).collect();
     }
 
-    /// What a flag says.
-    pub fn flag(&mut self, flag: &str, name: &str, value: &str) {
+    /// Sets `name` to `value`, with the command-line flag `flag` as its origin.
+    pub fn flag/*>load_flag*/(&mut self, flag: &str, name: &str, value: &str) {
         let pair = Pair {
             name: name.to_owned(),
             value: value.to_owned(),
             from: flag.to_owned(),
         };
-        self.take(vec![pair], true);
+        self.take(vec![pair]);
     }
 
-    /// `--set KEY=VALUE`.
-    pub fn assignment(&mut self, pair: &str) {
-        match pair.split_once('=') {
+    /// Applies the argument of `--set KEY=VALUE`.
+    pub fn assignment/*>load_assignment*/(&mut self, argument: &str) {
+        match argument.split_once('=') {
             Some((name, value)) => self.flag("--set", name.trim(), value),
             None => {
-                // What follows the key may be a secret.
-                let key = pair.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c));
+                // Print only the key, because the rest may be a secret.
+                let key = argument.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c));
                 let key = key.take(1).collect::<String>();
                 self.wrong.push(format!("--set {key} is not KEY=VALUE"));
             }
         }
     }
 
-    /// Kafka's names, in Kafka's own format: unknown ones are left out, as Kafka does.
-    fn take_kafkas(&mut self, pairs: Vec<Pair>) {
-        let is_own = |Pair { name, .. }: &Pair| {
+    /// Applies the settings of a file in Kafka's format, which may contain corelog settings too.
+    /// Unknown names are ignored, as in Kafka.
+    fn take_kafkas/*>apply_kafka_file*/(&mut self, pairs: Vec<Pair>) {
+        let is_corelog_setting = |Pair { name, .. }: &Pair| {
             let is_in_section = name.strip_prefix(BROKER).is_some_and(is_kafkas);
             is_corelogs(name) || ((Settings::has(name) || is_in_section) && !is_kafkas(name))
         };
-        let (own, kafkas) = pairs.into_iter().partition(is_own);
-        self.translate(kafkas, false);
-        self.take(own, true);
+        let (corelog_pairs, kafka_pairs) = pairs.into_iter().partition(is_corelog_setting);
+        self.translate(kafka_pairs, UnknownNames::Ignore);
+        self.take(corelog_pairs);
     }
 
-    /// corelog's names; Kafka's stand in their section.
-    fn take(&mut self, pairs: Vec<Pair>, strict: bool) {
-        let (kafkas, own): (Vec<_>, Vec<_>) = pairs
+    /// Applies settings that use corelog's names, where Kafka's have the prefix `broker.`. Unknown
+    /// names are errors.
+    fn take/*>apply_corelog_settings*/(&mut self, pairs: Vec<Pair>) {
+        let (kafka_pairs, corelog_pairs): (Vec<_>, Vec<_>) = pairs
             .into_iter()
             .partition(|pair| pair.name.starts_with(BROKER));
-        let bare = kafkas.into_iter().map(|pair| Pair {
+        let bare = kafka_pairs.into_iter().map(|pair| Pair {
             name: pair.name[BROKER.len()..].to_owned(),
             ..pair
         });
-        self.translate(bare.collect(), strict);
-        for pair in own {
+        self.translate(bare.collect(), UnknownNames::Reject);
+        for pair in corelog_pairs {
             if is_kafkas(&pair.name) && !Settings::has(&pair.name) {
-                let Pair { name, from, .. } = pair;
+                let Pair { name, from: origin, .. } = pair;
                 self.wrong.push(format!(
-                    "{from}: {name} is Kafka's: it stands in the section broker, as broker.{name}"
+                    "{origin}: {name} is a Kafka setting: put it in the section broker, as broker.{name}"
                 ));
                 continue;
             }
@@ -197,10 +218,12 @@ impl Sources {
         }
     }
 
+    /// Stores the value of `pair` as the corelog setting `name`, and records its origin or the
+    /// error.
     fn set(&mut self, name: &str, pair: &Pair) {
         if name.ends_with(".listen") {
-            let places = HostPort::all(&pair.value).unwrap_or_default();
-            self.places.insert(name.to_owned(), places);
+            let addresses = HostPort::all(&pair.value).unwrap_or_default();
+            self.places.insert(name.to_owned(), addresses);
         }
         match self.settings.set(name, &pair.value) {
             Ok(()) => {
@@ -215,22 +238,23 @@ impl Sources {
                 };
                 self.values.insert(name.to_owned(), value);
             }
-            Err(why) => self.wrong.push(format!("{}: {why}", pair.from)),
+            Err(reason) => self.wrong.push(format!("{}: {reason}", pair.from)),
         }
     }
 
-    /// With `strict`, a name that nobody knows is wrong.
-    fn translate(&mut self, pairs: Vec<Pair>, strict: bool) {
+    /// Translates and applies settings that use Kafka's names.
+    fn translate/*>apply_kafka_settings*/(&mut self, pairs: Vec<Pair>, unknown_names: UnknownNames) {
+        let strict = unknown_names == UnknownNames::Reject;
         let mut listeners = Vec::new();
-        let each = pairs.iter();
         self.kafka
-            .extend(each.map(|pair| (pair.name.clone(), pair.value.clone())));
-        let has_folders = self.kafka.get("log.dirs").is_some_and(|v| !v.is_empty());
+            .extend(pairs.iter().map(|pair| (pair.name.clone(), pair.value.clone())));
+        let has_log_dirs = self.kafka.get("log.dirs").is_some_and(|v| !v.is_empty());
         for pair in pairs {
             self.idle.remove(&pair.name);
             let is_misplaced = strict && is_corelogs(&pair.name);
             match kafka::meaning(&pair.name, &pair.value) {
-                // Only a warning, because a node that has started with this must start again.
+                // This is only a warning, because a node that has started with this setting must be
+                // able to start again.
                 Meaning::Idle(_) if is_misplaced => {
                     self.doubts.push(format!("warning: {}", misplaced(&pair)));
                     self.note(pair, "it belongs above [broker]".into());
@@ -238,31 +262,31 @@ impl Sources {
                 Meaning::Refused(_) | Meaning::Unknown(_) if is_misplaced => {
                     self.wrong.push(misplaced(&pair));
                 }
-                Meaning::Own(..) if has_folders && pair.name == "log.dir" => {
+                Meaning::Own(..) if has_log_dirs && pair.name == "log.dir" => {
                     self.note(pair, "log.dirs counts".into());
                 }
                 Meaning::Applied => self.set(&format!("{BROKER}{}", pair.name), &pair),
                 Meaning::Own(name, value) => self.set(name, &Pair { value, ..pair }),
                 Meaning::Security => self.set(&pair.name, &pair),
                 Meaning::Silent => {}
-                Meaning::Idle(why) => self.note(pair, why),
-                Meaning::Refused(why) => {
+                Meaning::Idle(reason) => self.note(pair, reason),
+                Meaning::Refused(reason) => {
                     self.wrong
-                        .push(format!("{}: {}: {why}", pair.from, pair.name));
+                        .push(format!("{}: {}: {reason}", pair.from, pair.name));
                 }
                 Meaning::Listener => listeners.push(pair),
-                Meaning::Unknown(near) if strict => {
-                    let hint = near.map_or(String::new(), |near| format!(": did you mean {near}?"));
+                Meaning::Unknown(suggestion) if strict => {
+                    let hint = suggestion.map_or(String::new(), |suggestion| format!(": did you mean {suggestion}?"));
                     self.wrong.push(format!(
                         "{}: there is no broker configuration {}{hint}",
                         pair.from, pair.name
                     ));
                 }
-                Meaning::Unknown(near) => {
-                    let why = near.map_or("unknown".into(), |near| format!("unknown; {near}?"));
-                    // It may be a secret whose name is misspelt.
+                Meaning::Unknown(suggestion) => {
+                    let reason = suggestion.map_or("unknown".into(), |suggestion| format!("unknown; {suggestion}?"));
+                    // The value may be a secret whose name is misspelled.
                     let value = HIDDEN.to_owned();
-                    self.note(Pair { value, ..pair }, why);
+                    self.note(Pair { value, ..pair }, reason);
                 }
             }
         }
@@ -271,44 +295,47 @@ impl Sources {
         }
     }
 
-    fn note(&mut self, pair: Pair, why: String) {
-        let Pair { name, value, from } = pair;
-        // Of a name that only begins as known ones do, nobody knows what it holds.
-        let is_stranger = rule(&name).is_some_and(|rule| rule.name != name)
-            && broker_definitions().iter().all(|known| known.name != name);
-        let is_secret = is_stranger || name.contains("password") || name.contains("secret");
+    /// Records a setting as ignored, and hides its value if that may be a secret.
+    fn note/*>record_ignored*/(&mut self, pair: Pair, reason: String) {
+        let Pair { name, value, from: origin } = pair;
+        // A name that matches only a prefix rule could hold anything, including a secret.
+        let is_unknown = rule(&name).is_some_and(|rule| rule.name != name)
+            && broker_definitions().iter().all(|definition| definition.name != name);
+        let is_secret = is_unknown || name.contains("password") || name.contains("secret");
         let value = if is_secret { HIDDEN.into() } else { value };
-        let idle = Idle {
+        let ignored = Idle {
             name: name.clone(),
             value,
-            from,
-            why,
+            from: origin,
+            why: reason,
         };
-        self.idle.insert(name, idle);
+        self.idle.insert(name, ignored);
     }
 
-    /// Says anew where clients connect, after these of Kafka's settings for it have changed.
+    /// Derives corelog's listener settings again after a source has set the Kafka listener settings
+    /// in `changed`. Only the counterparts of the changed settings are overwritten.
     fn apply_listeners(&mut self, changed: &[Pair]) {
-        let from = |name: &str| changed.iter().find(|pair| pair.name == name);
+        let find_changed = |name: &str| changed.iter().find(|pair| pair.name == name);
         let client_listeners = match client_listeners(&self.kafka) {
             Ok(client_listeners) => client_listeners,
-            Err((name, why)) => {
-                let place = from(name).or(changed.first());
-                let place = place.map_or("", |pair| pair.from.as_str());
-                self.wrong.push(format!("{place}: {name}: {why}"));
+            Err((name, reason)) => {
+                let culprit = find_changed(name).or(changed.first());
+                let location = culprit.map_or("", |pair| pair.from.as_str());
+                self.wrong.push(format!("{location}: {name}: {reason}"));
                 return;
             }
         };
-        let is_free = self.listens_as_told || self.settings.kafka_listen.is_empty();
-        if let (Some(pair), Some(value)) = (from("advertised.listeners"), client_listeners.implied)
-            && is_free
+        // An implied listen address never replaces an explicit one.
+        let may_imply_listen = self.listens_as_told || self.settings.kafka_listen.is_empty();
+        if let (Some(pair), Some(value)) = (find_changed("advertised.listeners"), client_listeners.implied)
+            && may_imply_listen
         {
             let name = LISTEN.to_owned();
-            let from = pair.from.clone();
-            self.set(LISTEN, &Pair { name, value, from });
+            let origin = pair.from.clone();
+            self.set(LISTEN, &Pair { name, value, from: origin });
             self.listens_as_told = true;
         }
-        let all = [
+        let mappings = [
             ("listeners", LISTEN, client_listeners.listen),
             (PROTOCOLS, "kafka.protocol", client_listeners.protocols),
             (
@@ -317,14 +344,14 @@ impl Sources {
                 client_listeners.advertise,
             ),
         ];
-        for (kafkas, own, value) in all {
-            if let (Some(pair), Some(value)) = (from(kafkas), value) {
-                let from = pair.from.clone();
-                let name = own.to_owned();
-                self.set(own, &Pair { name, value, from });
+        for (kafka_name, corelog_name, value) in mappings {
+            if let (Some(pair), Some(value)) = (find_changed(kafka_name), value) {
+                let origin = pair.from.clone();
+                let name = corelog_name.to_owned();
+                self.set(corelog_name, &Pair { name, value, from: origin });
             }
         }
-        let Some(listen) = from("listeners").cloned() else {
+        let Some(listen) = find_changed("listeners").cloned() else {
             return;
         };
         for name in client_listeners.dropped {
@@ -337,19 +364,20 @@ impl Sources {
         }
     }
 
-    /// Takes the members of the cluster from Kafka's settings. That needs all sources, so none may follow.
-    pub(super) fn find_cluster(&mut self) {
+    /// Derives `join` and the peer settings from Kafka's controller quorum settings. Call it after
+    /// all sources are loaded. Further calls do nothing.
+    pub(super) fn find_cluster/*>apply_quorum_settings*/(&mut self) {
         if self.of_cluster.is_some() {
             return;
         }
-        let directory = Directory::of(&self.settings);
+        let membership = Directory::of(&self.settings);
         let cores = cores(&self.settings.cores);
-        let outcome = quorum::decide(&self.kafka, &self.settings, &directory, cores);
+        let outcome = quorum::decide(&self.kafka, &self.settings, &membership, cores);
         let source = outcome.source;
-        let from = self.idle.get(source).map(|idle| idle.from.clone());
-        let from = from.unwrap_or_else(|| source.to_owned());
-        if let Some(why) = outcome.refusal {
-            self.wrong.push(format!("{from}: {source}: {why}"));
+        let origin = self.idle.get(source).map(|idle| idle.from.clone());
+        let origin = origin.unwrap_or_else(|| source.to_owned());
+        if let Some(reason) = outcome.refusal {
+            self.wrong.push(format!("{origin}: {source}: {reason}"));
         }
         if !outcome.settings.is_empty() {
             self.idle.remove(source);
@@ -357,105 +385,110 @@ impl Sources {
         if let Some(name) = outcome.listener {
             self.idle.remove(&format!("listener {name}"));
         }
-        for (own, value) in outcome.settings {
-            let name = own.to_owned();
-            let from = from.clone();
-            self.set(own, &Pair { name, value, from });
+        for (corelog_name, value) in outcome.settings {
+            let name = corelog_name.to_owned();
+            let origin = origin.clone();
+            self.set(corelog_name, &Pair { name, value, from: origin });
         }
         self.of_cluster = Some(outcome.lines);
     }
 
-    /// Times and sizes that people mean in different ways. They are not refused, because a node that has started
-    /// with them must start again.
-    fn ambiguities(&self) -> Vec<String> {
-        let each = self
+    /// Returns a warning for each time or size whose unit is ambiguous. Such values are not
+    /// rejected, because a node that has started with them must be able to start again.
+    fn ambiguities/*>ambiguous_unit_warnings*/(&self) -> Vec<String> {
+        let warnings = self
             .values
             .iter()
-            .filter_map(|(name, Value { text, from })| {
+            .filter_map(|(name, Value { text, from: origin })| {
                 let unit = Unit::of_setting(name)?;
                 let reading = unit.reading(text)?;
-                let both = unit.ambiguity(text)?;
+                let ambiguity = unit.ambiguity(text)?;
                 let text = text.trim();
                 Some(format!(
-                    "warning: {from}: {name}={text} is read as {reading}. It {both}"
+                    "warning: {origin}: {name}={text} is read as {reading}. It {ambiguity}"
                 ))
             });
-        each.collect()
+        warnings.collect()
     }
 
-    /// The settings, and lines to tell at the start. `explain` is the command that tells more.
+    /// Validates the settings, and returns them with the notices to print at startup.
+    /// `explain_command` is the command that a notice recommends for details.
     ///
     /// # Errors
-    /// All that is wrong, one by one.
-    pub fn finish(mut self, explain: &str) -> Result<(Settings, Vec<String>), Vec<String>> {
+    /// All errors from loading and validation, one message each.
+    pub fn finish(mut self, explain_command: &str) -> Result<(Settings, Vec<String>), Vec<String>> {
         self.find_cluster();
         let ambiguities = self.ambiguities();
-        let of_cluster = self.of_cluster.unwrap_or_default();
-        let mut wrong = self.wrong;
+        let quorum_notices = self.of_cluster.unwrap_or_default();
+        let mut errors = self.wrong;
         let mut settings = self.settings;
-        let between_nodes = self.kafka.get("security.inter.broker.protocol");
-        settings.sasl.between_nodes = between_nodes.and_then(|protocol| protocol.parse().ok());
+        let inter_broker_protocol = self.kafka.get("security.inter.broker.protocol");
+        settings.sasl.between_nodes = inter_broker_protocol.and_then(|protocol| protocol.parse().ok());
         settings.resolve_listeners();
-        if let Err(why) = settings.check_with(|host| first_address(host).map(drop)) {
-            wrong.extend(why.lines().map(str::to_owned));
-            // The refusal may speak of a flag that nobody has typed.
-            if why.contains("--join") {
-                wrong.extend(of_cluster.iter().cloned());
+        if let Err(message) = settings.check_with(|host| first_address(host).map(drop)) {
+            errors.extend(message.lines().map(str::to_owned));
+            // If `--join` was derived from Kafka's settings, the operator has never typed it. The
+            // notices explain where it comes from.
+            if message.contains("--join") {
+                errors.extend(quorum_notices.iter().cloned());
             }
         }
-        if !wrong.is_empty() {
-            return Err(wrong);
+        if !errors.is_empty() {
+            return Err(errors);
         }
-        let idle: Vec<Idle> = self.idle.into_values().collect();
-        let mut lines: Vec<String> = idle_line(&idle, explain).into_iter().collect();
+        let ignored: Vec<Idle> = self.idle.into_values().collect();
+        let mut notices: Vec<String> = idle_line(&ignored, explain_command).into_iter().collect();
         if let Some(first) = self.unread.first() {
             let more = match self.unread.len() {
                 1 => " is".to_owned(),
                 count => format!(" and {} more variables are", count - 1),
             };
-            lines.push(format!(
+            notices.push(format!(
                 "{first}{more} not read: start with --kafka-env, or use names such as \
                  CORELOG_BROKER__NUM_PARTITIONS"
             ));
         }
-        lines.extend(self.doubts);
-        lines.extend(settings.doubts());
-        lines.extend(ambiguities);
-        lines.extend(of_cluster);
-        Ok((settings, lines))
+        notices.extend(self.doubts);
+        notices.extend(settings.doubts());
+        notices.extend(ambiguities);
+        notices.extend(quorum_notices);
+        Ok((settings, notices))
     }
 
-    /// The host names on which the node is to listen: see [`crate::wait_for_names`].
+    /// Returns the host names in the listen addresses that need DNS. See [`crate::wait_for_names`].
     pub fn listen_names(&mut self) -> Vec<String> {
         self.find_cluster();
-        let hosts = self.places.values().flatten().map(|place| &place.host);
+        let hosts = self.places.values().flatten().map(|address| &address.host);
         hosts
             .filter(|host| needs_name_server(host))
             .cloned()
             .collect()
     }
 
-    /// The settings as they were given, whether or not a start would take them together; or what can't be read.
-    pub fn unchecked(self) -> Result<Settings, Vec<String>> {
-        let is_read = self.wrong.is_empty();
-        is_read.then_some(self.settings).ok_or(self.wrong)
+    /// Returns the settings without checking that they are consistent.
+    ///
+    /// # Errors
+    /// All errors from loading, one message each.
+    pub fn unchecked/*>finish_unchecked*/(self) -> Result<Settings, Vec<String>> {
+        let is_loaded = self.wrong.is_empty();
+        is_loaded.then_some(self.settings).ok_or(self.wrong)
     }
 
-    /// Kafka's settings that were given and have no effect.
-    pub(super) fn idle(&self) -> impl Iterator<Item = &Idle> {
+    /// Returns the Kafka settings that were given but have no effect.
+    pub(super) fn idle/*>ignored_settings*/(&self) -> impl Iterator<Item = &Idle> {
         self.idle.values()
     }
 }
 
-/// Of one of corelog's own settings in the section of Kafka's.
-fn misplaced(Pair { name, from, .. }: &Pair) -> String {
+/// Returns the message for a corelog setting that was put into the section `broker`.
+fn misplaced/*>misplaced_setting_message*/(Pair { name, from: origin, .. }: &Pair) -> String {
     format!(
-        "{from}: {name} is corelog's setting: move it above [broker], or drop the prefix broker"
+        "{origin}: {name} is corelog's setting: move it above [broker], or drop the prefix broker"
     )
 }
 
-/// How many cores a start on this machine takes.
-fn cores(choice: &CoreChoice) -> usize {
+/// Returns the number of cores that `choice` selects on this machine.
+fn cores/*>core_count*/(choice: &CoreChoice) -> usize {
     match choice {
         CoreChoice::All => {
             let allowed = corelog_rt::allowed_cpus().len();
@@ -466,9 +499,9 @@ fn cores(choice: &CoreChoice) -> usize {
     }
 }
 
-/// What Kubernetes sets for each service of a namespace, here for one that is called `corelog`:
-/// `CORELOG_SERVICE_HOST`, `CORELOG_PORT_9092_TCP_ADDR` and so on. No setting is called like these.
-fn is_of_a_service(name: &str) -> bool {
+/// Returns whether Kubernetes sets `CORELOG_<name>` for a service named `corelog`, like
+/// `CORELOG_SERVICE_HOST` or `CORELOG_PORT_9092_TCP_ADDR`. No setting has such a name.
+fn is_of_a_service/*>is_kubernetes_service_var*/(name: &str) -> bool {
     name == "PORT" || ["SERVICE_", "PORT_"].iter().any(|p| name.starts_with(p))
 }
 

@@ -2,7 +2,7 @@ use std::fs;
 
 use super::*;
 
-/// Of a file with this text, of variables, and of flags.
+/// Loads a file with `text`, then the environment variables, then the `--set` arguments.
 fn sources(text: &str, variables: &[(&str, &str)], sets: &[&str]) -> Sources {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
@@ -38,8 +38,8 @@ fn later_sources_win() {
         ("CORELOG_PORT", "tcp://10.0.0.1:9092"),
         ("CORELOG_PORT_9092_TCP_ADDR", "10.0.0.1"),
     ];
-    let all = sources(text, &variables, &["broker.num.partitions=7"]);
-    let (settings, lines) = all.finish("explain").unwrap();
+    let loader = sources(text, &variables, &["broker.num.partitions=7"]);
+    let (settings, lines) = loader.finish("explain").unwrap();
     assert_eq!(settings.cores, crate::config::CoreChoice::Cpus(vec![0, 1]));
     assert_eq!(settings.listeners().unwrap()[0].port, 6);
     assert_eq!(settings.broker["num.partitions"], "7");
@@ -93,7 +93,7 @@ fn the_variables_of_a_compose_file_name_the_cluster() {
 }
 
 #[test]
-fn all_that_is_refused_is_told_at_once() {
+fn all_that_is_refused_is_told_at_once/*>all_errors_are_reported_together*/() {
     let text =
         "ssl.keystore.location=/a\nsasl.kerberos.service.name=k\nport=9092\nnum.partitions=x\n";
     let lines = refused(sources(text, &[], &["nonsense"]));
@@ -106,9 +106,9 @@ fn all_that_is_refused_is_told_at_once() {
 
 #[test]
 fn unknown_names_are_refused_in_toml() {
-    let only = |text: &str, why: &str| {
+    let only = |text: &str, expected: &str| {
         let lines = refused(sources(text, &[], &[]));
-        assert!(lines.len() == 1 && lines[0].contains(why), "{lines:?}");
+        assert!(lines.len() == 1 && lines[0].contains(expected), "{lines:?}");
     };
     only(
         "[broker]\n\"num.partitons\" = 3",
@@ -133,8 +133,8 @@ fn what_may_be_a_secret_is_never_shown() {
     let text = "cluster.secret=visible\ncluster.secrt=visible\npassword.encoder.secret=visible\n\
                 confluent.license=visible\nnum.io.threads=8\n";
     let mut sources = sources(text, &[], &[]);
-    let all = crate::config::explain(&mut sources);
-    let named = |name: &str| all.iter().find(|row| row.name == name).unwrap();
+    let rows = crate::config::explain(&mut sources);
+    let named = |name: &str| rows.iter().find(|row| row.name == name).unwrap();
     for name in [
         "cluster.secret",
         "broker.cluster.secrt",
@@ -143,7 +143,7 @@ fn what_may_be_a_secret_is_never_shown() {
         assert_eq!(named(name).value.as_deref(), Some("hidden"), "{name}");
     }
     assert_eq!(named("broker.num.io.threads").value.as_deref(), Some("8"));
-    assert!(!format!("{all:?}").contains("visible"), "{all:?}");
+    assert!(!format!("{rows:?}").contains("visible"), "{rows:?}");
     let (_, lines) = sources.finish("explain").unwrap();
     assert!(!lines.concat().contains("visible"), "{lines:?}");
 }
@@ -166,11 +166,11 @@ fn variables_are_read_as_kafkas_images_read_them() {
         ("KAFKA_HEAP_OPTS", "-Xmx1g"),
     ];
     let (settings, lines) = sources("", &variables, &[]).finish("explain").unwrap();
-    let told = settings.listeners().unwrap().into_iter();
-    let told: Vec<String> = told
+    let advertised = settings.listeners().unwrap().into_iter();
+    let advertised: Vec<String> = advertised
         .map(|l| format!("{} {}:{}", l.name, l.host, l.port))
         .collect();
-    assert_eq!(told, ["INTERNAL broker:9", "EXTERNAL localhost:19"]);
+    assert_eq!(advertised, ["INTERNAL broker:9", "EXTERNAL localhost:19"]);
     assert!(lines.is_empty(), "{lines:?}");
 }
 
@@ -198,9 +198,9 @@ fn a_list_of_folders_counts_more_than_a_folder() {
     }
 }
 
-/// As Kafka's images do it.
+/// Kafka's Docker images do the same.
 #[test]
-fn a_broker_listens_where_clients_are_told_to_go() {
+fn a_broker_listens_where_clients_are_told_to_go/*>a_broker_listens_on_its_advertised_ports*/() {
     let text = "advertised.listeners=INSIDE://broker:29092,OUTSIDE://localhost:9092\n\
                 listener.security.protocol.map=INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT\n";
     let lines = refused(sources(text, &[], &[]));
@@ -221,8 +221,8 @@ fn a_broker_listens_where_clients_are_told_to_go() {
     let later = [("KAFKA_ADVERTISED_LISTENERS", "INSIDE://b:5")];
     let moved = listeners(&later, &["insecure=true"]);
     assert_eq!(moved, ["INSIDE 0.0.0.0:5 b:5"]);
-    let own = "kafka.listen=INSIDE://127.0.0.1:7";
-    assert_eq!(listeners(&later, &[own]), ["INSIDE 127.0.0.1:7 b:5"]);
+    let explicit = "kafka.listen=INSIDE://127.0.0.1:7";
+    assert_eq!(listeners(&later, &[explicit]), ["INSIDE 127.0.0.1:7 b:5"]);
     let lines = refused(sources("advertised.listeners=SSL://b:9093\n", &[], &[]));
     assert!(
         lines[0].contains("no certificate for the TLS of SSL"),
@@ -231,7 +231,7 @@ fn a_broker_listens_where_clients_are_told_to_go() {
 }
 
 #[test]
-fn variables_that_are_not_read_are_told() {
+fn variables_that_are_not_read_are_told/*>variables_that_are_not_read_are_reported*/() {
     let unread = |names: &[&str]| {
         let mut sources = Sources::default();
         sources.unread_variables(names.iter().map(|name| ((*name).into(), "x".into())));
@@ -274,14 +274,14 @@ fn a_later_address_replaces_its_own_kind_only() {
 }
 
 #[test]
-fn corelogs_settings_under_broker_are_told_to_move() {
+fn corelogs_settings_under_broker_are_told_to_move/*>corelogs_settings_under_broker_are_reported_as_misplaced*/() {
     for name in ["join", "security.dir", "log.level", "kafka.listen"] {
-        let wrong = refused(sources(&format!("[broker]\n{name} = \"x\""), &[], &[]));
-        let says = format!("{name} is corelog's setting: move it above [broker]");
-        assert!(wrong[0].contains(&says), "{wrong:?}");
+        let errors = refused(sources(&format!("[broker]\n{name} = \"x\""), &[], &[]));
+        let expected = format!("{name} is corelog's setting: move it above [broker]");
+        assert!(errors[0].contains(&expected), "{errors:?}");
     }
-    let mut kafkas = include_str!("kafka-4.4.txt").lines();
-    assert_eq!(kafkas.find(|name| is_corelogs(name)), None);
+    let mut kafka_names = include_str!("kafka-4.4.txt").lines();
+    assert_eq!(kafka_names.find(|name| is_corelogs(name)), None);
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn a_setting_that_starts_as_kafkas_do_counts_in_a_file_without_sections() {
         "metrics.listen = \"127.0.0.1:5\"",
         "node.id=1\nmetrics.listen=127.0.0.1:5",
     ] {
-        let all = sources(text, &[], &[]);
-        assert_eq!(all.values["metrics.listen"].text, "127.0.0.1:5");
+        let loader = sources(text, &[], &[]);
+        assert_eq!(loader.values["metrics.listen"].text, "127.0.0.1:5");
     }
 }

@@ -1,5 +1,5 @@
-//! The settings `ssl.*`, for all listeners and behind `listener.name.NAME.` for one. They have Kafka's names and
-//! meanings. Nothing here reads a file.
+//! The settings `ssl.*`, which have Kafka's names and semantics. They apply to all listeners, or to
+//! one with the prefix `listener.name.NAME.`. This module reads no key files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,12 +11,14 @@ use crate::config::Settings;
 use crate::config::protocols::{Endpoint, ListenerKind};
 use crate::config::settings::KEYS;
 
-/// Where Kafka's images look for the files that `KAFKA_SSL_KEYSTORE_FILENAME` and its like name.
-const IMAGE_SECRETS: &str = "/etc/kafka/secrets";
+/// The directory in which Kafka's Docker images look for the files named by
+/// `KAFKA_SSL_KEYSTORE_FILENAME` and similar variables.
+const IMAGE_SECRETS/*>DOCKER_SECRETS_DIR*/: &str = "/etc/kafka/secrets";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
-/// A listener's own source of keys replaces all general ones, and so does its own source of authorities.
-const SOURCES: [&[&str]; 2] = [
+/// The settings that provide the key store, and those that provide the trust store. If a listener
+/// sets any key of a group, it inherits no global key of that group.
+const SOURCES/*>STORE_SOURCE_GROUPS*/: [&[&str]; 2] = [
     &[
         "ssl.keystore.location",
         "ssl.keystore.filename",
@@ -31,56 +33,63 @@ const SOURCES: [&[&str]; 2] = [
     ],
 ];
 
+/// The TLS settings as they were given, and the TLS state that startup builds from them.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TlsSettings {
-    /// The listener (None for all), the key, and a value that the key takes. Later ones count more.
-    given: Vec<(Option<String>, &'static str, SecretString)>,
-    /// Empty before the start.
-    started: TlsListeners,
+    /// The validated settings as listener (`None` for all), key and value. A later entry overrides
+    /// an earlier one.
+    given/*>entries*/: Vec<(Option<String>, &'static str, SecretString)>,
+    /// The loaded TLS state of the listeners. Empty before startup.
+    started/*>loaded*/: TlsListeners,
 }
 
-/// The TLS of each listener that has it.
+/// The loaded TLS state of each listener that uses TLS, by kind and name.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TlsListeners(BTreeMap<(ListenerKind, String), ListenerTls>);
 
-/// What the settings say about one listener.
+/// The effective TLS settings of one listener.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TlsConfig {
     pub(crate) stores: Stores,
-    /// The keys of passwords that are in files, each with its file.
+    /// The files from which passwords must be read, by the key of the password setting.
     pub(crate) password_files: BTreeMap<&'static str, PathBuf>,
     pub(crate) client_auth: ClientAuth,
+    /// The rules that map a certificate's subject to a principal.
     pub(crate) rules: PrincipalRules,
     pub(crate) versions: Versions,
 }
 
-/// The listener and the rest of a name such as `listener.name.external.ssl.client.auth`. None unless the rest starts
-/// with `ssl.`.
-pub(super) fn behind_listener(name: &str) -> Option<(&str, &str)> {
+/// Splits a name such as `listener.name.external.ssl.client.auth` into the listener and the key.
+/// Returns `None` unless the key starts with `ssl.`.
+pub(super) fn behind_listener/*>split_tls_listener_prefix*/(name: &str) -> Option<(&str, &str)> {
     let rest = name.strip_prefix("listener.name.")?;
     let dot = rest.find(".ssl.")?;
     Some((&rest[..dot], &rest[dot + 1..]))
 }
 
-/// The listener, if the name has one, and the key. None if it is no setting of TLS that is applied.
-pub(super) fn tls_key(name: &str) -> Option<(Option<&str>, &'static str)> {
+/// Returns the optional listener and the key of a supported TLS setting, or `None` for any other
+/// name.
+pub(super) fn tls_key/*>parse_tls_key*/(name: &str) -> Option<(Option<&str>, &'static str)> {
     let (listener, name) =
-        behind_listener(name).map_or((None, name), |(one, rest)| (Some(one), rest));
+        behind_listener(name).map_or((None, name), |(listener, rest)| (Some(listener), rest));
     let key = KEYS
         .iter()
         .find(|key| key.name == name && name.starts_with("ssl."))?;
     Some((listener, key.name))
 }
 
-/// Whether a value is never shown. A key is also hidden where it doesn't belong.
+/// Returns whether the value of a TLS setting must never be printed. PEM text is hidden under every
+/// TLS key, because it may be a misplaced private key.
 pub(super) fn is_tls_secret(name: &str, value: &str) -> bool {
     let is_secret = |key: &str| key.ends_with(".password") || key == "ssl.keystore.key";
     tls_key(name).is_some_and(|(_, key)| is_secret(key) || value.contains("-----"))
 }
 
 impl TlsSettings {
+    /// Validates and stores a TLS setting for one listener, or for all if `listener` is `None`.
+    ///
     /// # Errors
-    /// What the key takes. The value is not repeated.
+    /// If the value is invalid. The message doesn't include the value.
     pub(super) fn set(
         &mut self,
         listener: Option<&str>,
@@ -96,27 +105,30 @@ impl TlsSettings {
         Ok(())
     }
 
+    /// Returns the effective TLS settings of a listener: the global values with its overrides
+    /// applied.
     pub(super) fn config(&self, endpoint: &Endpoint) -> TlsConfig {
-        let of = |wanted: Option<&str>| {
-            let given = self
+        let entries_for = |wanted: Option<&str>| {
+            let entries = self
                 .given
                 .iter()
                 .filter(|(listener, ..)| listener.as_deref() == wanted);
-            given
+            entries
                 .map(|(_, key, value)| (*key, value))
                 .collect::<Vec<_>>()
         };
-        let mut general = of(None);
-        let own = of(Some(&endpoint.name));
+        let mut global = entries_for(None);
+        let overrides = entries_for(Some(&endpoint.name));
         for keys in SOURCES {
-            if own.iter().any(|(key, _)| keys.contains(key)) {
-                general.retain(|(key, _)| !keys.contains(key));
+            if overrides.iter().any(|(key, _)| keys.contains(key)) {
+                global.retain(|(key, _)| !keys.contains(key));
             }
         }
-        // As in Kafka (KIP-684), a listener with logins asks for certificates only by a setting of its own.
-        general.retain(|(key, _)| *key != CLIENT_AUTH || !endpoint.protocol.has_sasl());
+        // As in Kafka (KIP-684), a SASL listener requests client certificates only if that is set
+        // for this listener.
+        global.retain(|(key, _)| *key != CLIENT_AUTH || !endpoint.protocol.has_sasl());
         let mut config = TlsConfig::default();
-        for (key, value) in general.into_iter().chain(own) {
+        for (key, value) in global.into_iter().chain(overrides) {
             config
                 .apply(key, value.expose_secret())
                 .expect("the value was checked when it was set");
@@ -126,36 +138,40 @@ impl TlsSettings {
 }
 
 impl TlsConfig {
+    /// Parses and stores one `ssl.*` setting.
     fn apply(&mut self, key: &'static str, value: &str) -> Result<(), String> {
-        let of_image = || Path::new(IMAGE_SECRETS).join(value.trim());
+        let secrets_path = || Path::new(IMAGE_SECRETS).join(value.trim());
         let is_file = [".location", ".filename", ".credentials"]
             .iter()
-            .any(|end| key.ends_with(end));
-        let mut password_file = |key| drop(self.password_files.insert(key, of_image()));
+            .any(|suffix| key.ends_with(suffix));
+        let mut password_file = |key| drop(self.password_files.insert(key, secrets_path()));
         match key {
             _ if is_file && value.contains("-----") => {
-                return Err("names a file, and holds PEM text".into());
+                return Err("must name a file, but holds PEM text".into());
             }
             CLIENT_AUTH => self.client_auth = value.parse()?,
             "ssl.principal.mapping.rules" => self.rules = value.parse()?,
             "ssl.enabled.protocols" => self.versions = value.parse()?,
-            "ssl.keystore.filename" => self.stores.keystore = Some(of_image()),
-            "ssl.truststore.filename" => self.stores.truststore = Some(of_image()),
+            "ssl.keystore.filename" => self.stores.keystore = Some(secrets_path()),
+            "ssl.truststore.filename" => self.stores.truststore = Some(secrets_path()),
             "ssl.keystore.credentials" => password_file("ssl.keystore.password"),
             "ssl.key.credentials" => password_file("ssl.key.password"),
             "ssl.truststore.credentials" => password_file("ssl.truststore.password"),
             _ => {
+                // A password that is given directly overrides an earlier password file.
                 self.password_files.remove(key);
                 let is_known = self.stores.set(key, value);
                 let is_known =
-                    is_known.map_err(|why| why.to_string().replace(&format!("{key} "), ""))?;
+                    is_known.map_err(|error| error.to_string().replace(&format!("{key} "), ""))?;
                 assert!(is_known, "{key} is in the table, and nothing reads it");
             }
         }
         Ok(())
     }
 
-    fn asks_for_tls(&self) -> bool {
+    /// Returns whether a key or client authentication is configured, which shows that the operator
+    /// expects TLS.
+    fn asks_for_tls/*>implies_tls*/(&self) -> bool {
         self.stores.names_identity() || self.client_auth != ClientAuth::None
     }
 }
@@ -165,25 +181,25 @@ impl TlsListeners {
         self.0.insert((endpoint.kind, endpoint.name.clone()), tls);
     }
 
-    /// None for a listener without TLS.
-    pub(crate) fn of(&self, kind: ListenerKind, name: &str) -> Option<ListenerTls> {
+    /// Returns the TLS state of a listener, or `None` if it doesn't use TLS.
+    pub(crate) fn of/*>get*/(&self, kind: ListenerKind, name: &str) -> Option<ListenerTls> {
         self.0.get(&(kind, name.to_owned())).cloned()
     }
 }
 
 impl Settings {
-    /// The listeners with TLS.
+    /// Returns each listener that uses TLS, with its effective settings.
     pub(crate) fn tls_configs(&self) -> Vec<(Endpoint, TlsConfig)> {
         let endpoints = self
             .endpoints()
             .into_iter()
-            .filter(|one| one.protocol.has_tls());
+            .filter(|endpoint| endpoint.protocol.has_tls());
         endpoints
-            .map(|one| (one.clone(), self.tls.config(&one)))
+            .map(|endpoint| (endpoint.clone(), self.tls.config(&endpoint)))
             .collect()
     }
 
-    /// Whether some listener authenticates clients by their certificates.
+    /// Returns whether any listener requests or requires client certificates.
     pub fn checks_client_certificates(&self) -> bool {
         let configs = self.tls_configs();
         configs
@@ -191,70 +207,76 @@ impl Settings {
             .any(|(_, config)| config.client_auth != ClientAuth::None)
     }
 
-    pub(crate) fn start_tls(&mut self, listeners: TlsListeners) {
+    /// Stores the TLS state that startup has loaded.
+    pub(crate) fn start_tls/*>set_tls_listeners*/(&mut self, listeners: TlsListeners) {
         self.tls.started = listeners;
     }
 
+    /// Returns the TLS state that startup has loaded.
+    ///
     /// # Errors
-    /// A listener would serve without the TLS that it is to have.
+    /// If a listener's protocol no longer matches that state, so that it might serve without TLS.
     pub(crate) fn tls_listeners(&self) -> Result<TlsListeners, String> {
         let started = &self.tls.started;
         let mut endpoints = self.endpoints().into_iter();
         match endpoints
-            .find(|one| one.protocol.has_tls() != started.of(one.kind, &one.name).is_some())
+            .find(|endpoint| endpoint.protocol.has_tls() != started.of(endpoint.kind, &endpoint.name).is_some())
         {
-            Some(one) => Err(format!(
+            Some(endpoint) => Err(format!(
                 "the protocol of the listener {} has changed during the start",
-                one.name
+                endpoint.name
             )),
             None => Ok(started.clone()),
         }
     }
 
-    /// A line for each listener that lacks a setting, and for each setting that would protect nothing.
-    pub(super) fn check_tls(&self) -> Vec<String> {
+    /// Returns an error message for each listener that lacks a TLS setting, and for each TLS
+    /// setting that would protect nothing.
+    pub(super) fn check_tls/*>tls_errors*/(&self) -> Vec<String> {
         let endpoints = self.endpoints();
         let configs = self.tls_configs();
         let lacking = |lacks: &dyn Fn(&TlsConfig) -> bool| {
-            let all = configs.iter().filter(|(_, config)| lacks(config));
-            let names: Vec<&str> = all.map(|(one, _)| one.name.as_str()).collect();
+            let incomplete = configs.iter().filter(|(_, config)| lacks(config));
+            let names: Vec<&str> = incomplete.map(|(endpoint, _)| endpoint.name.as_str()).collect();
+            // The stores in the node's security directory fill in for missing ones.
             (!names.is_empty() && self.node_stores().is_none()).then(|| names.join(", "))
         };
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         if let Some(names) = lacking(&|config| !config.stores.names_identity()) {
-            wrong.push(format!(
+            errors.push(format!(
                 "there is no certificate for the TLS of {names}: run `corelog security init`, or set ssl.keystore.location"
             ));
         }
         if let Some(names) = lacking(&|config| {
             config.client_auth != ClientAuth::None && !config.stores.names_trust()
         }) {
-            wrong.push(format!(
+            errors.push(format!(
                 "ssl.client.auth of {names} needs the authorities of the clients: set ssl.truststore.location"
             ));
         }
         for (listener, key, value) in &self.tls.given {
-            let mut alone = TlsConfig::default();
-            let asks = alone.apply(key, value.expose_secret()).is_ok() && alone.asks_for_tls();
-            let found = |name: &str| endpoints.iter().find(|one| one.name == name);
-            wrong.extend(match listener.as_deref().map(|name| (name, found(name))) {
-                None if asks && configs.is_empty() => Some(format!(
+            let mut scratch = TlsConfig::default();
+            let implies_tls = scratch.apply(key, value.expose_secret()).is_ok() && scratch.asks_for_tls();
+            let find_endpoint = |name: &str| endpoints.iter().find(|endpoint| endpoint.name == name);
+            errors.extend(match listener.as_deref().map(|name| (name, find_endpoint(name))) {
+                None if implies_tls && configs.is_empty() => Some(format!(
                     "{key} is set, and no listener has TLS: add --protocol SSL, or name a listener SSL://HOST:PORT"
                 )),
-                Some((name, Some(one))) if asks && !one.protocol.has_tls() => Some(format!(
+                Some((name, Some(endpoint))) if implies_tls && !endpoint.protocol.has_tls() => Some(format!(
                     "{key} is set for the listener {name}, which is {}: give it a protocol with TLS",
-                    one.protocol
+                    endpoint.protocol
                 )),
-                // Kafka's controllers have listeners that are none here.
+                // Tolerate listeners that exist only in the protocol map, such as Kafka's
+                // controller listener.
                 Some((name, None)) if !self.protocols.knows(name) => {
-                    let names: Vec<&str> = endpoints.iter().map(|one| one.name.as_str()).collect();
+                    let names: Vec<&str> = endpoints.iter().map(|endpoint| endpoint.name.as_str()).collect();
                     Some(format!("{key} is set for {name}, and the listeners are {}", names.join(", ")))
                 }
                 _ => None,
             });
         }
-        wrong.dedup();
-        wrong
+        errors.dedup();
+        errors
     }
 }
 

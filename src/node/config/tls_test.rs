@@ -56,11 +56,11 @@ fn toml_and_variables_take_the_same_keys() {
         "CORELOG_LISTENER__NAME__NATIVE__SSL__KEYSTORE__LOCATION",
         "/n",
     );
-    let found: Vec<_> = configs(toml, &[native])
+    let keystores: Vec<_> = configs(toml, &[native])
         .into_iter()
         .map(|c| c.stores.keystore.unwrap())
         .collect();
-    assert_eq!(found, ["/a", "/n", "/h"].map(PathBuf::from));
+    assert_eq!(keystores, ["/a", "/n", "/h"].map(PathBuf::from));
     let image = [
         ("KAFKA_SSL_KEYSTORE_FILENAME", "k.jks"),
         ("KAFKA_SSL_KEY_CREDENTIALS", "creds"),
@@ -91,11 +91,11 @@ fn the_general_client_auth_is_not_for_a_listener_with_logins() {
 
 #[test]
 fn a_setting_that_cannot_be_obeyed_never_means_off() {
-    let check = |file: &str, why: &str| {
-        let wrong = sources(file, &[]).finish("").unwrap_err();
+    let check = |file: &str, expected: &str| {
+        let errors = sources(file, &[]).finish("").unwrap_err();
         assert!(
-            wrong.len() == 1 && wrong[0].contains(why),
-            "{file}: {wrong:?}"
+            errors.len() == 1 && errors[0].contains(expected),
+            "{file}: {errors:?}"
         );
     };
     check(LISTENERS, "no certificate for the TLS of IN, OUT");
@@ -105,7 +105,7 @@ fn a_setting_that_cannot_be_obeyed_never_means_off() {
         "listener.name.http.ssl.client.auth=required",
         "which is PLAINTEXT",
     );
-    for (line, why) in [
+    for (line, expected) in [
         ("ssl.client.auth=yes", "is none, requested or required"),
         ("ssl.client.auth=required", "set ssl.truststore.location"),
         ("ssl.client.aut=required", "docs/tls.md"),
@@ -122,7 +122,7 @@ fn a_setting_that_cannot_be_obeyed_never_means_off() {
         ),
         ("ssl.engine.factory.class=a.B", "no Java classes"),
     ] {
-        check(&format!("{LISTENERS}ssl.keystore.location=/a\n{line}"), why);
+        check(&format!("{LISTENERS}ssl.keystore.location=/a\n{line}"), expected);
     }
 }
 

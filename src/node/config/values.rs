@@ -1,4 +1,5 @@
-//! Values of settings, out of text.
+//! Parsers for the values of settings. Each error message continues a sentence that starts with the
+//! setting's name.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -9,52 +10,62 @@ use corelog_rt::RuntimeKind;
 
 use crate::config::settings::CoreChoice;
 
-pub(crate) fn flag(value: &str) -> Result<bool, String> {
+/// The maximum number of cores of a node.
+const CORES_MAX: u16 = 256;
+/// The highest CPU number that `cores` accepts.
+const CPU_NUMBER_MAX: usize = 4096;
+
+/// Parses `true` or `false`, ignoring case.
+pub(crate) fn flag/*>parse_bool*/(value: &str) -> Result<bool, String> {
     match value.to_ascii_lowercase().as_str() {
         "true" => Ok(true),
         "false" => Ok(false),
-        _ => Err("is true or false".into()),
+        _ => Err("must be true or false".into()),
     }
 }
 
-pub(crate) fn runtime_kind(value: &str) -> Result<RuntimeKind, String> {
+/// Parses the name of an I/O runtime, ignoring case.
+pub(crate) fn runtime_kind/*>parse_runtime_kind*/(value: &str) -> Result<RuntimeKind, String> {
     match value.to_lowercase().as_str() {
         "ring" => Ok(RuntimeKind::Ring),
         "glommio" => Ok(RuntimeKind::Glommio),
         "epoll" => Ok(RuntimeKind::Epoll),
-        _ => Err("is ring, glommio or epoll".into()),
+        _ => Err("must be ring, glommio or epoll".into()),
     }
 }
 
-pub(crate) fn number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
+/// Parses a number from `min` to `max`, inclusive.
+pub(crate) fn number/*>parse_number*/<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
     value: &str,
     min: T,
     max: T,
 ) -> Result<T, String> {
     let parsed = value.parse::<T>().ok();
     let within = parsed.filter(|n| *n >= min && *n <= max);
-    within.ok_or_else(|| format!("is a number from {min} to {max}"))
+    within.ok_or_else(|| format!("must be a number from {min} to {max}"))
 }
 
-/// Seconds, or a time with its unit such as `2m`.
-pub(crate) fn seconds(value: &str) -> Result<Duration, String> {
-    const MAX: u64 = 3600;
+/// Parses a number of seconds, or a time with a unit such as `2m`. The range is one second to one
+/// hour.
+pub(crate) fn seconds/*>parse_seconds*/(value: &str) -> Result<Duration, String> {
+    const SECONDS_MAX: u64 = 3600;
     let converted = Unit::Seconds
         .convert(value)
         .and_then(|n| u64::try_from(n).ok());
     let seconds = converted.or_else(|| value.parse().ok());
-    let seconds = seconds.filter(|n| (1..=MAX).contains(n));
-    let wrong = || {
+    let seconds = seconds.filter(|n| (1..=SECONDS_MAX).contains(n));
+    let invalid = || {
         format!(
-            "is a number from 1 to {MAX}, or {}",
+            "must be a number from 1 to {SECONDS_MAX}, or {}",
             Unit::Seconds.example()
         )
     };
-    seconds.map(Duration::from_secs).ok_or_else(wrong)
+    seconds.map(Duration::from_secs).ok_or_else(invalid)
 }
 
-/// A count of bytes, or with a unit such as `64MiB`.
-pub(crate) fn bytes(value: &str, min: u64) -> Result<u64, String> {
+/// Parses a number of bytes, or a size with a unit such as `64MiB`. The result must be at least
+/// `min`.
+pub(crate) fn parse_bytes(value: &str, min: u64) -> Result<u64, String> {
     let converted = Unit::Bytes
         .convert(value)
         .and_then(|n| u64::try_from(n).ok());
@@ -62,15 +73,15 @@ pub(crate) fn bytes(value: &str, min: u64) -> Result<u64, String> {
     let bytes = bytes.filter(|n| *n >= min);
     bytes.ok_or_else(|| {
         format!(
-            "is {min} bytes at least: a number, or {}",
+            "must be at least {min} bytes: a number, or {}",
             Unit::Bytes.example()
         )
     })
 }
 
-/// A path; `~` is the folder of whoever starts the program. Releases that did not know this have made a
-/// folder that is called `~`: a broker's data in there stays in use.
-pub(crate) fn folder(value: &str) -> Result<PathBuf, String> {
+/// Parses a path, and expands a leading `~` to the home directory. Earlier releases created a
+/// directory that is literally named `~`. If a broker's data is there, the path stays unexpanded.
+pub(crate) fn folder/*>parse_path*/(value: &str) -> Result<PathBuf, String> {
     let literal = PathBuf::from(value);
     let Some(rest) = value.strip_prefix('~') else {
         return Ok(literal);
@@ -83,28 +94,30 @@ pub(crate) fn folder(value: &str) -> Result<PathBuf, String> {
         "" => "",
         _ => rest
             .strip_prefix('/')
-            .ok_or("names the folder of another user: write its whole path")?,
+            .ok_or("refers to another user's home directory: write the absolute path")?,
     };
     let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
-    let home = home.ok_or("cannot be told without the variable HOME: write the whole path")?;
+    let home = home.ok_or("cannot be expanded without the variable HOME: write the absolute path")?;
     Ok(PathBuf::from(home).join(inner.trim_start_matches('/')))
 }
 
-pub(crate) fn host(value: &str) -> Result<String, String> {
+/// Parses a host name or an IP address without a port. A `SCHEME://` prefix is dropped.
+pub(crate) fn host/*>parse_host*/(value: &str) -> Result<String, String> {
     let (_, bare) = value.split_once("://").unwrap_or(("", value));
     if bare.is_empty() || bare.contains(':') && bare.parse::<IpAddr>().is_err() {
-        Err("is a host without a port, such as broker1.example.org".into())
+        Err("must be a host without a port, such as broker1.example.org".into())
     } else {
         Ok(bare.to_owned())
     }
 }
 
-/// `3` is a count; `0,2` and `0-3` are CPU numbers; `0,` names CPU 0 alone.
-pub(crate) fn core_choice(value: &str) -> Result<CoreChoice, String> {
-    let wrong = || String::from("is a count such as 4, or CPU numbers such as 0,2-3");
+/// Parses the value of `cores`. `3` is a count, `0,2` and `0-3` are CPU numbers, and `0,` is CPU 0
+/// alone.
+pub(crate) fn core_choice/*>parse_core_choice*/(value: &str) -> Result<CoreChoice, String> {
+    let invalid = || String::from("must be a count such as 4, or CPU numbers such as 0,2-3");
     if let Ok(count) = value.parse::<u16>() {
-        return if count == 0 || count > 256 {
-            Err(wrong())
+        return if count == 0 || count > CORES_MAX {
+            Err(invalid())
         } else {
             Ok(CoreChoice::Count(count))
         };
@@ -116,18 +129,18 @@ pub(crate) fn core_choice(value: &str) -> Result<CoreChoice, String> {
         .filter(|part| !part.is_empty())
     {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let first: usize = first.parse().map_err(|_| wrong())?;
-        let last: usize = last.parse().map_err(|_| wrong())?;
-        if first > last || last > 4096 {
-            return Err(wrong());
+        let first: usize = first.parse().map_err(|_| invalid())?;
+        let last: usize = last.parse().map_err(|_| invalid())?;
+        if first > last || last > CPU_NUMBER_MAX {
+            return Err(invalid());
         }
         cpus.extend(first..=last);
     }
     let count = cpus.len();
     cpus.sort_unstable();
     cpus.dedup();
-    if cpus.is_empty() || cpus.len() != count || count > 256 {
-        return Err(wrong());
+    if cpus.is_empty() || cpus.len() != count || count > usize::from(CORES_MAX) {
+        return Err(invalid());
     }
     Ok(CoreChoice::Cpus(cpus))
 }

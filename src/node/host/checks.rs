@@ -1,4 +1,5 @@
-//! Looks at the host before anything is started, and says in plain words what is missing.
+//! Startup checks of the host: file descriptors, the data directory, CPUs, ports and free space.
+//! Each error explains how to fix the problem.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
@@ -15,24 +16,27 @@ use crate::data_dir::permissions::{make_private, openness};
 use crate::error::{Context, Error};
 use crate::host::peer_address::PeerAddress;
 
-/// Descriptors that a small broker needs; more are asked for, and the host may give fewer.
+/// The number of file descriptors that a small broker needs. The node doesn't start with fewer.
 const DESCRIPTORS_MIN: u64 = 1_024;
+/// The file descriptor limit that the node requests. The host may grant less.
 const DESCRIPTORS_WANTED: u64 = 1 << 20;
-/// Of segments, open in a core.
-const SEGMENT_FILES_LEAST: u64 = 16;
-const SEGMENT_FILES_MOST: u64 = 16 << 10;
+/// The lower bound for a core's limit on open segment files.
+const SEGMENT_FILES_LEAST/*>OPEN_SEGMENT_FILES_MIN*/: u64 = 16;
+/// The upper bound for a core's limit on open segment files.
+const SEGMENT_FILES_MOST/*>OPEN_SEGMENT_FILES_MAX*/: u64 = 16 << 10;
+/// The time that startup waits for a port that is in use.
 const PORT_WAIT_MAX: Duration = Duration::from_secs(3);
-const PEERS: &str = "peers.listen";
-const PORT_LOOK_EVERY: Duration = Duration::from_millis(10);
+const PEERS/*>PEERS_LISTEN_KEY*/: &str = "peers.listen";
+const PORT_LOOK_EVERY/*>PORT_RETRY_INTERVAL*/: Duration = Duration::from_millis(10);
 
-/// Checks the limit of descriptors and the data directory. The directory exists afterwards.
-/// Gives how many descriptors this process may have.
+/// Raises the file descriptor limit, creates the data directory, and checks its disk. Returns the
+/// new descriptor limit.
 ///
 /// # Errors
-/// The first thing that is missing, and how to allow it.
+/// The first requirement that the host doesn't meet, and how to fix it.
 pub(crate) fn check_host(settings: &Settings) -> Result<u64, Error> {
     let descriptors = raise_descriptor_limit(DESCRIPTORS_WANTED);
-    let descriptors = descriptors.context("look at the descriptor limit")?;
+    let descriptors = descriptors.context("raise the descriptor limit")?;
     if descriptors < DESCRIPTORS_MIN {
         return Err(Error::new(format!(
             "this process may open {descriptors} files and sockets, and needs {DESCRIPTORS_MIN}: \
@@ -42,8 +46,8 @@ pub(crate) fn check_host(settings: &Settings) -> Result<u64, Error> {
     }
     let dir = &settings.data;
     make_private(dir).with_context(|| format!("make the folder {}", dir.display()))?;
-    if let Some(why) = openness(dir) {
-        tracing::warn!("{why}");
+    if let Some(warning) = openness(dir) {
+        tracing::warn!("{warning}");
     }
     probe_direct_io(dir).map_err(Error::new)?;
     if let Some(bytes) = corelog_rt::oversized_physical_block(dir) {
@@ -56,37 +60,41 @@ pub(crate) fn check_host(settings: &Settings) -> Result<u64, Error> {
         );
     }
     if let (Ok(host), Ok(dir)) = (Host::at(Path::new("/")), std::path::absolute(dir)) {
-        for why in dropped_flushes(&host, &dir) {
-            tracing::warn!("{why}");
+        for warning in dropped_flushes(&host, &dir) {
+            tracing::warn!("{warning}");
         }
     }
     Ok(descriptors)
 }
 
-/// How many files of segments each core keeps open: a quarter of the descriptors, the rest is for
-/// connections and journals.
+/// Returns how many segment files each core may keep open. Segments get a quarter of the
+/// descriptors, and the rest is for connections and journals.
 pub(crate) fn segment_files_max(descriptors: u64, cores: u16) -> u32 {
     let share = descriptors / 4 / u64::from(cores.max(1));
     share.clamp(SEGMENT_FILES_LEAST, SEGMENT_FILES_MOST) as u32
 }
 
-/// One entry per core: the CPU that it is pinned to, or None where there are more cores than CPUs.
-/// `allowed` is what the process may run on, ascending; empty if the host does not tell. `in_time` is
-/// how many CPUs' worth of time it gets. Where a quota makes that less, a core per allowed CPU would
-/// share the time of a few, so there are only as many cores. The kernel places them: every container
-/// of the host would pin its cores to the same first CPUs.
+/// Returns one entry per core: the CPU to pin it to, or `None` to leave it unpinned.
+///
+/// `allowed` lists the CPUs that the process may run on, in ascending order, and is empty if they
+/// are unknown. Cores beyond that list are unpinned.
+///
+/// `quota_cpus` is the CPU time quota, in CPUs. A smaller quota limits the default number of cores,
+/// because more cores would only share the same time. These cores are unpinned, or every container
+/// on the host would use the same first CPUs.
 ///
 /// # Errors
-/// A CPU is named that the process may not run on: its core would float, and take another's CPU.
-pub(crate) fn place_cores(
+/// If `choice` names a CPU that is not allowed. Its core would run unpinned, and compete for
+/// another core's CPU.
+pub(crate) fn place_cores/*>assign_cpus*/(
     choice: &CoreChoice,
     allowed: &[usize],
-    in_time: Option<usize>,
+    quota_cpus: Option<usize>,
 ) -> Result<Vec<Option<usize>>, Error> {
     let cpus = match choice {
         CoreChoice::All if allowed.is_empty() => return Ok(vec![None]),
-        CoreChoice::All if in_time.is_some_and(|count| count < allowed.len()) => {
-            let cores = in_time.unwrap_or(1).max(1);
+        CoreChoice::All if quota_cpus.is_some_and(|count| count < allowed.len()) => {
+            let cores = quota_cpus.unwrap_or(1).max(1);
             tracing::info!(
                 cores,
                 "a CPU quota gives less time than the {} CPUs that this process may use",
@@ -110,7 +118,7 @@ pub(crate) fn place_cores(
         return Ok(cpus.iter().copied().map(Some).collect());
     }
     Err(Error::new(format!(
-        "cores names CPU {}, and this process may run on {}: name of these, or say how many \
+        "cores names CPU {}, and this process may run on {}: choose from these, or give a number of \
          cores, such as --cores {}. `corelog tune` proposes a list. For CPUs of isolcpus, start the node with \
          taskset, or set CPUAffinity in its unit",
         ranges(&refused),
@@ -119,8 +127,8 @@ pub(crate) fn place_cores(
     )))
 }
 
-/// As `--cores` takes them: `0,2-3`. The numbers ascend.
-fn ranges(cpus: &[usize]) -> String {
+/// Formats ascending CPU numbers as `--cores` takes them: `0,2-3`.
+fn ranges/*>format_cpu_ranges*/(cpus: &[usize]) -> String {
     let runs = cpus.chunk_by(|before, next| before + 1 == *next);
     let texts = runs.map(|run| match run {
         [first, .., last] => format!("{first}-{last}"),
@@ -130,36 +138,37 @@ fn ranges(cpus: &[usize]) -> String {
     texts.collect::<Vec<_>>().join(",")
 }
 
-/// Holds every port that the cores listen on, for clients and for `peers`, so that no other broker can begin to share it. What is
-/// given keeps them; the port for HTTP is taken by its one listener.
+/// Reserves every port on which the cores listen for clients and peers, so that no other broker can
+/// share it. The ports stay reserved until the result is dropped. The HTTP port is not included,
+/// because its single listener binds it.
 ///
-/// Waits a moment for ports that are taken: after SIGKILL, the kernel tears down the rings of the
-/// old process behind its end, and until then their listeners keep the port. A supervisor that
-/// starts the next process at once would find it taken.
+/// Waits briefly for ports that are in use. After SIGKILL, the kernel tears down the old process's
+/// rings asynchronously, and their listeners keep the ports until then. A supervisor that restarts
+/// the node at once would otherwise fail.
 ///
 /// # Errors
-/// A port that is still taken after [`PORT_WAIT_MAX`].
-pub(crate) async fn hold_ports(
+/// If two listeners need the same port, or a port is still in use after [`PORT_WAIT_MAX`].
+pub(crate) async fn hold_ports/*>reserve_ports*/(
     rt: &Runtime,
     settings: &Settings,
     peers: Option<SocketAddr>,
     cores: u16,
 ) -> Result<Vec<HeldPort>, Error> {
     let deadline = rt.now() + PORT_WAIT_MAX;
-    let shared = own_ports(settings, peers, cores)?;
-    own_ports_differ(&with_metrics(&shared, settings), settings.http_listen)?;
-    let mut held = Vec::with_capacity(shared.len());
-    for (setting, address) in shared {
-        held.push(hold_port(rt, setting, address, deadline).await?);
+    let ports = own_ports(settings, peers, cores)?;
+    own_ports_differ(&with_metrics(&ports, settings), settings.http_listen)?;
+    let mut reserved = Vec::with_capacity(ports.len());
+    for (setting, address) in ports {
+        reserved.push(hold_port(rt, setting, address, deadline).await?);
     }
-    Ok(held)
+    Ok(reserved)
 }
 
-/// What [`hold_ports`] would refuse even if every port were free. It takes none of them, because the broker may be
-/// running.
+/// Checks for the errors that [`hold_ports`] would return even if every port were free. Binds none
+/// of the ports, because the broker may be running.
 ///
 /// # Errors
-/// Two listeners need one port, or an address is not this machine's.
+/// If two listeners need the same port, or an address doesn't belong to this machine.
 pub(crate) fn check_ports(
     settings: &Settings,
     peers: Option<SocketAddr>,
@@ -168,103 +177,107 @@ pub(crate) fn check_ports(
     let mut ports = with_metrics(&own_ports(settings, peers, cores)?, settings);
     own_ports_differ(&ports, settings.http_listen)?;
     ports.push(("http.listen", settings.http_listen));
-    let is_foreign = |at: &SocketAddr| {
-        let bound = UdpSocket::bind((at.ip(), 0));
+    let is_foreign = |address: &SocketAddr| {
+        let bound = UdpSocket::bind((address.ip(), 0));
         bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
     };
-    match ports.iter().find(|(_, at)| is_foreign(at)) {
-        Some((setting, at)) => Err(Error::new(format!(
-            "{setting} is {at}, and {} is not an address of this machine",
-            at.ip()
+    match ports.iter().find(|(_, address)| is_foreign(address)) {
+        Some((setting, address)) => Err(Error::new(format!(
+            "{setting} is {address}, and {} is not an address of this machine",
+            address.ip()
         ))),
         None => Ok(()),
     }
 }
 
-/// Waits as [`hold_ports`] does, until the port for HTTP is free.
+/// Waits until the HTTP port is free, for the same reason as [`hold_ports`].
 ///
 /// # Errors
-/// It is still taken after [`PORT_WAIT_MAX`].
+/// If the port is still in use after [`PORT_WAIT_MAX`].
 pub(crate) async fn wait_for_http_port(rt: &Runtime, settings: &Settings) -> Result<(), Error> {
     let deadline = rt.now() + PORT_WAIT_MAX;
-    let held = hold_port(rt, "http.listen", settings.http_listen, deadline).await;
-    held.map(drop)
+    let reserved = hold_port(rt, "http.listen", settings.http_listen, deadline).await;
+    reserved.map(drop)
 }
 
-/// The same for `metrics.listen`.
+/// Waits up to [`PORT_WAIT_MAX`] until the port of `metrics.listen` is free.
 pub(crate) async fn wait_for_metrics_port(rt: &Runtime, address: SocketAddr) -> Result<(), Error> {
-    let held = hold_port(rt, "metrics.listen", address, rt.now() + PORT_WAIT_MAX).await;
-    held.map(drop)
+    let reserved = hold_port(rt, "metrics.listen", address, rt.now() + PORT_WAIT_MAX).await;
+    reserved.map(drop)
 }
 
-fn with_metrics(
+/// Returns `ports` plus the address of `metrics.listen`, if that is set.
+fn with_metrics/*>with_metrics_port*/(
     ports: &[(&'static str, SocketAddr)],
     settings: &Settings,
 ) -> Vec<(&'static str, SocketAddr)> {
-    let metrics = settings.metrics_listen.map(|at| ("metrics.listen", at));
+    let metrics = settings.metrics_listen.map(|address| ("metrics.listen", address));
     ports.iter().copied().chain(metrics).collect()
 }
 
-/// The ports on which the cores listen, each with its setting.
-fn own_ports(
+/// Returns all addresses on which the cores listen, each with the name of its setting.
+fn own_ports/*>core_listener_ports*/(
     settings: &Settings,
     peers: Option<SocketAddr>,
     cores: u16,
 ) -> Result<Vec<(&'static str, SocketAddr)>, Error> {
     let kafka = settings.listeners()?.into_iter();
-    let mut ports: Vec<_> = kafka.map(|one| ("kafka.listen", one.at)).collect();
-    let by_core = [("native.listen", settings.native_listen()?), (PEERS, peers)];
-    for (setting, first) in by_core {
+    let mut ports: Vec<_> = kafka.map(|listener| ("kafka.listen", listener.at)).collect();
+    let per_core = [("native.listen", settings.native_listen()?), (PEERS, peers)];
+    for (setting, first) in per_core {
         if let Some(first) = first {
-            let all = core_ports(first, cores)?.into_iter();
-            ports.extend(all.map(|port| (setting, port)));
+            let addresses = core_ports(first, cores)?.into_iter();
+            ports.extend(addresses.map(|port| (setting, port)));
         }
     }
     Ok(ports)
 }
 
-/// Holds the ports at which nobody has told this node to listen for others: they may join it there. None if
-/// somebody else has one of them. `patience` is how long the needed ports have taken: those of an earlier process of
-/// this node become free together.
-pub(crate) async fn hold_if_free(
+/// Reserves the default peer ports of a single node, so that other nodes can join it. Returns
+/// `None` if one of them is unavailable.
+///
+/// `wait_max` should be the time that reserving the required ports took, because all ports of the
+/// node's previous process become free together.
+pub(crate) async fn hold_if_free/*>try_reserve_default_peer_ports*/(
     rt: &Runtime,
     settings: &Settings,
-    own: PeerAddress,
+    peer_address: PeerAddress,
     cores: u16,
-    patience: Duration,
+    wait_max: Duration,
 ) -> Option<(PeerAddress, Vec<HeldPort>)> {
-    let deadline = rt.now() + patience;
-    let ports = core_ports(own.listen, cores).ok()?;
-    let mut all = own_ports(settings, None, cores).ok()?;
-    all.extend(ports.iter().map(|port| (PEERS, *port)));
-    own_ports_differ(&with_metrics(&all, settings), settings.http_listen).ok()?;
-    let mut held = Vec::with_capacity(ports.len());
+    let deadline = rt.now() + wait_max;
+    let ports = core_ports(peer_address.listen, cores).ok()?;
+    let mut all_ports = own_ports(settings, None, cores).ok()?;
+    all_ports.extend(ports.iter().map(|port| (PEERS, *port)));
+    own_ports_differ(&with_metrics(&all_ports, settings), settings.http_listen).ok()?;
+    let mut reserved = Vec::with_capacity(ports.len());
     for port in ports {
         match hold_port(rt, PEERS, port, deadline).await {
-            Ok(port) => held.push(port),
+            Ok(port) => reserved.push(port),
             Err(_) => {
                 tracing::info!("no other node can join this one: {port} is taken");
                 return None;
             }
         }
     }
-    Some((own, held))
+    Some((peer_address, reserved))
 }
 
-/// The ports of one setting, one for each core, may reach into those of another one.
-fn own_ports_differ(shared: &[(&str, SocketAddr)], http: SocketAddr) -> Result<(), Error> {
-    let all = || shared.iter().copied().chain([("http.listen", http)]);
-    for (at, (one, first)) in all().enumerate() {
+/// Checks that no two listeners need the same port. A setting that takes one port per core can
+/// overlap with another one.
+fn own_ports_differ/*>check_port_conflicts*/(ports: &[(&str, SocketAddr)], http: SocketAddr) -> Result<(), Error> {
+    let all_ports = || ports.iter().copied().chain([("http.listen", http)]);
+    for (index, (setting, first)) in all_ports().enumerate() {
         let clashes = |(_, second): &(&str, SocketAddr)| {
-            let anywhere = first.ip().is_unspecified() || second.ip().is_unspecified();
-            // Port 0 is any free one.
+            let has_wildcard = first.ip().is_unspecified() || second.ip().is_unspecified();
+            // Port 0 selects any free port, so it never conflicts.
             first.port() == second.port()
                 && first.port() > 0
-                && (anywhere || first.ip() == second.ip())
+                && (has_wildcard || first.ip() == second.ip())
         };
-        if let Some((other, second)) = all().skip(at + 1).find(clashes) {
+        if let Some((other, second)) = all_ports().skip(index + 1).find(clashes) {
             return Err(Error::new(format!(
-                "{one} and {other} both need port {}: choose another {other}. native.listen and \
+                "{setting} and {other} both need port {}: choose another {other}. native.listen and \
                  peers.listen take one port for each core",
                 second.port()
             )));
@@ -273,7 +286,8 @@ fn own_ports_differ(shared: &[(&str, SocketAddr)], http: SocketAddr) -> Result<(
     Ok(())
 }
 
-async fn hold_port(
+/// Reserves one port, and retries until `deadline`. The error message refers to `setting`.
+async fn hold_port/*>reserve_port*/(
     rt: &Runtime,
     setting: &str,
     address: SocketAddr,
@@ -281,7 +295,7 @@ async fn hold_port(
 ) -> Result<HeldPort, Error> {
     loop {
         match HeldPort::take(address) {
-            Ok(held) => return Ok(held),
+            Ok(reserved) => return Ok(reserved),
             Err(error) if rt.now() >= deadline => {
                 return Err(Error::new(error)
                     .context(format!("cannot listen on {address}"))
@@ -292,24 +306,24 @@ async fn hold_port(
     }
 }
 
-/// Where each core listens, if core 0 does at `first`.
+/// Returns the listen address of each core: consecutive ports, starting with `first` for core 0.
 ///
 /// # Errors
-/// There are more cores than ports.
+/// If the ports would exceed 65535.
 pub(crate) fn core_ports(first: SocketAddr, cores: u16) -> Result<Vec<SocketAddr>, Error> {
-    let at = |core| Some(SocketAddr::new(first.ip(), first.port().checked_add(core)?));
-    let all: Option<Vec<_>> = (0..cores).map(at).collect();
-    all.ok_or_else(|| {
+    let address_of = |core| Some(SocketAddr::new(first.ip(), first.port().checked_add(core)?));
+    let addresses: Option<Vec<_>> = (0..cores).map(address_of).collect();
+    addresses.ok_or_else(|| {
         Error::new(format!(
             "{first} and the ports after it are too few for {cores} cores: choose a lower one"
         ))
     })
 }
 
-/// What the journals and the reserve need of a file system that is new to them.
+/// Checks that a new data directory has enough free space for the journals and the disk reserve.
 ///
 /// # Errors
-/// Too little is free; how much is needed.
+/// If there is too little. The message states how much is needed.
 pub(crate) fn check_space(settings: &Settings, cores: u16, free_bytes: u64) -> Result<(), Error> {
     let log = &settings.log;
     let journals = u64::from(cores) * log.journal.prewrite_bytes;
@@ -351,7 +365,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn a_taken_port_is_told_with_its_setting() {
+    async fn a_taken_port_is_told_with_its_setting/*>a_taken_port_is_reported_with_its_setting*/() {
         let rt = &Runtime::housekeeping();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
@@ -367,22 +381,22 @@ mod tests {
         let port = taken.local_addr().unwrap().port();
         let mut settings = Settings::default();
         settings.native = crate::config::settings::Native::Off;
-        let own = PeerAddress {
+        let peer_address = PeerAddress {
             name: format!("127.0.0.1:{port}").parse().unwrap(),
             listen: taken.local_addr().unwrap(),
         };
-        let held = async || hold_if_free(rt, &settings, own.clone(), 1, Duration::ZERO).await;
-        assert!(held().await.is_none());
+        let reserve = async || hold_if_free(rt, &settings, peer_address.clone(), 1, Duration::ZERO).await;
+        assert!(reserve().await.is_none());
         drop(taken);
-        assert!(held().await.is_some_and(|(held, _)| held == own));
+        assert!(reserve().await.is_some_and(|(reserved, _)| reserved == peer_address));
     }
 
     #[test]
     fn settings_that_need_the_same_port_are_named() {
         let http = "127.0.0.1:9644".parse().unwrap();
-        let check = |shared: &[(&'static str, &str)]| {
+        let check = |ports: &[(&'static str, &str)]| {
             let parse = |(name, text): &(&'static str, &str)| (*name, text.parse().unwrap());
-            own_ports_differ(&shared.iter().map(parse).collect::<Vec<_>>(), http)
+            own_ports_differ(&ports.iter().map(parse).collect::<Vec<_>>(), http)
         };
         let native = ("native.listen", "127.0.0.1:9193");
         assert_eq!(check(&[native, ("peers.listen", "10.0.0.1:9193")]), Ok(()));
@@ -402,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_told() {
+    fn a_full_disk_is_told/*>a_full_disk_is_reported*/() {
         let settings = Settings::default();
         let refused = check_space(&settings, 2, 1 << 20).unwrap_err().to_string();
         assert!(refused.contains("has 1 MiB free"), "{refused}");
@@ -411,30 +425,30 @@ mod tests {
 
     #[test]
     fn a_quota_of_time_bounds_the_cores() {
-        let place = |choice, in_time| place_cores(&choice, &[0, 1, 2, 3], in_time).unwrap();
-        assert_eq!(place(CoreChoice::All, Some(2)), [None, None]);
-        assert_eq!(place(CoreChoice::All, Some(4)), [0, 1, 2, 3].map(Some));
-        // A number that somebody chose counts.
-        assert_eq!(place(CoreChoice::Count(3), Some(2)), [0, 1, 2].map(Some));
+        let assign = |choice, quota_cpus| place_cores(&choice, &[0, 1, 2, 3], quota_cpus).unwrap();
+        assert_eq!(assign(CoreChoice::All, Some(2)), [None, None]);
+        assert_eq!(assign(CoreChoice::All, Some(4)), [0, 1, 2, 3].map(Some));
+        // An explicit count overrides the quota.
+        assert_eq!(assign(CoreChoice::Count(3), Some(2)), [0, 1, 2].map(Some));
     }
 
     #[test]
     fn only_cpus_that_the_process_may_use_are_taken() {
         use CoreChoice::{All, Count, Cpus};
-        let place = |choice: CoreChoice, allowed: &[usize]| place_cores(&choice, allowed, None);
-        assert_eq!(place(All, &[1, 2]), Ok(vec![Some(1), Some(2)]));
-        assert_eq!(place(All, &[]), Ok(vec![None]));
-        assert_eq!(place(Count(2), &[3]), Ok(vec![Some(3), None]));
-        assert_eq!(place(Cpus(vec![2]), &[1, 2]), Ok(vec![Some(2)]));
-        // Where the host does not tell, it is tried.
-        assert_eq!(place(Cpus(vec![7]), &[]), Ok(vec![Some(7)]));
-        let refused = place(Cpus(vec![0, 2, 8, 9]), &[0, 1, 2, 4])
+        let assign = |choice: CoreChoice, allowed: &[usize]| place_cores(&choice, allowed, None);
+        assert_eq!(assign(All, &[1, 2]), Ok(vec![Some(1), Some(2)]));
+        assert_eq!(assign(All, &[]), Ok(vec![None]));
+        assert_eq!(assign(Count(2), &[3]), Ok(vec![Some(3), None]));
+        assert_eq!(assign(Cpus(vec![2]), &[1, 2]), Ok(vec![Some(2)]));
+        // If the allowed CPUs are unknown, any CPU is tried.
+        assert_eq!(assign(Cpus(vec![7]), &[]), Ok(vec![Some(7)]));
+        let refused = assign(Cpus(vec![0, 2, 8, 9]), &[0, 1, 2, 4])
             .unwrap_err()
             .to_string();
         assert_eq!(
             refused,
-            "cores names CPU 8-9, and this process may run on 0-2,4: name of these, or say how \
-             many cores, such as --cores 4. `corelog tune` proposes a list. For CPUs of isolcpus, start the node \
+            "cores names CPU 8-9, and this process may run on 0-2,4: choose from these, or give a number \
+             of cores, such as --cores 4. `corelog tune` proposes a list. For CPUs of isolcpus, start the node \
              with taskset, or set CPUAffinity in its unit"
         );
     }

@@ -1,24 +1,47 @@
-//! Ports that nobody has chosen give way to the others. The native protocol and the peers take one port per core, and
-//! their defaults are only 100 apart.
+//! Moves default port ranges so that they don't overlap with other listeners. The native protocol
+//! and the peer listener each take one port per core, and their defaults are only 100 apart.
 
 use std::net::SocketAddr;
 
 use crate::config::{Native, Settings};
 
-/// A range of ports moves up by this much at a time.
-const STEP: u16 = 100;
+/// The distance by which a conflicting port range is moved up in each attempt.
+const STEP/*>PORT_STEP*/: u16 = 100;
 
-/// So many ports in a row, from this address on.
-type Range = (SocketAddr, u16);
+/// A range of consecutive ports on one IP address.
+#[derive(Clone, Copy)]
+struct PortRange {
+    first: SocketAddr,
+    count: u16,
+}
 
-/// Moves the native protocol's ports, if they are the default ones and would run into others of this node.
-pub(crate) fn move_native(settings: &mut Settings, peers: SocketAddr, cores: u16) {
+impl PortRange {
+    fn new(first: SocketAddr, count: u16) -> Self {
+        Self { first, count }
+    }
+
+    /// Returns whether the ranges share a port, on the same IP address or through a wildcard.
+    fn overlaps(self, other: Self) -> bool {
+        let ip = self.first.ip();
+        let other_ip = other.first.ip();
+        let same_host = ip == other_ip || ip.is_unspecified() || other_ip.is_unspecified();
+        same_host && !self.ends_before(other) && !other.ends_before(self)
+    }
+
+    fn ends_before(self, other: Self) -> bool {
+        u32::from(self.first.port()) + u32::from(self.count) <= u32::from(other.first.port())
+    }
+}
+
+/// Moves the ports of the native protocol up, if they are the default ones and would overlap with
+/// another listener of this node.
+pub(crate) fn move_native/*>adjust_native_ports*/(settings: &mut Settings, peers: SocketAddr, cores: u16) {
     let (Native::Beside, Ok(Some(native))) = (settings.native, settings.native_listen()) else {
         return;
     };
     let mut taken = single_ports(settings);
-    taken.push((peers, cores));
-    if let Some(free) = first_free((native, cores), &taken).filter(|free| *free != native) {
+    taken.push(PortRange::new(peers, cores));
+    if let Some(free) = first_free(PortRange::new(native, cores), &taken).filter(|free| *free != native) {
         tracing::info!(
             "the native protocol listens on {free}: from {native} on, too few ports are free for {cores} cores"
         );
@@ -26,37 +49,32 @@ pub(crate) fn move_native(settings: &mut Settings, peers: SocketAddr, cores: u16
     }
 }
 
-/// Where a single node listens for peers if nobody has said so. Its clients may count on the native ports.
-pub(crate) fn for_peers(settings: &Settings, wanted: SocketAddr, cores: u16) -> Option<SocketAddr> {
+/// Returns the first address, from `wanted` up, at which the default peer ports of a single node
+/// overlap with no other listener. The native ports stay where they are, because clients may depend
+/// on them.
+pub(crate) fn for_peers/*>find_peer_ports*/(settings: &Settings, wanted: SocketAddr, cores: u16) -> Option<SocketAddr> {
     let mut taken = single_ports(settings);
-    taken.extend(settings.native_listen().ok()?.map(|native| (native, cores)));
-    first_free((wanted, cores), &taken)
+    taken.extend(settings.native_listen().ok()?.map(|native| PortRange::new(native, cores)));
+    first_free(PortRange::new(wanted, cores), &taken)
 }
 
-fn single_ports(settings: &Settings) -> Vec<Range> {
-    let kafka = settings.listeners().into_iter().flatten().map(|one| one.at);
+/// Returns the ports of the listeners that need only one: Kafka, HTTP and metrics.
+fn single_ports(settings: &Settings) -> Vec<PortRange> {
+    let kafka = settings.listeners().into_iter().flatten().map(|listener| listener.at);
     kafka
         .chain([settings.http_listen])
         .chain(settings.metrics_listen)
-        .map(|at| (at, 1))
+        .map(|address| PortRange::new(address, 1))
         .collect()
 }
 
-fn first_free((mut first, count): Range, taken: &[Range]) -> Option<SocketAddr> {
-    while taken.iter().any(|other| overlap((first, count), *other)) {
-        first.set_port(first.port().checked_add(STEP)?);
+/// Moves `range` up in steps until it overlaps with none of `taken`, and returns its first address.
+/// Returns `None` if the port numbers run out.
+fn first_free(mut range: PortRange, taken: &[PortRange]) -> Option<SocketAddr> {
+    while taken.iter().any(|other| range.overlaps(*other)) {
+        range.first.set_port(range.first.port().checked_add(STEP)?);
     }
-    Some(first)
-}
-
-fn overlap(one: Range, other: Range) -> bool {
-    let ends_before = |(a, count): Range, (b, _): Range| {
-        u32::from(a.port()) + u32::from(count) <= u32::from(b.port())
-    };
-    let a = one.0.ip();
-    let b = other.0.ip();
-    let same_host = a == b || a.is_unspecified() || b.is_unspecified();
-    same_host && !ends_before(one, other) && !ends_before(other, one)
+    Some(range.first)
 }
 
 #[cfg(test)]
@@ -67,7 +85,7 @@ mod tests {
     fn default_ports_give_way_to_each_other_and_chosen_ones_stay() {
         let native = |chosen: Option<&str>, peers: &str, cores| {
             let mut settings = Settings::default();
-            chosen.inspect(|at| settings.set("native.listen", at).unwrap());
+            chosen.inspect(|address| settings.set("native.listen", address).unwrap());
             move_native(&mut settings, peers.parse().unwrap(), cores);
             settings.native_listen().unwrap().unwrap().port()
         };
@@ -77,7 +95,7 @@ mod tests {
         assert_eq!(native(None, "10.0.0.1:9292", 192), 9192);
         assert_eq!(native(Some("127.0.0.1:9192"), "0.0.0.0:9292", 101), 9192);
         let wanted = "127.0.0.1:9292".parse().unwrap();
-        let peers = |cores| for_peers(&Settings::default(), wanted, cores).map(|at| at.port());
+        let peers = |cores| for_peers(&Settings::default(), wanted, cores).map(|address| address.port());
         assert_eq!([100, 101].map(peers), [Some(9292), Some(9392)]);
     }
 }

@@ -1,19 +1,21 @@
-//! The gateway of this machine's default route. A bridge for containers never leads there.
+//! Finds the gateway of this machine's default route. The route helps to choose among local
+//! addresses, because it never goes through a container bridge.
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// None without a default route for IPv4.
+/// Returns the gateway of the default IPv4 route, if there is one.
 pub(crate) fn gateway() -> Option<IpAddr> {
     parse(&std::fs::read_to_string("/proc/net/route").ok()?)
 }
 
-/// Each line has the interface, the destination and the gateway; addresses are words of this machine in hex.
-fn parse(table: &str) -> Option<IpAddr> {
+/// Finds the default gateway in the text of `/proc/net/route`. Each line starts with the interface,
+/// the destination and the gateway. Addresses are hexadecimal, in native byte order.
+fn parse/*>parse_gateway*/(table: &str) -> Option<IpAddr> {
     table.lines().find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
-        let mut word = || u32::from_str_radix(fields.next()?, 16).ok();
-        let destination = word()?;
-        let gateway = word()?;
+        let mut next_address = || u32::from_str_radix(fields.next()?, 16).ok();
+        let destination = next_address()?;
+        let gateway = next_address()?;
         (destination == 0 && gateway != 0).then(|| Ipv4Addr::from(gateway.to_ne_bytes()).into())
     })
 }

@@ -1,7 +1,9 @@
-//! `latency = "low"`: keeps the CPUs out of deep sleep states for as long as the process lives.
+//! Implements `latency = "low"`, which keeps the CPUs out of deep sleep states while the process
+//! runs.
 //!
-//! A parked core is woken within the kernel's latency request for DMA. The request belongs to an open
-//! descriptor: the kernel forgets it when the process ends, however it ends, so there is nothing to undo.
+//! A parked core wakes up within the latency that is requested through `/dev/cpu_dma_latency`. The
+//! request is tied to an open file descriptor. The kernel drops it when the process ends in any
+//! way, so there is nothing to undo.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -11,48 +13,54 @@ use super::sandbox::Started;
 use crate::config::settings::LatencyChoice;
 use crate::error::Error;
 
-const DEVICE: &str = "/dev/cpu_dma_latency";
-/// Idle CPUs may sleep as long as they wake up in this many microseconds, which leaves them the first sleep
-/// state. With 0, every idle CPU of the host polls.
-const WAKE_UP_MAX: i32 = 2;
+const DEVICE/*>LATENCY_DEVICE*/: &str = "/dev/cpu_dma_latency";
+/// The wake-up latency that is requested from the kernel. It still allows the shallowest sleep
+/// state. With 0, every idle CPU of the host would poll.
+const WAKE_UP_MAX/*>WAKE_UP_MICROS_MAX*/: i32 = 2;
 
-/// Holds the request until it is dropped.
+/// Keeps the CPUs out of deep sleep states until it is dropped.
 #[derive(Debug)]
-pub(crate) struct LatencyHold {
-    /// None where nothing was asked for.
+pub(crate) struct LatencyHold/*>CpuLatencyGuard*/ {
+    /// The open device that keeps the request active. `None` for normal latency.
     _device: Option<File>,
 }
 
 impl LatencyHold {
+    /// Requests a low wake-up latency from the kernel if `choice` is `Low`, and does nothing
+    /// otherwise.
+    ///
     /// # Errors
-    /// The device is not there or not allowed, and how to allow it.
-    pub(crate) fn take(choice: LatencyChoice) -> Result<Self, Error> {
+    /// If the device is missing or not writable. The message explains how to fix that.
+    pub(crate) fn take/*>acquire*/(choice: LatencyChoice) -> Result<Self, Error> {
         match choice {
             LatencyChoice::Normal => Ok(Self { _device: None }),
             LatencyChoice::Low => Self::on(Path::new(DEVICE)),
         }
     }
 
-    fn on(device: &Path) -> Result<Self, Error> {
-        let held =
+    /// Requests a low wake-up latency through `device`.
+    fn on/*>acquire_from*/(device: &Path) -> Result<Self, Error> {
+        let file =
             request(device).map_err(|error| explain(device, &error, Started::of_process()))?;
-        tracing::info!("wake-ups of CPUs are held low until the end of this process");
+        tracing::info!("CPUs are kept out of deep sleep states until this process exits");
         Ok(Self {
-            _device: Some(held),
+            _device: Some(file),
         })
     }
 }
 
-/// Writes [`WAKE_UP_MAX`] as the kernel's `s32`.
-fn request(device: &Path) -> io::Result<File> {
+/// Opens the device and writes [`WAKE_UP_MAX`] as the kernel's `s32`. The request lasts until the
+/// file is closed.
+fn request/*>write_latency_request*/(device: &Path) -> io::Result<File> {
     let mut file = OpenOptions::new().write(true).open(device)?;
     file.write_all(&WAKE_UP_MAX.to_ne_bytes())?;
     Ok(file)
 }
 
-fn explain(device: &Path, error: &io::Error, started: Started) -> String {
-    let how = match error.kind() {
-        io::ErrorKind::NotFound if started == Started::AsService => {
+/// Builds the error message for a failed latency request, with a remedy that fits the cause.
+fn explain/*>describe_device_error*/(device: &Path, error: &io::Error, launch_mode: Started) -> String {
+    let remedy = match error.kind() {
+        io::ErrorKind::NotFound if launch_mode == Started::AsService => {
             "corelog's systemd unit hides it: with `systemctl edit corelog`, set PrivateDevices=no, \
              DevicePolicy=closed and DeviceAllow=/dev/cpu_dma_latency rw"
         }
@@ -66,7 +74,7 @@ fn explain(device: &Path, error: &io::Error, started: Started) -> String {
         _ => "the kernel refused it",
     };
     format!(
-        "latency = \"low\" needs {}, and {how} ({error}). Or leave latency at normal: \
+        "latency = \"low\" needs {}, and {remedy} ({error}). Or leave latency at normal: \
          `corelog tune apply idle_states` on the host has the same effect",
         device.display()
     )
@@ -81,10 +89,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let device = dir.path().join("device");
         std::fs::write(&device, "").unwrap();
-        let hold = LatencyHold::on(&device).unwrap();
+        let guard = LatencyHold::on(&device).unwrap();
         assert_eq!(std::fs::read(&device).unwrap(), 2i32.to_ne_bytes());
-        let held = hold._device.as_ref().unwrap().metadata().unwrap();
-        assert_eq!(held.len(), 4, "it is open");
+        let metadata = guard._device.as_ref().unwrap().metadata().unwrap();
+        assert_eq!(metadata.len(), 4, "it is open");
         assert!(
             LatencyHold::take(LatencyChoice::Normal)
                 .unwrap()
@@ -94,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_told() {
+    fn what_is_missing_is_told/*>the_error_explains_what_is_missing*/() {
         let dir = tempfile::tempdir().unwrap();
         let refused = LatencyHold::on(&dir.path().join("none"))
             .unwrap_err()
@@ -103,14 +111,14 @@ mod tests {
         let refused = LatencyHold::on(dir.path()).unwrap_err().to_string();
         assert!(refused.contains("latency at normal"), "{refused}");
         assert!(refused.contains("corelog tune apply"), "{refused}");
-        let told =
+        let message_for =
             |kind: io::ErrorKind| explain(Path::new(DEVICE), &kind.into(), Started::AsService);
-        let hidden = told(io::ErrorKind::NotFound);
+        let hidden = message_for(io::ErrorKind::NotFound);
         assert!(
             hidden.contains("PrivateDevices=no") && !hidden.contains("kernel"),
             "{hidden}"
         );
-        let denied = told(io::ErrorKind::PermissionDenied);
+        let denied = message_for(io::ErrorKind::PermissionDenied);
         assert!(denied.contains("60-corelog.rules"), "{denied}");
     }
 }

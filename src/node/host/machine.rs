@@ -1,4 +1,4 @@
-//! What a node asks of its machine, beside what a [`Runtime`] offers.
+//! The interface from a node to its machine, for everything that a [`Runtime`] doesn't cover.
 
 use std::io;
 use std::path::Path;
@@ -10,62 +10,67 @@ use corelog_log::{JournalId, Scan};
 use corelog_rt::backend::Boxed;
 use corelog_rt::{BoxFuture, Runtime};
 
-/// A process on a real host, or on a simulated one.
+/// The services that a node needs from its process and its host, which may be real or simulated.
 pub trait Machine {
     fn resources(&self) -> Resources;
 
-    /// Another one after each boot.
+    /// Returns an id that changes with each boot of the host.
     fn boot_id(&self) -> String;
 
-    /// Runs `main` on each of [`Resources::cores`] cores. All of them start, or none.
+    /// Runs `main` on each of the [`Resources::cores`] cores. Either all of them start, or none
+    /// does.
     fn start_cores(&self, main: CoreMain) -> io::Result<()>;
 
-    /// Takes the place of `audit.file`, which needs a real thread.
+    /// Returns an audit log to use instead of `audit.file`, whose writer needs a real thread.
     fn audit_log(&self) -> Option<Audit> {
         None
     }
 
-    /// The JSON at `sasl.oauth.jwks_url`, on a machine that has no HTTP to fetch it with.
+    /// Returns the JSON key set of `sasl.oauth.jwks_url`, if this machine can't fetch it over HTTP.
     fn key_set(&self) -> Option<String> {
         None
     }
 
-    /// The start has read the journals.
+    /// Called when startup has scanned the journals.
     fn on_scanned(&self, _scan: &Scan) {}
 
-    /// All cores listen for clients from now on.
+    /// Called when all cores have begun to listen for clients.
     fn on_serving(&self) {}
 
-    /// Each `main` has ended. Waits until the cores are gone.
+    /// Waits until the cores have exited. Called after each `main` has returned.
     fn join_cores(&self) {}
 
-    /// Gives the files of these journals blocks of their own, if the file system shares any.
-    fn unshare(&self, _dir: &Path, _journals: &[JournalId]) -> Boxed<()> {
+    /// Gives the files of these journals their own disk blocks, if the file system shares any with
+    /// other files.
+    fn unshare/*>unshare_journal_blocks*/(&self, _dir: &Path, _journals: &[JournalId]) -> Boxed<()> {
         Box::pin(async {})
     }
 
-    /// Waits until the node is asked to stop. Cancel-safe.
+    /// Waits until the node receives a request to stop. Cancel-safe.
     fn stop_signal(&self) -> BoxFuture<'_, ()>;
 
     /// Replaces this process by a new one, as after a kill. Returns only if that fails.
     fn restart(&self) -> BoxFuture<'_, io::Error>;
 }
 
-/// All that one core does.
+/// The main function of a core.
 pub type CoreMain = Box<dyn Fn(Runtime, OnStart) -> Boxed<()> + Send + Sync>;
 
-/// Is shown a core's broker once its replicas are started, and again with its listeners once they are open. The native
-/// listener is the last. The simulator's checkers look into them.
-pub type OnStart = Box<dyn Fn(&Broker, &[Door])>;
+/// A callback through which the simulator's checkers get access to a core's broker. It is called
+/// when the replicas have started, and again with the listeners when these are open. The native
+/// listener comes last.
+pub type OnStart/*>CoreStartHook*/ = Box<dyn Fn(&Broker, &[Door])>;
 
-/// What a node may use.
+/// The cores, memory and file descriptors that a node may use.
 #[derive(Clone, Copy, Debug)]
-pub struct Resources {
+pub struct Resources/*>MachineResources*/ {
     pub cores: u16,
     pub memory_bytes: u64,
+    /// The process's limit on file descriptors.
     pub descriptors: u64,
-    /// Open at a time, per core.
+    /// The maximum number of open segment files per core.
     pub segment_files_max: u32,
-    /// Parcels that wait in one lane of the mesh; each is all that had gathered meanwhile.
-    pub lane_parcels_max: usize,
+    /// The maximum number of parcels that wait in one mesh channel. A parcel holds all messages
+    /// that have accumulated since the previous one.
+    pub lane_parcels_max/*>mesh_channel_capacity*/: usize,
 }

@@ -1,7 +1,7 @@
-//! How much memory this process may take, and whether its budgets fit.
+//! Determines the memory limit of the process, and checks that the configured budgets fit into it.
 //!
-//! Budgets bound what clients can make the broker hold. If their sum is more than there is, the
-//! kernel kills the process under load, which no budget prevents: so a start with them is refused.
+//! Budgets bound the memory that clients can make the broker hold. If their sum exceeds the limit,
+//! the kernel kills the process under load. So the node refuses to start with such budgets.
 
 use std::fs;
 use std::path::Path;
@@ -13,57 +13,65 @@ use crate::config::protocols::ListenerKind;
 use crate::error::Error;
 use crate::host::machine::Resources;
 
-/// Code, stacks, rings, HTTP, a decompressed batch's growth, and what the allocator keeps.
+/// The memory that the process needs outside of all budgets: code, stacks, rings, HTTP, the growth
+/// of a decompressed batch, and allocator overhead.
 const BASE_BYTES: u64 = 128 << 20;
-/// A connection's own memory at most; see the Kafka door's options.
+/// The maximum private memory of a client connection. See the options of the Kafka listener.
 const CONNECTION_BYTES: u64 = 256 << 10;
-/// What TLS adds to that at most: the records of one receive and of one send.
+/// The maximum memory that TLS adds to a client connection: the TLS records of one receive and one
+/// send.
 const TLS_CONNECTION_BYTES: u64 = 320 << 10;
-/// Fewer connections than this are of no use.
-const CONNECTIONS_LEAST: u64 = 64;
+/// The number of client connections per core for which memory must suffice, or the node doesn't
+/// start.
+const CONNECTIONS_LEAST/*>CONNECTIONS_PER_CORE_MIN*/: u64 = 64;
 
-/// A core that has fewer descriptors left for clients is of no use in a cluster.
-const CLIENT_DESCRIPTORS_LEAST: u64 = 16;
+/// The number of file descriptors per core that must remain for clients after the peer connections.
+const CLIENT_DESCRIPTORS_LEAST/*>CLIENT_DESCRIPTORS_PER_CORE_MIN*/: u64 = 16;
 
-/// What bounds this process.
+/// The share of the file descriptors that sockets may use, in eighths. Two eighths are for segments,
+/// and one is for journals, HTTP and everything else.
+const SOCKET_DESCRIPTOR_EIGHTHS: u64 = 5;
+
+/// The limits of this process on memory and file descriptors.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Limits {
-    /// Of memory, in bytes.
+pub(crate) struct Limits/*>ProcessLimits*/ {
     pub(crate) memory_bytes: u64,
     pub(crate) descriptors: u64,
 }
 
 impl Limits {
-    pub(crate) fn of(resources: Resources) -> Self {
+    pub(crate) fn of/*>from_resources*/(resources: Resources) -> Self {
         Self {
             memory_bytes: resources.memory_bytes,
             descriptors: resources.descriptors,
         }
     }
 
-    /// Connections that each core may hold: as many as were asked for, unless descriptors or memory
-    /// are short. `others` has the number of cores of each other node.
+    /// Returns the limit on client connections per core: the configured value, or less if
+    /// descriptors or memory are short. `peer_cores` has the core count of each other node.
     ///
     /// # Errors
-    /// Memory is too short for the budgets alone; how much is needed, and what to do.
+    /// If the memory doesn't cover the budgets, or the descriptors don't cover the peer
+    /// connections. The message states how much is needed.
     pub(crate) fn connections_max(
         self,
         settings: &Settings,
         cores: u16,
-        others: &[u16],
+        peer_cores: &[u16],
     ) -> Result<u32, Error> {
-        let sockets = others
+        let peer_sockets = peer_cores
             .iter()
             .map(|other| connections_between(cores, *other));
-        let sockets = sockets.sum::<u64>();
+        let peer_sockets = peer_sockets.sum::<u64>();
         let cores = u64::from(cores.max(1));
-        // What waits to be sent are records that the log's budgets hold already.
-        let received = others.len() as u64 * corelog_peers::Options::default().held_bytes_max;
-        let budgets = BASE_BYTES + cores * (core_bytes(settings) + received);
-        let tls = settings
+        // Only received data counts. Data that waits to be sent consists of records, which the
+        // log's budgets already cover.
+        let peer_receive_bytes = peer_cores.len() as u64 * corelog_peers::Options::default().held_bytes_max;
+        let budgets = BASE_BYTES + cores * (core_bytes(settings) + peer_receive_bytes);
+        let peer_tls_bytes = settings
             .security_dir()
             .map_or(0, |_| corelog_peers::TLS_CONNECTION_BYTES);
-        let budgets = budgets + sockets * (corelog_peers::CONNECTION_BYTES + tls);
+        let budgets = budgets + peer_sockets * (corelog_peers::CONNECTION_BYTES + peer_tls_bytes);
         let connection_bytes = connection_bytes(settings);
         let needed = budgets + cores * CONNECTIONS_LEAST * connection_bytes;
         if self.memory_bytes < needed {
@@ -77,38 +85,38 @@ impl Limits {
             )));
         }
         let by_memory = (self.memory_bytes - budgets) / cores / connection_bytes;
-        // A quarter is for segments, an eighth for journals, HTTP and all else.
-        let for_sockets = self.descriptors / 8 * 5;
-        let needed = sockets + cores * CLIENT_DESCRIPTORS_LEAST;
-        if sockets > 0 && for_sockets < needed {
+        let for_sockets = self.descriptors / 8 * SOCKET_DESCRIPTOR_EIGHTHS;
+        let needed = peer_sockets + cores * CLIENT_DESCRIPTORS_LEAST;
+        if peer_sockets > 0 && for_sockets < needed {
             return Err(Error::new(format!(
-                "this process may open {} files and sockets, and needs {} for {cores} cores and up to {sockets} \
+                "this process may open {} files and sockets, and needs {} for {cores} cores and up to {peer_sockets} \
                  connections with {} other nodes: raise it with ulimit -n, or LimitNOFILE in the unit file, or take \
                  fewer --cores. `corelog tune` checks this host's other limits too",
                 self.descriptors,
-                needed.div_ceil(5) * 8,
-                others.len(),
+                needed.div_ceil(SOCKET_DESCRIPTOR_EIGHTHS) * 8,
+                peer_cores.len(),
             )));
         }
-        let by_descriptors = (for_sockets - sockets) / cores;
-        let most = by_memory.min(by_descriptors).max(1);
-        let most = u32::try_from(most).unwrap_or(u32::MAX);
-        Ok(settings.connections_max.min(most))
+        let by_descriptors = (for_sockets - peer_sockets) / cores;
+        let affordable = by_memory.min(by_descriptors).max(1);
+        let affordable = u32::try_from(affordable).unwrap_or(u32::MAX);
+        Ok(settings.connections_max.min(affordable))
     }
 }
 
-/// All listeners of a core share its places for connections, so the most costly kind counts.
+/// Returns the memory to plan for each client connection. All listeners of a core share its
+/// connection slots, so the most expensive kind counts.
 fn connection_bytes(settings: &Settings) -> u64 {
     let mut endpoints = settings.endpoints().into_iter();
-    if endpoints.any(|one| one.kind != ListenerKind::Http && one.protocol.has_tls()) {
+    if endpoints.any(|endpoint| endpoint.kind != ListenerKind::Http && endpoint.protocol.has_tls()) {
         CONNECTION_BYTES + TLS_CONNECTION_BYTES
     } else {
         CONNECTION_BYTES
     }
 }
 
-/// The sum of a core's budgets.
-fn core_bytes(settings: &Settings) -> u64 {
+/// Returns the sum of the memory budgets of one core.
+fn core_bytes/*>core_budget_bytes*/(settings: &Settings) -> u64 {
     let log = &settings.log;
     settings.request_memory()
         + log.unsettled_bytes_max
@@ -117,34 +125,36 @@ fn core_bytes(settings: &Settings) -> u64 {
         + log.compaction_bytes_max
 }
 
-/// The least of what the host has and what the process's cgroups allow. What cannot be read does
-/// not bound.
-pub(crate) fn memory_bytes(root: &Path) -> u64 {
+/// Returns the minimum of the host's memory and the limits of the process's cgroups. A value that
+/// can't be read counts as unlimited. `root` is the directory that contains `proc` and `sys`.
+pub(crate) fn memory_bytes/*>memory_limit_bytes*/(root: &Path) -> u64 {
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
     let groups = read("proc/self/cgroup");
-    let mut least = total_bytes(&read("proc/meminfo")).unwrap_or(u64::MAX);
+    let mut limit = total_bytes(&read("proc/meminfo")).unwrap_or(u64::MAX);
     for line in groups.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else {
             continue;
         };
+        // cgroup v2 has an empty list of controllers, and v1 names them.
         let (mount, file) = match controllers {
             "" => ("sys/fs/cgroup", "memory.max"),
             "memory" => ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
             _ => continue,
         };
-        // A limit above binds what is below it; in a container, the group's path is that of the
-        // host and only the mount's own directory is seen.
-        for above in Path::new(group).ancestors() {
-            let above = above.to_string_lossy();
-            let text = read(&format!("{mount}/{}/{file}", above.trim_start_matches('/')));
-            least = least.min(text.trim().parse().unwrap_or(u64::MAX));
+        // The limit of an ancestor applies too. In a container, the group's path is the host's, and
+        // only the root of the mount is visible.
+        for ancestor in Path::new(group).ancestors() {
+            let ancestor = ancestor.to_string_lossy();
+            let text = read(&format!("{mount}/{}/{file}", ancestor.trim_start_matches('/')));
+            limit = limit.min(text.trim().parse().unwrap_or(u64::MAX));
         }
     }
-    least
+    limit
 }
 
-fn total_bytes(meminfo: &str) -> Option<u64> {
+/// Returns `MemTotal` in bytes, from the text of `/proc/meminfo`.
+fn total_bytes/*>parse_mem_total*/(meminfo: &str) -> Option<u64> {
     let line = meminfo
         .lines()
         .find_map(|line| line.strip_prefix("MemTotal:"))?;
@@ -172,17 +182,18 @@ mod tests {
     fn the_least_limit_holds() {
         let host = ("proc/meminfo", "MemFree: 1 kB\nMemTotal:       4096 kB\n");
         check(&[host], 4 << 20);
-        let second = ("proc/self/cgroup", "0::/system/broker\n");
-        let none = ("sys/fs/cgroup/system/broker/memory.max", "max\n");
-        check(&[host, second, none], 4 << 20);
-        let above = ("sys/fs/cgroup/system/memory.max", "1048576\n");
-        check(&[host, second, none, above], 1 << 20);
-        // In a container, what the path names is not there, and the mount is its own group.
-        let own = ("sys/fs/cgroup/memory.max", "2097152\n");
-        check(&[host, second, own], 2 << 20);
-        let first = ("proc/self/cgroup", "3:cpu:/x\n2:memory:/x\n");
+        let cgroup_v2 = ("proc/self/cgroup", "0::/system/broker\n");
+        let unlimited = ("sys/fs/cgroup/system/broker/memory.max", "max\n");
+        check(&[host, cgroup_v2, unlimited], 4 << 20);
+        let parent = ("sys/fs/cgroup/system/memory.max", "1048576\n");
+        check(&[host, cgroup_v2, unlimited, parent], 1 << 20);
+        // In a container, the group's path doesn't exist, and the root of the mount is the
+        // container's group.
+        let container = ("sys/fs/cgroup/memory.max", "2097152\n");
+        check(&[host, cgroup_v2, container], 2 << 20);
+        let cgroup_v1 = ("proc/self/cgroup", "3:cpu:/x\n2:memory:/x\n");
         let limit = ("sys/fs/cgroup/memory/x/memory.limit_in_bytes", "3145728\n");
-        check(&[host, first, limit], 3 << 20);
+        check(&[host, cgroup_v1, limit], 3 << 20);
         check(&[], u64::MAX);
     }
 

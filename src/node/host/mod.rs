@@ -1,5 +1,5 @@
-//! The machine under the node: CPUs, memory, descriptors, ports, addresses, name resolution and systemd.
-//! Nothing here knows about a cluster.
+//! The node's host: CPUs, memory, file descriptors, ports, addresses, name resolution and systemd.
+//! Nothing here depends on the state of a cluster.
 
 pub(crate) mod checks;
 pub(crate) mod default_ports;
@@ -8,7 +8,7 @@ pub(crate) mod latency;
 pub(crate) mod listen_names;
 pub(crate) mod machine;
 pub(crate) mod memory;
-pub(crate) mod own_names;
+pub(crate) mod own_names/*>local_names*/;
 pub(crate) mod panics;
 pub(crate) mod peer_address;
 pub(crate) mod resolver;

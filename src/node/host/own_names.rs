@@ -1,13 +1,16 @@
-//! The names and addresses of this machine, as its kernel tells them. No name server is asked.
+//! Reads this machine's names and addresses from the kernel, without DNS.
 
 use std::collections::BTreeSet;
 use std::fs::read_to_string;
 use std::net::{IpAddr, Ipv6Addr};
 
-/// A machine may have thousands of addresses for services of its containers.
+/// The maximum number of local addresses to return. A machine may have thousands for the services
+/// of its containers.
 const ADDRESSES_MAX: usize = 16;
 
-pub(crate) fn own_names() -> Vec<String> {
+/// Returns this machine's host name, the loopback names, and up to [`ADDRESSES_MAX`] other local
+/// addresses.
+pub(crate) fn own_names/*>local_names*/() -> Vec<String> {
     let read = |path| read_to_string(path).unwrap_or_default();
     let name = read("/proc/sys/kernel/hostname");
     let names = [name.trim(), "localhost", "127.0.0.1", "::1"].map(str::to_owned);
@@ -16,8 +19,12 @@ pub(crate) fn own_names() -> Vec<String> {
     names.into_iter().chain(addresses).collect()
 }
 
-/// In `routes`, a line with an address is followed by its kind. A line of `interfaces` starts with an address in hex.
-fn addresses(routes: &str, interfaces: &str) -> BTreeSet<IpAddr> {
+/// Extracts the local addresses, except loopback and IPv6 link-local ones.
+///
+/// `routes` is the text of `/proc/net/fib_trie`, where a line with an address is followed by a line
+/// with its kind. `interfaces` is the text of `/proc/net/if_inet6`, where each line starts with a
+/// hexadecimal address.
+fn addresses/*>parse_local_addresses*/(routes: &str, interfaces: &str) -> BTreeSet<IpAddr> {
     let pairs = routes.lines().zip(routes.lines().skip(1));
     let local = pairs.filter(|(_, kind)| kind.trim() == "/32 host LOCAL");
     let v4 = local.filter_map(|(line, _)| line.split_whitespace().last()?.parse().ok());
@@ -25,8 +32,8 @@ fn addresses(routes: &str, interfaces: &str) -> BTreeSet<IpAddr> {
         let bits = u128::from_str_radix(line.split_whitespace().next()?, 16).ok()?;
         Some(Ipv6Addr::from(bits)).filter(|address| !address.is_unicast_link_local())
     });
-    let all = v4.chain(v6.map(IpAddr::V6));
-    all.filter(|address: &IpAddr| !address.is_loopback())
+    v4.chain(v6.map(IpAddr::V6))
+        .filter(|address: &IpAddr| !address.is_loopback())
         .collect()
 }
 

@@ -1,11 +1,12 @@
-//! What the log says of a panic.
+//! Logs panics.
 
-/// Where nothing unwinds, a panic ends the process before anybody else could say so.
-pub(crate) fn tell_panics() {
+/// Installs a hook that logs each panic, in builds that abort on panic. There the process ends
+/// before any other code could report it.
+pub(crate) fn tell_panics/*>install_panic_hook*/() {
     if cfg!(panic = "abort") {
-        let print = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            print(panic);
+            previous_hook(panic);
             let thread = std::thread::current();
             let name = thread.name().unwrap_or("without a name");
             tracing::error!(thread = name, "a panic ends the process");

@@ -1,4 +1,4 @@
-//! Which of the names in `--join` is this node, and where it listens.
+//! Determines which name in `--join` is this node, and on which address it listens for peers.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -13,71 +13,76 @@ use crate::config::settings::KAFKA_PORT;
 use crate::error::Error;
 use crate::host::{default_ports, default_route};
 
-/// Of several nodes on one machine, the first has this port.
-const PEERS_PORT: u16 = 9292;
-/// A name server that is silent for longer is taken for one that does not know.
-pub(crate) const RESOLVE_MAX: Duration = Duration::from_secs(5);
+/// The default peer port. If several names in `--join` are on this machine, a node without further
+/// settings takes the one with this port.
+const PEERS_PORT/*>DEFAULT_PEER_PORT*/: u16 = 9292;
+/// The time after which a DNS lookup counts as failed.
+pub(crate) const RESOLVE_MAX/*>RESOLVE_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-/// This node among others.
+/// The local node's advertised name and listen address for connections from peers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct PeerAddress {
     pub(crate) name: PeerName,
-    /// Where core 0 listens for peers.
+    /// The address on which core 0 listens for peers.
     pub(crate) listen: SocketAddr,
 }
 
-/// Why this node doesn't know its name, or where to listen.
+/// The reason why the node can't determine its peer name or listen address.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Unplaced {
-    /// The name server or the network may know better soon, so the start waits.
-    Late(String),
-    /// A person has to change something.
-    Wrong(String),
+pub(crate) enum Unplaced/*>PeerAddressError*/ {
+    /// DNS or the network may not be ready yet, so startup waits and retries.
+    Late/*>Transient*/(String),
+    /// The operator has to change the configuration.
+    Wrong/*>Misconfigured*/(String),
 }
 
 impl From<String> for Unplaced {
-    fn from(why: String) -> Self {
-        Self::Wrong(why)
+    fn from(reason: String) -> Self {
+        Self::Wrong(reason)
     }
 }
 
 impl From<Unplaced> for Error {
-    fn from((Unplaced::Late(reason) | Unplaced::Wrong(reason)): Unplaced) -> Self {
+    fn from(error: Unplaced) -> Self {
+        let (Unplaced::Late(reason) | Unplaced::Wrong(reason)) = error;
         Self::new(reason)
     }
 }
 
-/// Where a name leads, seen from this machine.
+/// A peer name with the result of its DNS lookup on this machine.
 #[derive(Clone, Debug)]
-struct Resolution {
+struct Resolution/*>ResolvedName*/ {
     name: PeerName,
-    /// Or why there are none.
+    /// The addresses of the name, or the reason why it doesn't resolve.
     addresses: Result<Vec<IpAddr>, String>,
-    /// Those that belong to this machine.
-    here: Vec<IpAddr>,
+    /// The subset of `addresses` that belongs to this machine.
+    here/*>local_addresses*/: Vec<IpAddr>,
 }
 
-/// Finds this node, whose own name is among `names` if there are any, and fills in what the settings leave open:
-/// it serves Kafka's clients on the same address, under the same name. None if it listens for no peers. `last` is
-/// where a member's name has led before, and `others` is where the other members were.
+/// Determines this node's peer name and listen address. Returns `None` if there are neither `names`
+/// nor `peers.listen`.
+///
+/// If `names` is not empty, one of them is this node. The Kafka listener in `settings` then
+/// defaults to the same address and host name. `last_address` is the address that this member's
+/// name had before. `peer_addresses` are the last addresses of the other members.
 ///
 /// # Errors
-/// What to add to the command line.
-pub(crate) async fn locate(
+/// If the name or the address can't be determined. The message names the flag to add.
+pub(crate) async fn locate/*>locate_local_node*/(
     rt: &Runtime,
     settings: &mut Settings,
     names: &[PeerName],
-    last: Option<IpAddr>,
-    others: &[IpAddr],
+    last_address: Option<IpAddr>,
+    peer_addresses: &[IpAddr],
 ) -> Result<Option<PeerAddress>, Unplaced> {
-    let own = match (names, settings.peers_listen) {
+    let local_node = match (names, settings.peers_listen) {
         ([], None) => return Ok(None),
         ([], Some(listen)) => PeerAddress {
             name: match &settings.peers_advertise {
                 Some(name) => name.clone(),
                 None if listen.ip().is_unspecified() => {
                     return Err(format!(
-                        "peers.listen is {listen}, which is every address, so other nodes must be told \
+                        "peers.listen is {listen}, which is every address, so the node needs an advertised \
                          one: add --advertise-peers HOST:PORT"
                     ).into());
                 }
@@ -86,112 +91,120 @@ pub(crate) async fn locate(
             listen,
         },
         (names, listen) => {
-            let led = resolve_all(rt, names, last, others).await;
-            let listen = listen.or_else(|| listen_beside_clients(settings, &led));
-            find(&led, listen, settings.peers_advertise.as_ref())?
+            let resolved = resolve_all(rt, names, last_address, peer_addresses).await;
+            let listen = listen.or_else(|| listen_beside_clients(settings, &resolved));
+            find(&resolved, listen, settings.peers_advertise.as_ref())?
         }
     };
     if !names.is_empty() {
-        default_kafka_listener(settings, &own);
+        default_kafka_listener(settings, &local_node);
     }
-    Ok(Some(own))
+    Ok(Some(local_node))
 }
 
-/// How a name fits the address on which this node is told to listen.
+/// The result of comparing a peer name with the address on which this node listens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fit {
+pub(crate) enum Fit/*>NameFit*/ {
+    /// The name resolves to this machine, and matches the listen address if there is one.
     Exact,
+    /// The name resolves to the listen address, but has a different port.
     OtherPort,
-    /// It leads to another address of this machine.
+    /// The name resolves to a different address of this machine.
     OtherAddress,
-    /// Or it leads nowhere.
+    /// The name resolves only to other machines, or not at all.
     OtherMachine,
 }
 
-/// `last` is where the name has led before.
-pub(crate) async fn fit(
+/// Resolves `name` and compares it with `listen`. Falls back to `last_address` if the name doesn't
+/// resolve.
+pub(crate) async fn fit/*>check_name_fit*/(
     rt: &Runtime,
     name: &PeerName,
-    last: Option<IpAddr>,
+    last_address: Option<IpAddr>,
     listen: Option<SocketAddr>,
 ) -> Fit {
-    Resolution::find(rt, name.clone(), last).await.fit(listen)
+    Resolution::find(rt, name.clone(), last_address).await.fit(listen)
 }
 
-/// Whether a blank node is one of those that it names.
-pub(crate) enum Match {
-    Here(PeerAddress),
-    /// Or why it is none of them.
-    Elsewhere(String),
+/// Whether a node with an empty data directory is itself in its `--join` list.
+pub(crate) enum Match/*>JoinListMatch*/ {
+    /// The node is in the list, with this name and listen address.
+    Here/*>Listed*/(PeerAddress),
+    /// The node is not in the list. The text explains why no name matches.
+    Elsewhere/*>NotListed*/(String),
 }
 
-/// As [`locate`] for a blank node, which may be none of `names`.
+/// Searches `names` for this node, like [`locate`], but for a node with an empty data directory,
+/// which need not be listed.
 ///
 /// # Errors
-/// It is not clear which of them it is.
-pub(crate) async fn find_among(
+/// If several names match, or the matching name has no usable address.
+pub(crate) async fn find_among/*>find_in_join_list*/(
     rt: &Runtime,
     settings: &mut Settings,
     names: &[PeerName],
 ) -> Result<Match, Unplaced> {
-    let led = resolve_all(rt, names, None, &[]).await;
-    let found = pick(
-        led,
+    let resolved = resolve_all(rt, names, None, &[]).await;
+    let matched = pick(
+        resolved,
         settings.peers_listen,
         settings.peers_advertise.as_ref(),
     )?;
-    if let Match::Here(own) = &found {
-        default_kafka_listener(settings, own);
+    if let Match::Here(local_node) = &matched {
+        default_kafka_listener(settings, local_node);
     }
-    Ok(found)
+    Ok(matched)
 }
 
-/// A name that also leads to other machines is nobody's own: each of them would form a cluster under it.
-fn pick(
-    mut led: Vec<Resolution>,
+/// Decides which of the resolved names is this node, if any. A name that also resolves to other
+/// machines doesn't count, because each of them would form a cluster under that name.
+fn pick/*>match_join_list*/(
+    mut resolved: Vec<Resolution>,
     listen: Option<SocketAddr>,
     advertise: Option<&PeerName>,
 ) -> Result<Match, Unplaced> {
-    // Several initial members find out from each other whether a name leads to the node that advertises it.
-    let is_told = |one: &Resolution| led.len() > 1 && advertise == Some(&one.name);
-    let shared = led.iter().filter(|one| one.is_shared() && !is_told(one));
+    // An advertised name is exempt if there are several initial members, because they verify with
+    // each other that it reaches the right node.
+    let is_advertised = |entry: &Resolution| resolved.len() > 1 && advertise == Some(&entry.name);
+    let shared = resolved.iter().filter(|entry| entry.is_shared() && !is_advertised(entry));
     let shared: Vec<Resolution> = shared.cloned().collect();
-    let is_shared = |one: &Resolution| shared.iter().any(|other| other.name == one.name);
-    for one in led.iter_mut().filter(|one| is_shared(one)) {
-        one.here.clear();
+    let is_shared = |entry: &Resolution| shared.iter().any(|other| other.name == entry.name);
+    for entry in resolved.iter_mut().filter(|entry| is_shared(entry)) {
+        entry.here.clear();
     }
-    let may_be = |led: &Resolution| match advertise {
-        Some(name) => led.name == *name,
-        None => led.fit(listen) == Fit::Exact,
+    let is_candidate = |entry: &Resolution| match advertise {
+        Some(name) => entry.name == *name,
+        None => entry.fit(listen) == Fit::Exact,
     };
-    if led.iter().any(|one| may_be(one) && !is_shared(one)) {
-        return find(&led, listen, advertise).map(Match::Here);
+    if resolved.iter().any(|entry| is_candidate(entry) && !is_shared(entry)) {
+        return find(&resolved, listen, advertise).map(Match::Here);
     }
-    let why = match shared.first() {
-        Some(one) => Some(format!(
+    let reason = match shared.first() {
+        Some(entry) => Some(format!(
             "{}, which is this machine and others, so it is no node's own name. List one name per initial node in --join",
-            one.leads()
+            entry.leads()
         )),
-        None => choose(&led, listen, advertise).err(),
+        None => choose(&resolved, listen, advertise).err(),
     };
-    Ok(Match::Elsewhere(why.unwrap_or_else(|| nowhere(&led))))
+    Ok(Match::Elsewhere(reason.unwrap_or_else(|| nowhere(&resolved))))
 }
 
-/// The place of a node that no other one has named. `member` is one that it can reach: so this node is told by the
-/// address from which it does, if the settings have no name.
+/// Determines the peer name and listen address of a joining node that is not in `--join`. If the
+/// settings give no name, the node advertises the source address from which it reaches `member`.
+/// The Kafka listener gets its defaults as in [`locate`].
 ///
 /// # Errors
-/// What to add to the command line.
-pub(crate) async fn facing(
+/// If there is no route to `member`, or the advertised name doesn't resolve to this machine.
+pub(crate) async fn facing/*>locate_unlisted_node*/(
     rt: &Runtime,
     settings: &mut Settings,
     member: &PeerName,
 ) -> Result<PeerAddress, Unplaced> {
-    let own = match (settings.peers_advertise.clone(), settings.peers_listen) {
+    let local_node = match (settings.peers_advertise.clone(), settings.peers_listen) {
         (Some(name), listen) => {
-            let others = resolve(rt, member).await.unwrap_or_default();
-            let led = resolve_all(rt, std::slice::from_ref(&name), None, &others).await;
-            find(&led, listen, Some(&name))?
+            let peer_addresses = resolve(rt, member).await.unwrap_or_default();
+            let resolved = resolve_all(rt, std::slice::from_ref(&name), None, &peer_addresses).await;
+            find(&resolved, listen, Some(&name))?
         }
         (None, Some(listen)) if !listen.ip().is_unspecified() => PeerAddress {
             name: PeerName::of(listen),
@@ -199,24 +212,25 @@ pub(crate) async fn facing(
         },
         (None, listen) => {
             let addresses = resolve(rt, member).await;
-            let late = |why| Unplaced::Late(format!("waits for a way to {member}: {why}"));
-            let from = rt.source_address(addresses.map_err(late)?[0]);
-            let from = from.map_err(|error| late(error.to_string()))?;
+            let transient = |reason| Unplaced::Late(format!("waits for a route to {member}: {reason}"));
+            let source_ip = rt.source_address(addresses.map_err(transient)?[0]);
+            let source_ip = source_ip.map_err(|error| transient(error.to_string()))?;
             let port = listen.map_or(PEERS_PORT, |listen| listen.port());
-            let seen = SocketAddr::new(from, port);
+            let advertised = SocketAddr::new(source_ip, port);
             PeerAddress {
-                name: PeerName::of(seen),
-                listen: listen.unwrap_or(seen),
+                name: PeerName::of(advertised),
+                listen: listen.unwrap_or(advertised),
             }
         }
     };
-    default_kafka_listener(settings, &own);
-    Ok(own)
+    default_kafka_listener(settings, &local_node);
+    Ok(local_node)
 }
 
-/// Where a node listens for others if nobody has said so: beside Kafka's clients, so that nodes can join one that
-/// runs alone. They are told the advertised host, or else the address.
-pub(crate) fn by_default(settings: &Settings, cores: u16) -> Option<PeerAddress> {
+/// Returns the default peer address of a single node, at which other nodes can join it. It has the
+/// IP address of the first Kafka listener, and its advertised host if there is one. Returns `None`
+/// if there is no usable address, or the port would bypass authentication.
+pub(crate) fn by_default/*>default_peer_address*/(settings: &Settings, cores: u16) -> Option<PeerAddress> {
     let listeners = settings
         .listeners()
         .ok()
@@ -225,7 +239,7 @@ pub(crate) fn by_default(settings: &Settings, cores: u16) -> Option<PeerAddress>
     let wanted = SocketAddr::new(first.at.ip(), PEERS_PORT);
     let listen = default_ports::for_peers(settings, wanted, cores)?;
     let mut advertised = settings.kafka_advertise.iter();
-    let name = if advertised.any(|told| told.host == first.host) {
+    let name = if advertised.any(|address| address.host == first.host) {
         format!("{}:{}", first.host, listen.port())
     } else {
         format!("{}:{}", first.at.ip(), listen.port())
@@ -236,210 +250,227 @@ pub(crate) fn by_default(settings: &Settings, cores: u16) -> Option<PeerAddress>
     })
 }
 
-/// Where a member listens whose own name leads to no address of this machine that others reach. Some systems give
-/// a machine's name to 127.0.1.1, and clients may come through another address.
-fn listen_beside_clients(settings: &Settings, led: &[Resolution]) -> Option<SocketAddr> {
-    let [Resolution { name, here, .. }] = led else {
+/// Returns the first Kafka listener's IP address with the peer port, for a member whose name
+/// resolves to no local address that peers can reach. Some systems map the machine's name to
+/// 127.0.1.1, while clients connect to another address.
+fn listen_beside_clients/*>fallback_listen_address*/(settings: &Settings, resolved: &[Resolution]) -> Option<SocketAddr> {
+    let [Resolution { name, here: local_addresses, .. }] = resolved else {
         return None;
     };
-    let is_hidden = !name.is_loopback() && here.iter().all(IpAddr::is_loopback);
-    let first = settings.kafka_listen.first().filter(|_| is_hidden)?;
-    let at = first.resolve().ok()?;
-    (!at.ip().is_loopback()).then(|| SocketAddr::new(at.ip(), name.port))
+    let is_loopback_only = !name.is_loopback() && local_addresses.iter().all(IpAddr::is_loopback);
+    let first = settings.kafka_listen.first().filter(|_| is_loopback_only)?;
+    let address = first.resolve().ok()?;
+    (!address.ip().is_loopback()).then(|| SocketAddr::new(address.ip(), name.port))
 }
 
-/// Kafka's clients are served on the same address, under the same name, if nothing else is said.
-fn default_kafka_listener(settings: &mut Settings, own: &PeerAddress) {
+/// Sets `kafka.listen` and `kafka.advertise` from the node's peer address and name, unless they are
+/// already set.
+fn default_kafka_listener/*>apply_kafka_listener_defaults*/(settings: &mut Settings, local_node: &PeerAddress) {
     if settings.kafka_listen.is_empty() {
-        let host = own.listen.ip().to_string();
+        let host = local_node.listen.ip().to_string();
         settings.kafka_listen = vec![HostPort::of(host, KAFKA_PORT)];
     }
     if let ([first, ..], []) = (&settings.kafka_listen[..], &settings.kafka_advertise[..]) {
         settings.kafka_advertise = vec![HostPort {
-            host: first.host_name().unwrap_or(&own.name.host).to_owned(),
+            host: first.host_name().unwrap_or(&local_node.name.host).to_owned(),
             ..first.clone()
         }];
     }
 }
 
-/// Resolves all names at once, because each may wait for a silent name server. `others` are addresses of other nodes.
+/// Resolves all names concurrently, because each lookup may wait for an unresponsive name server.
+/// The local addresses of each name are sorted by [`prefer`], using the routes to `peer_addresses`
+/// and to the other names.
 async fn resolve_all(
     rt: &Runtime,
     names: &[PeerName],
-    last: Option<IpAddr>,
-    others: &[IpAddr],
+    last_address: Option<IpAddr>,
+    peer_addresses: &[IpAddr],
 ) -> Vec<Resolution> {
-    let find = async move |rt: &Runtime, name| Resolution::find(rt, name, last).await;
-    let mut led = Task::for_each(rt, names.to_vec(), find).await;
-    if led.iter().any(|one| one.here.len() > 1) {
-        let named = led.iter().flat_map(|one| one.addresses.iter().flatten());
+    let find = async move |rt: &Runtime, name| Resolution::find(rt, name, last_address).await;
+    let mut resolved = Task::for_each(rt, names.to_vec(), find).await;
+    if resolved.iter().any(|entry| entry.here.len() > 1) {
+        let named = resolved.iter().flat_map(|entry| entry.addresses.iter().flatten());
         let remote = named
-            .chain(others)
+            .chain(peer_addresses)
             .copied()
-            .filter(|at| !rt.has_address(*at));
-        let from = |to| rt.source_address(to).ok();
-        let facing: Vec<IpAddr> = remote.filter_map(from).collect();
-        let outward = default_route::gateway().and_then(from);
-        led.iter_mut()
-            .for_each(|one| prefer(&mut one.here, &facing, outward));
+            .filter(|address| !rt.has_address(*address));
+        let source_for = |to| rt.source_address(to).ok();
+        let toward_peers: Vec<IpAddr> = remote.filter_map(source_for).collect();
+        let toward_gateway = default_route::gateway().and_then(source_for);
+        resolved.iter_mut()
+            .for_each(|entry| prefer(&mut entry.here, &toward_peers, toward_gateway));
     }
-    led
+    resolved
 }
 
-/// A machine's name may lead to all of its addresses, also to a bridge for containers. The first choice is one from
-/// which this machine reaches other nodes, then the one of its default route.
-fn prefer(here: &mut [IpAddr], facing: &[IpAddr], outward: Option<IpAddr>) {
-    here.sort_by_key(|at| {
-        if facing.contains(at) {
+/// Sorts local addresses, best first: those from which this machine reaches its peers, then the one
+/// of the default route, then the rest. A machine's name may resolve to all of its addresses,
+/// including that of a container bridge.
+fn prefer/*>sort_by_preference*/(local_addresses: &mut [IpAddr], toward_peers: &[IpAddr], toward_gateway: Option<IpAddr>) {
+    local_addresses.sort_by_key(|address| {
+        if toward_peers.contains(address) {
             0
         } else {
-            1 + u8::from(Some(*at) != outward)
+            1 + u8::from(Some(*address) != toward_gateway)
         }
     });
 }
 
-/// Where a name leads; see [`in_order`].
+/// Resolves a peer name to its addresses, in the order of [`in_order`].
 ///
 /// # Errors
-/// Why it leads nowhere.
+/// If the name doesn't resolve.
 pub(crate) async fn resolve(rt: &Runtime, name: &PeerName) -> Result<Vec<IpAddr>, String> {
     in_order(look_up(rt, name).await)
 }
 
-/// The name server's answer as it is.
+/// Returns the unsorted result of a DNS lookup, which fails after [`RESOLVE_MAX`].
 pub(crate) async fn look_up(rt: &Runtime, name: &PeerName) -> io::Result<Vec<IpAddr>> {
-    let found = timeout(rt, RESOLVE_MAX, rt.resolve(&name.host)).await;
-    found.unwrap_or_else(|_| Err(io::Error::other("no name server answers")))
+    let result = timeout(rt, RESOLVE_MAX, rt.resolve(&name.host)).await;
+    result.unwrap_or_else(|_| Err(io::Error::other("no name server answers")))
 }
 
 impl Resolution {
-    /// A name that leads nowhere at the moment is taken to lead where it did last.
-    async fn find(rt: &Runtime, name: PeerName, last: Option<IpAddr>) -> Self {
+    /// Resolves `name`. If that fails, assumes that the name still has `last_address`.
+    async fn find/*>resolve*/(rt: &Runtime, name: PeerName, last_address: Option<IpAddr>) -> Self {
         let addresses = resolve(rt, &name).await;
-        let addresses = addresses.or_else(|why| last.map(|last| vec![last]).ok_or(why));
-        let here = addresses.iter().flatten().copied();
+        let addresses = addresses.or_else(|reason| last_address.map(|last_address| vec![last_address]).ok_or(reason));
+        let local_addresses = addresses.iter().flatten().copied();
         Self {
             name,
-            here: here.filter(|address| rt.has_address(*address)).collect(),
+            here: local_addresses.filter(|address| rt.has_address(*address)).collect(),
             addresses,
         }
     }
 
+    /// Compares the name with the listen address. Without `listen`, any address of this machine is
+    /// an exact fit.
     fn fit(&self, listen: Option<SocketAddr>) -> Fit {
-        let leads_to = |at: IpAddr| {
-            // Some systems give a machine's name to 127.0.1.1, and other machines know better.
-            let is_hidden = self.here.iter().all(IpAddr::is_loopback) && !at.is_loopback();
-            at.is_unspecified() || self.here.contains(&at) || is_hidden
+        let resolves_to = |address: IpAddr| {
+            // Some systems map their own name to 127.0.1.1, while other machines resolve it to the
+            // real address.
+            let is_loopback_only = self.here.iter().all(IpAddr::is_loopback) && !address.is_loopback();
+            address.is_unspecified() || self.here.contains(&address) || is_loopback_only
         };
         match listen {
             _ if self.here.is_empty() => Fit::OtherMachine,
-            Some(at) if !leads_to(at.ip()) => Fit::OtherAddress,
-            Some(at) if at.port() != self.name.port => Fit::OtherPort,
+            Some(address) if !resolves_to(address.ip()) => Fit::OtherAddress,
+            Some(address) if address.port() != self.name.port => Fit::OtherPort,
             _ => Fit::Exact,
         }
     }
 
-    /// Whether it leads to this machine and to another one. An address of the other family may be this machine's
-    /// too, behind a translation.
+    /// Returns whether the name resolves both to this machine and to another one. Only addresses of
+    /// the same family are compared, because one of the other family may reach this machine through
+    /// address translation.
     fn is_shared(&self) -> bool {
-        let all = self.addresses.iter().flatten();
-        let all = all.filter(|address| !address.is_loopback());
-        let (here, elsewhere): (Vec<&IpAddr>, Vec<_>) = all.partition(|a| self.here.contains(a));
-        let has_rival = |one: &&IpAddr| elsewhere.iter().any(|o| o.is_ipv4() == one.is_ipv4());
-        here.iter().any(has_rival)
+        let addresses = self.addresses.iter().flatten();
+        let addresses = addresses.filter(|address| !address.is_loopback());
+        let (local_addresses, remote): (Vec<&IpAddr>, Vec<_>) = addresses.partition(|a| self.here.contains(a));
+        let has_remote_of_same_family = |local: &&IpAddr| remote.iter().any(|other| other.is_ipv4() == local.is_ipv4());
+        local_addresses.iter().any(has_remote_of_same_family)
     }
 
-    /// As people are told.
-    fn leads(&self) -> String {
+    /// Formats the name with its addresses or its lookup error, for messages.
+    fn leads/*>describe*/(&self) -> String {
         let name = &self.name;
         match &self.addresses {
             Ok(addresses) => {
                 let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
                 format!("{name} is {}", addresses.join(" and "))
             }
-            Err(why) => format!("{name}: {why}"),
+            Err(reason) => format!("{name}: {reason}"),
         }
     }
 }
 
-fn find(
-    led: &[Resolution],
+/// Selects this node's name with [`choose`], and derives the listen address from it unless `listen`
+/// is given.
+fn find/*>select_peer_address*/(
+    resolved: &[Resolution],
     listen: Option<SocketAddr>,
     advertise: Option<&PeerName>,
 ) -> Result<PeerAddress, Unplaced> {
-    let mine = choose(led, listen, advertise)?;
+    let local_name = choose(resolved, listen, advertise)?;
     let listen = match listen {
         Some(listen) => listen,
-        None => SocketAddr::new(reachable(mine, led)?, mine.name.port),
+        None => SocketAddr::new(reachable(local_name, resolved)?, local_name.name.port),
     };
     Ok(PeerAddress {
-        name: mine.name.clone(),
+        name: local_name.name.clone(),
         listen,
     })
 }
 
-/// The name that is told, or else the only one that fits.
-fn choose<'a>(
-    led: &'a [Resolution],
+/// Selects this node's entry: the advertised name if there is one, or else the only name that
+/// matches this machine and `listen`. Without `listen`, the default port breaks a tie.
+fn choose/*>select_local_name*/<'a>(
+    resolved: &'a [Resolution],
     listen: Option<SocketAddr>,
     advertise: Option<&PeerName>,
 ) -> Result<&'a Resolution, String> {
-    let names = list(&led.iter().map(|led| led.name.clone()).collect::<Vec<_>>());
+    let names = list(&resolved.iter().map(|entry| entry.name.clone()).collect::<Vec<_>>());
     if let Some(name) = advertise {
-        let told = led.iter().find(|led| led.name == *name);
-        return told.ok_or_else(|| {
+        let advertised = resolved.iter().find(|entry| entry.name == *name);
+        return advertised.ok_or_else(|| {
             format!("peers.advertise is {name}, which is none of the nodes in --join {names}")
         });
     }
-    let is_single = led.len() == 1;
-    // A single name is this node's, even while it leads nowhere.
-    let here = led.iter().filter(|one| is_single || !one.here.is_empty());
-    let here: Vec<&Resolution> = here.collect();
-    let only = |fits: &dyn Fn(&Resolution) -> bool| {
-        let mut fitting = here.iter().copied().filter(|led| fits(led));
+    let is_single = resolved.len() == 1;
+    // A single name is this node's, even while it doesn't resolve.
+    let candidates = resolved.iter().filter(|entry| is_single || !entry.here.is_empty());
+    let candidates: Vec<&Resolution> = candidates.collect();
+    let unique = |fits: &dyn Fn(&Resolution) -> bool| {
+        let mut fitting = candidates.iter().copied().filter(|entry| fits(entry));
         fitting.next().filter(|_| fitting.next().is_none())
     };
     if let Some(listen) = listen {
-        let is_other = |led: &Resolution| led.fit(Some(listen)) == Fit::OtherAddress;
+        let is_other = |entry: &Resolution| entry.fit(Some(listen)) == Fit::OtherAddress;
         let fits =
-            |led: &Resolution| led.name.port == listen.port() && (is_single || !is_other(led));
-        let exactly = only(&|led| fits(led) && led.here.contains(&listen.ip()));
-        return exactly.or_else(|| only(&fits)).ok_or_else(|| {
+            |entry: &Resolution| entry.name.port == listen.port() && (is_single || !is_other(entry));
+        let exactly = unique(&|entry| fits(entry) && entry.here.contains(&listen.ip()));
+        return exactly.or_else(|| unique(&fits)).ok_or_else(|| {
             format!(
                 "peers.listen is {listen}, and it is not clear which node of --join {names} that is: add \
                  --advertise-peers HOST:PORT with one of these names. A member may take a new name in that way"
             )
         });
     }
-    let first = || only(&|led| led.name.port == PEERS_PORT);
-    only(&|_| true)
-        .or_else(first)
-        .ok_or_else(|| match &here[..] {
-            [] => nowhere(led),
-            [one, ..] => format!(
+    let on_default_port = || unique(&|entry| entry.name.port == PEERS_PORT);
+    unique(&|_| true)
+        .or_else(on_default_port)
+        .ok_or_else(|| match &candidates[..] {
+            [] => nowhere(resolved),
+            [first, ..] => format!(
                 "{} are all this machine: say which one this node is, such as --listen-peers {}",
-                list(&here.iter().map(|led| led.name.clone()).collect::<Vec<_>>()),
-                SocketAddr::new(one.here[0], one.name.port)
+                list(&candidates.iter().map(|entry| entry.name.clone()).collect::<Vec<_>>()),
+                SocketAddr::new(first.here[0], first.name.port)
             ),
         })
 }
 
-/// The address at which others can reach this node.
-fn reachable(mine: &Resolution, all: &[Resolution]) -> Result<IpAddr, Unplaced> {
-    let name = &mine.name;
-    let Some(address) = mine.here.first() else {
-        let why = format!(
+/// Returns the local address of `local_name` at which the other nodes can reach this one.
+///
+/// # Errors
+/// If the name has no local address, or has only a loopback address although another name is not
+/// local.
+fn reachable/*>reachable_address*/(local_name: &Resolution, resolved: &[Resolution]) -> Result<IpAddr, Unplaced> {
+    let name = &local_name.name;
+    let Some(address) = local_name.here.first() else {
+        let reason = format!(
             "{name} does not lead to an address of this machine ({}). If that stays so, say where to listen with \
              --listen-peers ADDRESS:{}. If this node has moved, give it its new name with --advertise-peers HOST:PORT",
-            mine.leads(),
+            local_name.leads(),
             name.port
         );
-        return Err(Unplaced::Late(format!("waits for its own name: {why}")));
+        return Err(Unplaced::Late(format!("waits for its own name: {reason}")));
     };
-    // Some systems give a machine's own name to 127.0.1.1.
-    let elsewhere = all.iter().find(|other| other.here.is_empty());
-    match elsewhere {
-        // It may be a misspelt name of this machine, and then nothing is wrong with the address.
+    // Some systems map their own name to 127.0.1.1, which remote nodes can't reach.
+    let remote = resolved.iter().find(|other| other.here.is_empty());
+    match remote {
+        // The other name may be a misspelled name of this machine. Then the loopback address is
+        // correct.
         Some(other) if address.is_loopback() && other.addresses.is_err() => Err(format!(
             "{}. Correct it in --join. If it is another machine, which cannot reach {address}, say where to \
              listen with --listen-peers ADDRESS:{}",
@@ -455,12 +486,13 @@ fn reachable(mine: &Resolution, all: &[Resolution]) -> Result<IpAddr, Unplaced> 
     }
 }
 
-fn nowhere(led: &[Resolution]) -> String {
-    let all: Vec<String> = led.iter().map(Resolution::leads).collect();
+/// Builds the error message for a list in which no name resolves to this machine.
+fn nowhere/*>no_local_name_error*/(resolved: &[Resolution]) -> String {
+    let descriptions: Vec<String> = resolved.iter().map(Resolution::leads).collect();
     format!(
         "no name of this node leads to this machine ({}): correct the names, or add --advertise-peers \
          HOST:PORT with this node's name and --listen-peers ADDRESS:PORT with an address of this machine",
-        all.join("; ")
+        descriptions.join("; ")
     )
 }
 

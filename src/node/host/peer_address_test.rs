@@ -2,73 +2,73 @@ use super::*;
 use crate::config::listeners::told;
 use crate::config::peer_name::UNRESOLVED;
 
-/// Names and where they lead; a `+` marks addresses of this machine.
-fn led(all: &[(&str, &[&str])]) -> Vec<Resolution> {
-    let one = |(name, addresses): &(&str, &[&str])| {
+/// Builds lookup results from names and their addresses. A `+` marks an address of this machine.
+fn led/*>resolved*/(names: &[(&str, &[&str])]) -> Vec<Resolution> {
+    let to_entry = |(name, addresses): &(&str, &[&str])| {
         let parse = |text: &str| text.trim_start_matches('+').parse::<IpAddr>().unwrap();
-        let here = addresses.iter().filter(|text| text.starts_with('+'));
+        let local = addresses.iter().filter(|text| text.starts_with('+'));
         Resolution {
             name: name.parse().unwrap(),
             addresses: Ok(addresses.iter().map(|text| parse(text)).collect()),
-            here: here.map(|text| parse(text)).collect(),
+            here: local.map(|text| parse(text)).collect(),
         }
     };
-    all.iter().map(one).collect()
+    names.iter().map(to_entry).collect()
 }
 
 #[track_caller]
 fn check(
-    all: &[(&str, &[&str])],
+    names: &[(&str, &[&str])],
     listen: Option<&str>,
     advertise: Option<&str>,
     expected: Result<(&str, &str), &str>,
 ) {
     let listen = listen.map(|text| text.parse().unwrap());
     let advertise = advertise.map(|text| text.parse().unwrap());
-    let found = find(&led(all), listen, advertise.as_ref())
+    let result = find(&led(names), listen, advertise.as_ref())
         .map_err(|error| crate::Error::from(error).to_string());
-    match (found, expected) {
-        (Ok(own), Ok((name, listen))) => {
+    match (result, expected) {
+        (Ok(local_node), Ok((name, listen))) => {
             assert_eq!(
-                (&*own.name.to_string(), &*own.listen.to_string()),
+                (&*local_node.name.to_string(), &*local_node.listen.to_string()),
                 (name, listen)
             );
         }
-        (Err(why), Err(says)) => assert!(why.contains(says), "{why}"),
-        (found, expected) => panic!("{found:?}, not {expected:?}"),
+        (Err(message), Err(fragment)) => assert!(message.contains(fragment), "{message}"),
+        (result, expected) => panic!("{result:?}, not {expected:?}"),
     }
 }
 
 #[test]
 fn one_machine_for_each_node() {
-    let all: [(&str, &[&str]); 3] = [
+    let names: [(&str, &[&str]); 3] = [
         ("a:9292", &["10.0.0.1"]),
         ("b:7000", &["+10.0.0.2"]),
         ("c:9292", &["10.0.0.3"]),
     ];
     let b = Ok(("b:7000", "10.0.0.2:7000"));
-    check(&all, None, None, b);
+    check(&names, None, None, b);
     check(
-        &all,
+        &names,
         Some("0.0.0.0:7000"),
         None,
         Ok(("b:7000", "0.0.0.0:7000")),
     );
-    check(&all, Some("10.0.0.2:7001"), None, Err("--advertise-peers"));
+    check(&names, Some("10.0.0.2:7001"), None, Err("--advertise-peers"));
     check(
-        &all,
+        &names,
         Some("10.9.0.2:7001"),
         Some("B:7000"),
         Ok(("b:7000", "10.9.0.2:7001")),
     );
     check(
-        &all,
+        &names,
         None,
         Some("c:9292"),
         Err("--listen-peers ADDRESS:9292"),
     );
     check(
-        &all,
+        &names,
         None,
         Some("d:9292"),
         Err("none of the nodes in --join a:9292,b:7000"),
@@ -77,47 +77,47 @@ fn one_machine_for_each_node() {
 
 #[test]
 fn several_nodes_on_one_machine() {
-    let all: [(&str, &[&str]); 3] = [
+    let names: [(&str, &[&str]); 3] = [
         ("localhost:9292", &["+127.0.0.1"]),
         ("localhost:9392", &["+127.0.0.1"]),
         ("localhost:9492", &["+127.0.0.1"]),
     ];
-    check(&all, None, None, Ok(("localhost:9292", "127.0.0.1:9292")));
+    check(&names, None, None, Ok(("localhost:9292", "127.0.0.1:9292")));
     let second = Ok(("localhost:9392", "127.0.0.1:9392"));
-    check(&all, Some("127.0.0.1:9392"), None, second);
-    check(&all[1..], None, None, Err("--listen-peers 127.0.0.1:9392"));
+    check(&names, Some("127.0.0.1:9392"), None, second);
+    check(&names[1..], None, None, Err("--listen-peers 127.0.0.1:9392"));
     // The same port on several addresses.
-    let all: [(&str, &[&str]); 2] = [("a:9292", &["+127.0.0.1"]), ("b:9292", &["+127.0.0.2"])];
-    check(&all, None, None, Err("are all this machine"));
+    let names: [(&str, &[&str]); 2] = [("a:9292", &["+127.0.0.1"]), ("b:9292", &["+127.0.0.2"])];
+    check(&names, None, None, Err("are all this machine"));
     check(
-        &all,
+        &names,
         Some("127.0.0.2:9292"),
         None,
         Ok(("b:9292", "127.0.0.2:9292")),
     );
-    check(&all, Some("0.0.0.0:9292"), None, Err("--advertise-peers"));
+    check(&names, Some("0.0.0.0:9292"), None, Err("--advertise-peers"));
 }
 
 #[test]
-fn a_name_that_only_this_machine_reaches_is_told() {
-    let all: [(&str, &[&str]); 2] = [("a:9292", &["+127.0.1.1"]), ("b:9292", &["10.0.0.2"])];
-    check(&all, None, None, Err("correct /etc/hosts"));
+fn a_name_that_only_this_machine_reaches_is_told/*>a_name_that_only_this_machine_reaches_is_reported*/() {
+    let names: [(&str, &[&str]); 2] = [("a:9292", &["+127.0.1.1"]), ("b:9292", &["10.0.0.2"])];
+    check(&names, None, None, Err("correct /etc/hosts"));
     check(
-        &all,
+        &names,
         Some("10.0.0.1:9292"),
         None,
         Ok(("a:9292", "10.0.0.1:9292")),
     );
-    check(&all[1..], None, None, Err("b:9292 is 10.0.0.2"));
+    check(&names[1..], None, None, Err("b:9292 is 10.0.0.2"));
 }
 
 #[test]
-fn a_founder_that_does_not_resolve_is_not_blamed_on_the_hosts_file() {
-    let mut all = led(&[("localhost:9292", &["+127.0.0.1"]), ("locahost:9392", &[])]);
-    all[1].addresses = Err(UNRESOLVED.into());
-    let why = crate::Error::from(find(&all, None, None).unwrap_err()).to_string();
-    let says = "locahost:9392: the name does not resolve. Correct it in --join";
-    assert!(why.starts_with(says), "{why}");
+fn a_founder_that_does_not_resolve_is_not_blamed_on_the_hosts_file/*>an_initial_member_that_does_not_resolve_is_not_blamed_on_the_hosts_file*/() {
+    let mut names = led(&[("localhost:9292", &["+127.0.0.1"]), ("locahost:9392", &[])]);
+    names[1].addresses = Err(UNRESOLVED.into());
+    let message = crate::Error::from(find(&names, None, None).unwrap_err()).to_string();
+    let fragment = "locahost:9392: the name does not resolve. Correct it in --join";
+    assert!(message.starts_with(fragment), "{message}");
 }
 
 #[tokio::test(flavor = "local")]
@@ -129,8 +129,8 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
         for listen in listen {
             settings.set("peers.listen", listen).unwrap();
         }
-        let own = locate(rt, &mut settings, &names, last.parse().ok(), &[]).await;
-        own.map(|own| own.unwrap().listen.to_string())
+        let local_node = locate(rt, &mut settings, &names, last.parse().ok(), &[]).await;
+        local_node.map(|local_node| local_node.unwrap().listen.to_string())
             .map_err(|error| crate::Error::from(error).to_string())
     };
     assert_eq!(find("127.0.0.1", &[]).await, Ok("127.0.0.1:9292".into()));
@@ -138,17 +138,17 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
     for last in ["", "192.0.2.1"] {
         let mut settings = Settings::default();
         settings.set("kafka.listen", "0.0.0.0:7").unwrap();
-        let own = locate(rt, &mut settings, &names, last.parse().ok(), &[]).await;
-        assert_eq!(own.unwrap().unwrap().listen.to_string(), "0.0.0.0:9292");
+        let local_node = locate(rt, &mut settings, &names, last.parse().ok(), &[]).await;
+        assert_eq!(local_node.unwrap().unwrap().listen.to_string(), "0.0.0.0:9292");
         let refused = find(last, &[]).await.unwrap_err();
         assert!(refused.contains("--listen-peers ADDRESS:9292"), "{refused}");
-        let told = find(last, &["127.0.0.2:9292"]).await;
-        assert_eq!(told, Ok("127.0.0.2:9292".into()));
+        let explicit = find(last, &["127.0.0.2:9292"]).await;
+        assert_eq!(explicit, Ok("127.0.0.2:9292".into()));
     }
 }
 
 #[tokio::test(flavor = "local")]
-async fn a_node_that_nobody_names_is_told_by_its_address() {
+async fn a_node_that_nobody_names_is_told_by_its_address/*>a_node_that_nobody_names_advertises_its_address*/() {
     let rt = &Runtime::housekeeping();
     let member: PeerName = "localhost:9292".parse().unwrap();
     let check = async |set: &[(&str, &str)], expected: [&str; 2]| {
@@ -156,8 +156,8 @@ async fn a_node_that_nobody_names_is_told_by_its_address() {
         for (name, value) in set {
             settings.set(name, value).unwrap();
         }
-        let own = facing(rt, &mut settings, &member).await.unwrap();
-        assert_eq!([own.name.to_string(), own.listen.to_string()], expected);
+        let local_node = facing(rt, &mut settings, &member).await.unwrap();
+        assert_eq!([local_node.name.to_string(), local_node.listen.to_string()], expected);
         settings.listeners().unwrap()[0].host.clone()
     };
     let seen = "127.0.0.1:9292";
@@ -165,11 +165,11 @@ async fn a_node_that_nobody_names_is_told_by_its_address() {
     let listen = ("peers.listen", "127.0.0.2:9392");
     assert_eq!(check(&[listen], ["127.0.0.2:9392"; 2]).await, "127.0.0.2");
     let anywhere = ("peers.listen", "0.0.0.0:9392");
-    let told = ["127.0.0.1:9392", "0.0.0.0:9392"];
-    check(&[anywhere], told).await;
+    let advertised = ["127.0.0.1:9392", "0.0.0.0:9392"];
+    check(&[anywhere], advertised).await;
     let name = ("peers.advertise", "localhost:9492");
-    let told = check(&[name], ["localhost:9492", "127.0.0.1:9492"]).await;
-    assert_eq!(told, "localhost");
+    let advertised = check(&[name], ["localhost:9492", "127.0.0.1:9492"]).await;
+    assert_eq!(advertised, "localhost");
 }
 
 #[tokio::test(flavor = "local")]
@@ -183,22 +183,22 @@ async fn a_blank_node_may_be_none_of_those_that_it_names() {
         }
         let names = crate::config::peer_name::names(names).unwrap();
         match find_among(rt, &mut settings, &names).await.unwrap() {
-            Match::Here(own) => own.name.to_string(),
-            Match::Elsewhere(why) => why,
+            Match::Here(local_node) => local_node.name.to_string(),
+            Match::Elsewhere(message) => message,
         }
     };
-    let here = "127.0.0.1:9292";
-    assert_eq!(find(here, None).await, here);
+    let local = "127.0.0.1:9292";
+    assert_eq!(find(local, None).await, local);
     for (names, listen) in [
-        (here, Some("127.0.0.1:9392")),
+        (local, Some("127.0.0.1:9392")),
         // Another node of this machine has the same port.
         ("127.0.0.3:9292", Some("127.0.0.5:9292")),
         ("192.0.2.1:9292", None),
-        // Only its owner can say that this leads here.
+        // Only `--advertise-peers` can claim that this address reaches this machine.
         ("192.0.2.1:9292", Some("127.0.0.1:9292")),
     ] {
-        let why = find(names, listen).await;
-        assert!(why.contains("--advertise-peers"), "{why}");
+        let message = find(names, listen).await;
+        assert!(message.contains("--advertise-peers"), "{message}");
     }
 }
 
@@ -209,15 +209,15 @@ fn a_node_alone_listens_for_others_beside_its_clients() {
         for (name, value) in set {
             settings.set(name, value).unwrap();
         }
-        let own = by_default(&settings, 1);
-        let own = own.map(|own| [own.name.to_string(), own.listen.to_string()]);
-        assert_eq!(own, expected.map(|all| all.map(str::to_owned)));
+        let local_node = by_default(&settings, 1);
+        let local_node = local_node.map(|local_node| [local_node.name.to_string(), local_node.listen.to_string()]);
+        assert_eq!(local_node, expected.map(|texts| texts.map(str::to_owned)));
     };
     check(&[], Some(["127.0.0.1:9292"; 2]));
     let anywhere = ("kafka.listen", "0.0.0.0:7");
     let named = ("kafka.advertise", "a:8");
     check(&[anywhere, named], Some(["a:9292", "0.0.0.0:9292"]));
-    // Each client is led to its own machine, and so would nodes be.
+    // This address would send each peer to its own machine, as it does with clients.
     check(&[anywhere, ("kafka.advertise", "0.0.0.0:8")], None);
 }
 
@@ -226,9 +226,9 @@ async fn clients_are_served_under_the_same_name() {
     let rt = &Runtime::housekeeping();
     let mut settings = Settings::default();
     let names = crate::config::peer_name::names("localhost:9292,localhost:9392").unwrap();
-    let own = locate(rt, &mut settings, &names, None, &[]).await;
-    let own = own.unwrap().unwrap();
-    assert_eq!(own.name.to_string(), "localhost:9292");
+    let local_node = locate(rt, &mut settings, &names, None, &[]).await;
+    let local_node = local_node.unwrap().unwrap();
+    assert_eq!(local_node.name.to_string(), "localhost:9292");
     let listeners = settings.listeners().unwrap();
     assert!(listeners[0].at.ip().is_loopback());
     assert_eq!(told(&listeners[0]), "PLAINTEXT://localhost:9092");
@@ -243,21 +243,21 @@ async fn clients_are_served_under_the_same_name() {
 
 #[test]
 fn a_name_that_also_leads_elsewhere_is_nobodys_own() {
-    let check = |all: &[(&str, &[&str])], advertise: Option<&str>, expected: &str| {
+    let check = |names: &[(&str, &[&str])], advertise: Option<&str>, expected: &str| {
         let advertise = advertise.map(|text| text.parse().unwrap());
-        let found = match pick(led(all), None, advertise.as_ref()).unwrap() {
-            Match::Here(own) => format!("this is {}", own.name),
-            Match::Elsewhere(why) => why,
+        let result = match pick(led(names), None, advertise.as_ref()).unwrap() {
+            Match::Here(local_node) => format!("this is {}", local_node.name),
+            Match::Elsewhere(message) => message,
         };
-        assert!(found.contains(expected), "{found}");
+        assert!(result.contains(expected), "{result}");
     };
-    let all: (&str, &[&str]) = ("all:1", &["10.0.0.1", "+10.0.0.2"]);
-    check(&[all], None, "no node's own name");
-    check(&[all], Some("all:1"), "no node's own name");
-    check(&[all, ("c:1", &["10.0.0.3"])], None, "no node's own name");
-    check(&[all, ("b:1", &["+10.0.0.2"])], None, "this is b:1");
+    let shared: (&str, &[&str]) = ("all:1", &["10.0.0.1", "+10.0.0.2"]);
+    check(&[shared], None, "no node's own name");
+    check(&[shared], Some("all:1"), "no node's own name");
+    check(&[shared, ("c:1", &["10.0.0.3"])], None, "no node's own name");
+    check(&[shared, ("b:1", &["+10.0.0.2"])], None, "this is b:1");
     check(
-        &[all, ("c:1", &["10.0.0.3"])],
+        &[shared, ("c:1", &["10.0.0.3"])],
         Some("all:1"),
         "this is all:1",
     );
@@ -272,12 +272,12 @@ fn a_name_that_also_leads_elsewhere_is_nobodys_own() {
 
 #[test]
 fn a_bridge_for_containers_is_the_last_choice() {
-    let all = ["10.8.0.1", "10.77.0.2", "192.168.0.2"].map(|at| at.parse::<IpAddr>().unwrap());
-    let [bridge, private, public] = all;
+    let addresses = ["10.8.0.1", "10.77.0.2", "192.168.0.2"].map(|text| text.parse::<IpAddr>().unwrap());
+    let [bridge, private, public] = addresses;
     let first = |facing: &[IpAddr], outward| {
-        let mut here = all;
-        prefer(&mut here, facing, outward);
-        here[0]
+        let mut local = addresses;
+        prefer(&mut local, facing, outward);
+        local[0]
     };
     assert_eq!(first(&[private], Some(public)), private);
     assert_eq!(first(&[public, private], Some(public)), private);

@@ -1,4 +1,4 @@
-//! Resolves the names of nodes for the cores, which share each look-up and its answer.
+//! A caching DNS resolver for the names of peers, shared by all cores.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,27 +12,32 @@ use corelog_rt::backend::Boxed;
 
 use crate::config::peer_name::{for_others, in_order};
 
-/// All cores ask for the same name at about the same time: one answer serves them.
-const ANSWER_KEPT: Duration = Duration::from_millis(500);
-/// A name that nobody has asked for since is forgotten.
-const NAME_KEPT: Duration = Duration::from_secs(600);
+/// The time for which the result of a lookup is reused. All cores resolve the same name at about
+/// the same time, so one lookup serves them all.
+const ANSWER_KEPT/*>RESULT_TTL*/: Duration = Duration::from_millis(500);
+/// The time after its last lookup at which a name is evicted from the cache.
+const NAME_KEPT/*>ENTRY_TTL*/: Duration = Duration::from_secs(600);
 
-type Find = dyn Fn(&Runtime, &str) -> Boxed<io::Result<Vec<IpAddr>>> + Send + Sync;
+/// A function that resolves a host name. Tests replace it.
+type Find/*>LookupFn*/ = dyn Fn(&Runtime, &str) -> Boxed<io::Result<Vec<IpAddr>>> + Send + Sync;
 
-/// Clones share their answers. There is at most one look-up per member's name.
+/// A caching DNS resolver. Clones share the cache, and at most one lookup per name is in flight.
 #[derive(Clone)]
 pub(crate) struct Resolver {
-    find: Arc<Find>,
-    kept: Duration,
+    find/*>lookup*/: Arc<Find>,
+    /// The time for which the result of a lookup is reused.
+    kept/*>result_ttl*/: Duration,
     hosts: Arc<Mutex<BTreeMap<String, Host>>>,
 }
 
+/// The cached result and the pending requests for one host name.
 #[derive(Default)]
-struct Host {
-    /// The latest answer and its time. If it has no address, the log has said why.
-    answer: Option<(Monotonic, Vec<IpAddr>)>,
-    /// Not empty while a core resolves the name.
-    waiting: Vec<flume::Sender<Vec<IpAddr>>>,
+struct Host/*>HostEntry*/ {
+    /// The time and the addresses of the latest lookup. An empty list means that the lookup failed,
+    /// which has been logged.
+    answer/*>last_result*/: Option<(Monotonic, Vec<IpAddr>)>,
+    /// The callers that wait for the lookup in flight. Empty if there is none.
+    waiting/*>waiters*/: Vec<flume::Sender<Vec<IpAddr>>>,
 }
 
 impl Resolver {
@@ -40,36 +45,38 @@ impl Resolver {
         Self::with(ANSWER_KEPT, Runtime::resolve)
     }
 
-    pub(crate) fn with(
-        kept: Duration,
-        find: impl Fn(&Runtime, &str) -> Boxed<io::Result<Vec<IpAddr>>> + Send + Sync + 'static,
+    /// Creates a resolver that calls `lookup`, and reuses each result for `result_ttl`.
+    pub(crate) fn with/*>with_lookup*/(
+        result_ttl: Duration,
+        lookup: impl Fn(&Runtime, &str) -> Boxed<io::Result<Vec<IpAddr>>> + Send + Sync + 'static,
     ) -> Self {
         Self {
-            find: Arc::new(find),
-            kept,
+            find: Arc::new(lookup),
+            kept: result_ttl,
             hosts: Arc::default(),
         }
     }
 
-    /// A name server that answers at once.
+    /// Creates a resolver whose lookups complete immediately.
     #[cfg(test)]
-    pub(crate) fn answering(
-        kept: Duration,
-        find: impl Fn() -> Vec<IpAddr> + Send + Sync + 'static,
+    pub(crate) fn answering/*>with_immediate_lookup*/(
+        result_ttl: Duration,
+        lookup: impl Fn() -> Vec<IpAddr> + Send + Sync + 'static,
     ) -> Self {
-        Self::with(kept, move |_, _| Box::pin(std::future::ready(Ok(find()))))
+        Self::with(result_ttl, move |_, _| Box::pin(std::future::ready(Ok(lookup()))))
     }
 
-    /// The addresses on which the node of this name may listen. None if the name doesn't resolve; the log says why.
+    /// Returns the addresses on which the node with this host name may listen. If the name doesn't
+    /// resolve, returns an empty list and logs the reason.
     pub(crate) async fn addresses(&self, rt: &Runtime, name: &str) -> Vec<IpAddr> {
-        let (answer, answered) = flume::bounded(1);
+        let (sender, receiver) = flume::bounded(1);
         let is_first = self.host(rt, name, |host| match &host.answer {
-            Some((at, known)) if rt.now().since(*at) < self.kept => {
-                drop(answer.send(known.clone()));
+            Some((resolved_at, cached)) if rt.now().since(*resolved_at) < self.kept => {
+                drop(sender.send(cached.clone()));
                 false
             }
             _ => {
-                host.waiting.push(answer);
+                host.waiting.push(sender);
                 host.waiting.len() == 1
             }
         });
@@ -77,35 +84,41 @@ impl Resolver {
             let resolver = self.clone();
             let host = name.to_owned();
             let core = rt.clone();
+            // The lookup is a task of its own, so it completes for the other waiters even if this
+            // caller is cancelled.
             rt.spawn(async move {
-                let found = in_order((resolver.find)(&core, &host).await);
-                resolver.answer(&core, &host, found.map(for_others));
+                let result = in_order((resolver.find)(&core, &host).await);
+                resolver.answer(&core, &host, result.map(for_others));
             });
         }
-        answered.recv_async().await.unwrap_or_default()
+        receiver.recv_async().await.unwrap_or_default()
     }
 
-    fn answer(&self, rt: &Runtime, name: &str, found: Result<Vec<IpAddr>, String>) {
-        let addresses = found.clone().unwrap_or_default();
-        let (before, waiting) = self.host(rt, name, |host| {
-            let before = host.answer.replace((rt.now(), addresses.clone()));
-            (before, std::mem::take(&mut host.waiting))
+    /// Caches the result of a lookup, and sends it to all waiters.
+    fn answer/*>complete_lookup*/(&self, rt: &Runtime, name: &str, result: Result<Vec<IpAddr>, String>) {
+        let addresses = result.clone().unwrap_or_default();
+        let (previous, waiters) = self.host(rt, name, |host| {
+            let previous = host.answer.replace((rt.now(), addresses.clone()));
+            (previous, std::mem::take(&mut host.waiting))
         });
-        if let Err(why) = found
-            && before.is_none_or(|(_, before)| !before.is_empty())
+        // Log only the first of consecutive failures.
+        if let Err(reason) = result
+            && previous.is_none_or(|(_, previous)| !previous.is_empty())
         {
-            tracing::warn!(host = name, "look up a node: {why}");
+            tracing::warn!(host = name, "look up a node: {reason}");
         }
-        for answer in waiting {
+        for waiter in waiters {
             // The core may have stopped.
-            drop(answer.send(addresses.clone()));
+            drop(waiter.send(addresses.clone()));
         }
     }
 
-    fn host<O>(&self, rt: &Runtime, name: &str, visit: impl FnOnce(&mut Host) -> O) -> O {
+    /// Evicts expired entries, then calls `visit` under the lock with the entry for `name`, which
+    /// is created if needed.
+    fn host/*>with_entry*/<O>(&self, rt: &Runtime, name: &str, visit: impl FnOnce(&mut Host) -> O) -> O {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         hosts.retain(|_, host| {
-            let is_recent = |(at, _): &(Monotonic, _)| rt.now().since(*at) < NAME_KEPT;
+            let is_recent = |(resolved_at, _): &(Monotonic, _)| rt.now().since(*resolved_at) < NAME_KEPT;
             !host.waiting.is_empty() || host.answer.as_ref().is_some_and(is_recent)
         });
         visit(hosts.entry(name.to_owned()).or_default())
@@ -121,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    const HERE: [IpAddr; 1] = [IpAddr::V4(std::net::Ipv4Addr::LOCALHOST)];
+    const HERE/*>LOOPBACK*/: [IpAddr; 1] = [IpAddr::V4(std::net::Ipv4Addr::LOCALHOST)];
 
     #[tokio::test(flavor = "local")]
     async fn an_address_and_a_name_of_this_machine_are_found() {
@@ -131,11 +144,11 @@ mod tests {
         assert_eq!(resolver.addresses(rt, "localhost").await[..1], HERE);
     }
 
-    /// Asks twice for one name and once for another one. Each look-up gives another address.
-    async fn check(rt: &Runtime, kept: Duration, expected: [u8; 3]) {
-        let asked = AtomicU8::new(0);
-        let next = move || IpAddr::from([10, 0, 0, asked.fetch_add(1, Ordering::Relaxed)]);
-        let resolver = Resolver::answering(kept, move || vec![next()]);
+    /// Resolves one name twice and another name once. Each lookup returns a new address.
+    async fn check(rt: &Runtime, result_ttl: Duration, expected: [u8; 3]) {
+        let lookups = AtomicU8::new(0);
+        let next = move || IpAddr::from([10, 0, 0, lookups.fetch_add(1, Ordering::Relaxed)]);
+        let resolver = Resolver::answering(result_ttl, move || vec![next()]);
         for (host, last) in ["a", "a", "b"].into_iter().zip(expected) {
             assert_eq!(
                 resolver.addresses(rt, host).await,
@@ -145,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn an_answer_serves_all_who_ask_soon_after() {
+    async fn an_answer_serves_all_who_ask_soon_after/*>a_recent_result_is_reused*/() {
         let rt = &Runtime::housekeeping();
         check(rt, Duration::MAX, [0, 0, 1]).await;
         check(rt, Duration::ZERO, [0, 1, 2]).await;
@@ -165,13 +178,13 @@ mod tests {
                 Ok(HERE.to_vec())
             })
         });
-        let mut one = pin!(resolver.addresses(rt, "hangs"));
-        let mut other = pin!(resolver.addresses(rt, "hangs"));
-        assert_eq!(poll_once(&mut one).await, None);
-        assert_eq!(poll_once(&mut other).await, None);
+        let mut first = pin!(resolver.addresses(rt, "hangs"));
+        let mut second = pin!(resolver.addresses(rt, "hangs"));
+        assert_eq!(poll_once(&mut first).await, None);
+        assert_eq!(poll_once(&mut second).await, None);
         assert_eq!(resolver.addresses(rt, "b").await, HERE);
         // One look-up serves both.
         release.send(()).unwrap();
-        assert_eq!([one.await, other.await], [HERE; 2]);
+        assert_eq!([first.await, second.await], [HERE; 2]);
     }
 }

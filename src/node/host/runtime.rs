@@ -1,15 +1,16 @@
-//! Which runtime a broker takes on this host, and how that runtime commits.
+//! Selects the I/O runtime for this host, and the way in which it makes writes durable.
 
 use corelog_rt::{Choice, CommitMode, RuntimeKind, choose_runtime};
 
 use crate::config::Settings;
 use crate::error::{Context, Error};
 
-/// The settings with the runtime that the cores will run on. Warns if that is epoll because io_uring is refused.
+/// Returns a copy of the settings with the runtime that the cores will use. Logs a warning if it
+/// falls back to epoll because io_uring is unavailable.
 ///
 /// # Errors
-/// What the named runtime lacks here, and how to allow it.
-pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, Error> {
+/// If the host doesn't support the configured runtime. The message explains how to enable it.
+pub(crate) fn with_runtime/*>with_selected_runtime*/(settings: &Settings) -> Result<Settings, Error> {
     let choice = choose_runtime(settings.runtime).map_err(|missing| {
         if missing.is_of_io_uring() {
             Error::new(missing).hint(". `--runtime epoll` runs without io_uring")
@@ -17,9 +18,9 @@ pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, Error> {
             Error::new(missing)
         }
     })?;
-    if let Choice::Fallback(why) = &choice {
+    if let Choice::Fallback(reason) = &choice {
         tracing::warn!(
-            "using the epoll runtime, which is as durable and takes more CPU per request, because {why}"
+            "using the epoll runtime, which is as durable and takes more CPU per request, because {reason}"
         );
     }
     Ok(Settings {
@@ -28,8 +29,9 @@ pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, Error> {
     })
 }
 
-/// What the disk is faster with. It is found once and kept beside the data; removing the file
-/// repeats the measurement.
+/// Returns the commit mode that is faster on this disk: a write with a linked flush, or a DSYNC
+/// write. The mode is measured once, and cached in the file `commit-mode` in the data directory.
+/// Deleting the file repeats the measurement.
 pub(crate) fn commit_mode(settings: &Settings) -> Result<CommitMode, Error> {
     if settings.runtime() == RuntimeKind::Glommio {
         return Ok(CommitMode::default());
@@ -38,16 +40,17 @@ pub(crate) fn commit_mode(settings: &Settings) -> Result<CommitMode, Error> {
     match std::fs::read_to_string(&path).as_deref().map(str::trim) {
         Ok("linked") => return Ok(CommitMode::LinkedFlush),
         Ok("dsync") => return Ok(CommitMode::Dsync),
-        // On a thread, a DSYNC write is one system call instead of two. The file is left for a start on the ring to write.
+        // epoll writes on a thread, where a DSYNC write is one system call instead of two. Don't
+        // cache this choice, so that a later start with `ring` still measures.
         _ if settings.runtime() == RuntimeKind::Epoll => return Ok(CommitMode::Dsync),
         _ => {}
     }
-    let found = corelog_rt::probe_commit(&settings.data);
-    let found = found.with_context(|| format!("measure {}", settings.data.display()))?;
-    let text = match found {
+    let mode = corelog_rt::probe_commit(&settings.data);
+    let mode = mode.with_context(|| format!("measure {}", settings.data.display()))?;
+    let text = match mode {
         CommitMode::LinkedFlush => "linked\n",
         CommitMode::Dsync => "dsync\n",
     };
     std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
-    Ok(found)
+    Ok(mode)
 }

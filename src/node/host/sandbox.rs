@@ -1,11 +1,13 @@
-//! The folders that `tuning/corelog.service` keeps from the node. The kernel's errors don't name the unit.
+//! Explains failures that the sandbox of `tuning/corelog.service` causes. The kernel's errors don't
+//! mention the systemd unit.
 
 use std::path::Path;
 
-const TEMPORARY: &[&str] = &["/tmp", "/var/tmp"];
+const TEMPORARY/*>TEMP_DIRS*/: &[&str] = &["/tmp", "/var/tmp"];
 
-/// Folders, the error that the unit causes in them, and the rest of a sentence about that.
-const RULES: [(&[&str], &str, &str); 3] = [
+/// The restrictions of the systemd unit. Each has the affected directories, the error text that it
+/// causes there, and the advice for the hint.
+const RULES/*>SANDBOX_RULES*/: [(&[&str], &str, &str); 3] = [
     (
         &["/home", "/root", "/run/user"],
         "Permission denied",
@@ -25,26 +27,29 @@ const RULES: [(&[&str], &str, &str); 3] = [
     ),
 ];
 
-/// How the process was started.
+/// Whether systemd has started the process as a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Started {
+pub(super) enum Started/*>LaunchMode*/ {
     AsService,
     Directly,
 }
 
 impl Started {
-    pub(super) fn of_process() -> Self {
+    /// Detects the mode from the environment variable `NOTIFY_SOCKET`.
+    pub(super) fn of_process/*>detect*/() -> Self {
         std::env::var_os("NOTIFY_SOCKET").map_or(Self::Directly, |_| Self::AsService)
     }
 }
 
-/// What to do, if the systemd unit explains why a start has failed with these words. It reads the words, so that it
-/// covers every setting that names a file.
+/// Returns advice if the process is a systemd service whose sandbox explains the startup error
+/// `failure`. It matches on the text of the error, so that it covers every setting that names a
+/// file.
 pub fn sandbox_hint(failure: &str) -> Option<String> {
     hint(failure).filter(|_| Started::of_process() == Started::AsService)
 }
 
-/// Warns of a data directory that systemd deletes with the service's temporary folders.
+/// Logs a warning if the data directory is in the service's private `/tmp`, which systemd deletes
+/// when the service stops.
 pub(crate) fn warn_of_private_tmp(data: &Path) {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     if is_private_tmp(data, &mounts) {
@@ -56,23 +61,27 @@ pub(crate) fn warn_of_private_tmp(data: &Path) {
     }
 }
 
+/// Returns whether `data` is in a temporary directory that systemd has made private. `mounts` is
+/// the text of `/proc/self/mountinfo`.
 fn is_private_tmp(data: &Path, mounts: &str) -> bool {
     is_within(data, TEMPORARY) && mounts.contains("/systemd-private-")
 }
 
-fn hint(failure: &str) -> Option<String> {
-    let (.., advice) = RULES.iter().find(|(folders, error, _)| {
+/// Returns the advice of the first rule whose error and directory both appear in one line of
+/// `failure`.
+fn hint/*>find_hint*/(failure: &str) -> Option<String> {
+    let (.., advice) = RULES.iter().find(|(dirs, error, _)| {
         let lines = failure.lines().filter(|line| line.contains(error));
         let mut words = lines.flat_map(|line| line.split([' ', ':', '=']));
-        words.any(|word| is_within(Path::new(word), folders))
+        words.any(|word| is_within(Path::new(word), dirs))
     })?;
     Some(format!(
         "corelog's systemd unit {advice} with `systemctl edit corelog`."
     ))
 }
 
-fn is_within(path: &Path, folders: &[&str]) -> bool {
-    folders.iter().any(|folder| path.starts_with(folder))
+fn is_within(path: &Path, dirs: &[&str]) -> bool {
+    dirs.iter().any(|dir| path.starts_with(dir))
 }
 
 #[cfg(test)]
@@ -83,15 +92,15 @@ mod tests {
 
     #[test]
     fn the_unit_is_named_only_for_what_it_causes() {
-        let told = |path: &str, error: Errno| hint(&format!("make the folder {path}: {error}"));
+        let hint_for = |path: &str, error: Errno| hint(&format!("make the folder {path}: {error}"));
         for (path, error, option) in [
             ("/run/user/1000/data", Errno::ACCESS, "ProtectHome"),
             ("/usr/local/data", Errno::ROFS, "ProtectSystem"),
             ("/tmp/key.pem", Errno::NOENT, "PrivateTmp"),
         ] {
-            assert!(told(path, error).unwrap().contains(option), "{path}");
-            assert_eq!(told(path, Errno::NOSPC), None);
-            assert_eq!(told(&format!("/srv{path}"), error), None);
+            assert!(hint_for(path, error).unwrap().contains(option), "{path}");
+            assert_eq!(hint_for(path, Errno::NOSPC), None);
+            assert_eq!(hint_for(&format!("/srv{path}"), error), None);
         }
     }
 

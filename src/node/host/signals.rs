@@ -6,6 +6,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::{Context, Error};
 
+/// The handlers for SIGTERM, SIGINT and SIGHUP.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -14,27 +15,27 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub(crate) fn new() -> Result<Self, Error> {
-        let hear = |kind| signal(kind).context("hear signals");
+        let install = |kind| signal(kind).context("install signal handlers");
         Ok(Self {
-            terminate: hear(SignalKind::terminate())?,
-            interrupt: hear(SignalKind::interrupt())?,
-            hang_up: hear(SignalKind::hangup())?,
+            terminate: install(SignalKind::terminate())?,
+            interrupt: install(SignalKind::interrupt())?,
+            hang_up: install(SignalKind::hangup())?,
         })
     }
 
-    /// A signal that ends the broker. SIGHUP is none: it comes from terminals that close, and from
-    /// people who want settings to be read again. Cancel-safe.
-    pub(crate) async fn next(&mut self) {
-        let heard = loop {
+    /// Waits for SIGTERM or SIGINT. SIGHUP is only logged, because it comes from a closing
+    /// terminal, or from an operator who wants to reload the settings. Cancel-safe.
+    pub(crate) async fn next/*>wait_for_stop*/(&mut self) {
+        let received = loop {
             tokio::select! {
-                heard = self.terminate.recv() => break heard.map(|()| "SIGTERM"),
-                heard = self.interrupt.recv() => break heard.map(|()| "SIGINT"),
+                received = self.terminate.recv() => break received.map(|()| "SIGTERM"),
+                received = self.interrupt.recv() => break received.map(|()| "SIGINT"),
                 Some(()) = self.hang_up.recv() => {
                     tracing::info!("SIGHUP changes nothing: settings are read at the start");
                 }
             }
         };
-        match heard {
+        match received {
             Some(signal) => tracing::info!("{signal} asks this node to stop"),
             None => pending().await,
         }

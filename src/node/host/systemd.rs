@@ -1,12 +1,12 @@
-//! What systemd is told, as `sd_notify(3)` has it: that the node is ready, its status, and that it is alive.
+//! Reports readiness, status and liveness to systemd, with the protocol of `sd_notify(3)`.
 //!
-//! | the node | status | the watchdog is fed |
+//! | phase | status text | the watchdog is fed |
 //! |---|---|---|
-//! | starts | what `/ready` says | always: a recovery that is killed for its length would never end |
-//! | serves | what `/ready` says, or where it serves | while every core turns |
-//! | stops | what `/ready` says | always: the drain has a limit of its own |
+//! | starting | that of `/ready` | always: a long recovery that gets killed would never finish |
+//! | serving | that of `/ready`, or where the node serves | while every core makes progress |
+//! | stopping | that of `/ready` | always: the drain has its own time limit |
 //!
-//! The housekeeping thread sends all of it, so the watchdog starves in each row if that thread hangs.
+//! The housekeeping thread sends all messages. If it hangs, the watchdog fires in every phase.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -18,93 +18,107 @@ use std::time::{Duration, Instant};
 use corelog_admin::http::Board;
 use tokio::sync::watch;
 
-/// A start that takes longer goes on behind `systemctl start`: a node may wait for others, and whoever starts
-/// them one by one waits for this command.
-const START_MAX: Duration = Duration::from_secs(30);
-/// A quarter of the shortest `WatchdogSec` that makes sense: a core counts as stuck only after seconds.
-const TELL_EVERY: Duration = Duration::from_millis(500);
+/// The time after which readiness is reported even if the node is still starting, so that
+/// `systemctl start` returns. A node may wait for its peers, while an operator who starts them one
+/// by one waits for that command.
+const START_MAX/*>READY_DELAY_MAX*/: Duration = Duration::from_secs(30);
+/// The interval between notifications. It is a quarter of the shortest useful `WatchdogSec`, since
+/// a core counts as stuck only after several seconds.
+const TELL_EVERY/*>NOTIFY_INTERVAL*/: Duration = Duration::from_millis(500);
 
 const READY: &str = "READY=1";
 const STOPPING: &str = "STOPPING=1";
-const ALIVE: &str = "WATCHDOG=1";
+const ALIVE/*>WATCHDOG*/: &str = "WATCHDOG=1";
 
-/// The node's side. Does nothing where no service manager listens.
-pub(crate) struct Systemd(watch::Sender<Node>);
+/// The handle through which the node reports its state to systemd. It does nothing if there is no
+/// service manager.
+pub(crate) struct Systemd/*>SystemdNotifier*/(watch::Sender<Node>);
 
+/// The state of the node that the notification task watches.
 #[derive(Clone)]
-struct Node {
+struct Node/*>ServiceState*/ {
     phase: Phase,
-    board: Arc<Board>,
+    /// The state behind `/ready`, which provides the reason why the node is not ready.
+    board/*>http_status*/: Arc<Board>,
 }
 
+/// The phase of the node's life cycle that is reported to systemd.
 #[derive(Clone)]
-enum Phase {
+enum Phase/*>ServicePhase*/ {
     Starting,
     Serving { status: String, cores: Cores },
     Stopping,
 }
 
-/// What the heartbeats say.
+/// Whether all cores make progress, according to their heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cores {
-    Turning,
+pub(crate) enum Cores/*>CoreLiveness*/ {
+    Turning/*>Running*/,
+    /// At least one core makes no progress.
     Stuck,
 }
 
 impl Systemd {
-    /// Call it on the housekeeping thread.
-    pub(crate) fn start(board: Arc<Board>) -> Self {
-        let (node, seen) = watch::channel(Node {
+    /// Spawns the task that notifies systemd, if `NOTIFY_SOCKET` is set. Must be called on the
+    /// housekeeping thread.
+    pub(crate) fn start(http_status: Arc<Board>) -> Self {
+        let (sender, receiver) = watch::channel(Node {
             phase: Phase::Starting,
-            board,
+            board: http_status,
         });
         match Manager::of_environment() {
-            Ok(Some(manager)) => drop(tokio::spawn(manager.attend(seen))),
+            Ok(Some(manager)) => drop(tokio::spawn(manager.attend(receiver))),
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "systemd cannot be told of this node"),
+            Err(error) => tracing::warn!(%error, "cannot notify systemd"),
         }
-        Self(node)
+        Self(sender)
     }
 
-    /// Clients are served. `status` is shown while `/ready` has no complaint.
+    /// Reports that the node serves clients. `status` is shown as long as `/ready` reports no
+    /// problem.
     pub(crate) fn ready(&self, status: String) {
         let cores = Cores::Turning;
         self.0
             .send_modify(|node| node.phase = Phase::Serving { status, cores });
     }
 
-    pub(crate) fn cores_are(&self, now: Cores) {
+    /// Updates the liveness of the cores. While the node is serving, a stuck core stops the
+    /// watchdog messages.
+    pub(crate) fn cores_are/*>set_core_liveness*/(&self, liveness: Cores) {
         self.0.send_modify(|node| {
             if let Phase::Serving { cores, .. } = &mut node.phase {
-                *cores = now;
+                *cores = liveness;
             }
         });
     }
 
+    /// Reports that the node is shutting down.
     pub(crate) fn stopping(&self) {
         self.0.send_modify(|node| node.phase = Phase::Stopping);
     }
 }
 
-/// The socket of the service manager.
-struct Manager {
+/// The socket for notifications to the service manager.
+struct Manager/*>NotifySocket*/ {
     socket: UnixDatagram,
     address: SocketAddr,
     has_watchdog: bool,
 }
 
 impl Manager {
-    fn of_environment() -> io::Result<Option<Self>> {
+    /// Creates the socket for the address in `NOTIFY_SOCKET`. Returns `None` if the variable is not
+    /// set.
+    fn of_environment/*>from_env*/() -> io::Result<Option<Self>> {
         let Some(name) = std::env::var_os("NOTIFY_SOCKET") else {
             return Ok(None);
         };
-        // An `@` stands for a socket that is no file.
+        // A leading `@` denotes a socket in the abstract namespace.
         let address = match name.as_bytes().strip_prefix(b"@") {
             Some(name) => SocketAddr::from_abstract_name(name)?,
             None => SocketAddr::from_pathname(&name)?,
         };
         let socket = UnixDatagram::unbound()?;
-        // A manager that doesn't read must not stop the housekeeping thread.
+        // A service manager that doesn't read must not block the housekeeping thread.
         socket.set_nonblocking(true)?;
         Ok(Some(Self {
             socket,
@@ -113,30 +127,32 @@ impl Manager {
         }))
     }
 
-    /// Until the node is dropped. A message that could not be sent is due again in the next round.
-    async fn attend(self, mut seen: watch::Receiver<Node>) {
+    /// Sends notifications at each change of state and every [`TELL_EVERY`], until the [`Systemd`]
+    /// handle is dropped. A message that could not be sent is retried in the next round.
+    async fn attend/*>run*/(self, mut receiver: watch::Receiver<Node>) {
         let started = Instant::now();
-        let mut told = Told::default();
+        let mut sent = Told::default();
         let mut has_warned = false;
         loop {
-            let Node { phase, board } = seen.borrow_and_update().clone();
-            let unready = board.unready();
-            for message in told.due(&phase, unready, started.elapsed()) {
+            let Node { phase, board: http_status } = receiver.borrow_and_update().clone();
+            let unready_reason = http_status.unready();
+            for message in sent.due(&phase, unready_reason, started.elapsed()) {
                 match self.send(&message) {
-                    Ok(()) => told.note(message),
+                    Ok(()) => sent.note(message),
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock || has_warned => {}
                     Err(error) => {
                         has_warned = true;
-                        tracing::warn!(%error, "systemd cannot be told of this node");
+                        tracing::warn!(%error, "cannot notify systemd");
                     }
                 }
             }
-            if let Ok(Err(_)) = tokio::time::timeout(TELL_EVERY, seen.changed()).await {
+            if let Ok(Err(_)) = tokio::time::timeout(TELL_EVERY, receiver.changed()).await {
                 return;
             }
         }
     }
 
+    /// Sends one notification. Watchdog messages are skipped if the unit has no watchdog.
     fn send(&self, message: &str) -> io::Result<()> {
         if message == ALIVE && !self.has_watchdog {
             return Ok(());
@@ -146,26 +162,29 @@ impl Manager {
     }
 }
 
-/// What the manager has got so far.
+/// The notifications that have been sent to the service manager so far.
 #[derive(Default)]
-struct Told {
+struct Told/*>SentNotifications*/ {
+    /// The last `STATUS=` message.
     status: String,
     ready: bool,
     stopping: bool,
 }
 
 impl Told {
-    /// The status comes first, so it is there when `systemctl start` returns.
-    fn due(&self, phase: &Phase, unready: Option<String>, age: Duration) -> Vec<String> {
+    /// Returns the messages to send now. The status comes first, so that it is visible when
+    /// `systemctl start` returns.
+    fn due/*>due_messages*/(&self, phase: &Phase, unready_reason: Option<String>, uptime: Duration) -> Vec<String> {
         let (status, is_alive) = match phase {
             Phase::Starting => ("starting", true),
             Phase::Serving { status, cores } => (status.as_str(), *cores == Cores::Turning),
             Phase::Stopping => ("stopping", true),
         };
-        // A second line would be a second message, and names in the status come from other nodes.
-        let status = unready.as_deref().unwrap_or(status);
+        // Replace control characters: a newline would start a second message, and names in the
+        // status come from other nodes.
+        let status = unready_reason.as_deref().unwrap_or(status);
         let status = format!("STATUS={}", status.replace(char::is_control, " "));
-        let is_ready = !matches!(phase, Phase::Starting) || age >= START_MAX;
+        let is_ready = !matches!(phase, Phase::Starting) || uptime >= START_MAX;
         let messages = [
             (status.as_str(), status != self.status),
             (READY, is_ready && !self.ready),
@@ -176,7 +195,9 @@ impl Told {
         due.map(|(message, _)| message.to_owned()).collect()
     }
 
-    fn note(&mut self, message: String) {
+    /// Records that `message` was sent, so that it is not repeated. Watchdog messages are always
+    /// repeated.
+    fn note/*>record_sent*/(&mut self, message: String) {
         match message.as_str() {
             READY => self.ready = true,
             STOPPING => self.stopping = true,
@@ -195,14 +216,15 @@ mod tests {
         Phase::Serving { status, cores }
     }
 
-    /// Each round: the second, the phase, what `/ready` says, and the messages.
+    /// Runs the rounds. Each has the uptime in seconds, the phase, the problem that `/ready`
+    /// reports, and the expected messages.
     fn check(rounds: &[(u64, Phase, Option<&str>, &[&str])]) {
-        let mut told = Told::default();
-        for (second, phase, unready, expected) in rounds {
-            let unready = unready.map(str::to_owned);
-            let due = told.due(phase, unready, Duration::from_secs(*second));
+        let mut sent = Told::default();
+        for (second, phase, unready_reason, expected) in rounds {
+            let unready_reason = unready_reason.map(str::to_owned);
+            let due = sent.due(phase, unready_reason, Duration::from_secs(*second));
             assert_eq!(due, *expected, "at second {second}");
-            due.into_iter().for_each(|message| told.note(message));
+            due.into_iter().for_each(|message| sent.note(message));
         }
     }
 

@@ -1,75 +1,72 @@
-//! The table of keys: what each takes, and how it is set.
+//! The table of corelog's settings, with the help text and the parser of each.
 
 use super::*;
 
-type Set = fn(&mut Settings, &str) -> Result<(), String>;
+/// A function that parses a value and stores it in the settings.
+type Set/*>Setter*/ = fn(&mut Settings, &str) -> Result<(), String>;
 
-/// A key, what it takes, and how it is set.
-pub struct Key {
+/// The definition of one setting.
+pub struct Key/*>SettingKey*/ {
     pub name: &'static str,
-    /// What it means, its unit, and its default.
+    /// The description for users. It ends with the default in parentheses.
     pub help: &'static str,
     pub(super) set: Set,
 }
 
 impl Key {
-    /// The help without the default.
-    pub fn meaning(&self) -> &'static str {
+    /// Returns the help text without the default.
+    pub fn meaning/*>description*/(&self) -> &'static str {
         let (meaning, _) = self.help.rsplit_once('(').unwrap_or((self.help, ""));
         meaning.trim_end()
     }
 
-    /// The end of the help, which stands in brackets.
+    /// Returns the default as the help text describes it, in its final parentheses.
     pub fn default(&self) -> &'static str {
         let (_, default) = self.help.rsplit_once('(').unwrap_or_default();
         default.trim_end_matches(')')
     }
 }
 
-macro_rules! key {
-    ($name:expr, $help:literal, $set:expr) => {
-        Key {
-            name: $name,
-            help: $help,
-            set: $set,
-        }
-    };
+/// Creates a row of [`KEYS`].
+const fn key(name: &'static str, help: &'static str, set: Set) -> Key {
+    Key { name, help, set }
 }
 
-/// A size among the log's options, with its least value.
+/// Defines a size setting of the storage layer, with its minimum.
 macro_rules! log_bytes {
     ($name:expr, $help:literal, $($field:ident).+ >= $min:expr) => {
-        key!($name, $help, |s, v| {
-            s.log.$($field).+ = bytes(v, $min)?;
+        key($name, $help, |s, v| {
+            s.log.$($field).+ = parse_bytes(v, $min)?;
             Ok(())
         })
     };
 }
 
-/// A setting of TLS. It may also stand behind `listener.name.NAME.`.
+/// Defines a TLS setting, which may also have the prefix `listener.name.NAME.`.
 macro_rules! ssl {
     ($name:literal, $help:literal) => {
-        key!($name, $help, |s, v| s.tls.set(None, $name, v))
+        key($name, $help, |s, v| s.tls.set(None, $name, v))
     };
 }
 
+/// Defines a SASL setting for all listeners.
 macro_rules! sasl_key {
     ($name:expr, $help:literal) => {
-        key!($name, $help, |s, v| s.sasl.all.set($name, v))
+        key($name, $help, |s, v| s.sasl.global.set($name, v))
     };
 }
 
-/// Every key but those of the section `broker`, which are Kafka's.
-pub const KEYS: &[Key] = &[
-    key!("data", "data directory (corelog-data)", |s, v| {
+/// All of corelog's settings. Kafka's configs, in the section `broker`, are not listed here.
+pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
+    key("data", "data directory (corelog-data)", |s, v| {
         s.data = folder(v)?;
         Ok(())
     }),
-    key!("node_id", "this broker's number, given once (1)", |s, v| {
+    key("node_id", "this broker's id, fixed at the first start (1)", |s, v| {
         s.node_id = Some(NodeId(number(v, 0, i32::MAX)?));
         Ok(())
     }),
-    key!(
+    key(
         "cores",
         "CPU numbers such as 0,2-3, or a count (all)",
         |s, v| {
@@ -77,7 +74,7 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!(
+    key(
         "runtime",
         "ring, glommio or epoll (ring, or epoll where io_uring is refused)",
         |s, v| {
@@ -85,96 +82,96 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!("spin", "never park an idle core (false)", |s, v| {
+    key("spin", "never park an idle core (false)", |s, v| {
         s.spin = flag(v)?;
         Ok(())
     }),
-    key!(
+    key(
         "latency",
-        "low holds CPUs out of deep sleep; or normal (normal)",
+        "low keeps CPUs out of deep sleep; or normal (normal)",
         |s, v| {
             s.latency = match v.to_lowercase().as_str() {
                 "normal" => LatencyChoice::Normal,
                 "low" => LatencyChoice::Low,
-                _ => return Err("is low or normal".into()),
+                _ => return Err("must be low or normal".into()),
             };
             Ok(())
         }
     ),
-    key!(
+    key(
         "insecure",
-        "serve other hosts also without TLS and authentication (false)",
+        "serve other hosts even without TLS and authentication (false)",
         |s, v| {
             s.insecure = flag(v)?;
             Ok(())
         }
     ),
-    key!(
+    key(
         "join",
-        "nodes that form a cluster, this one among them, or any of one to join: HOST:PORT,… (none, a cluster of one)",
+        "nodes that form a cluster, including this one, or any members of a cluster to join: HOST:PORT,… (none, a cluster of one)",
         |s, v| {
             s.join = names(v)?;
             Ok(())
         }
     ),
-    key!(
+    key(
         "peers.listen",
-        "address of core 0 for other nodes, others at the ports after it (this node's in join; alone, beside kafka.listen at 9292 if that is free)",
+        "address on which core 0 listens for other nodes; further cores use the following ports (this node's in join; alone, beside kafka.listen at 9292 if that is free)",
         |s, v| {
             s.peers_listen = Some(HostPort::one(v)?);
             Ok(())
         }
     ),
-    key!(
+    key(
         "peers.advertise",
-        "HOST:PORT by which other nodes know this one (this node's in join)",
+        "HOST:PORT advertised to other nodes (this node's in join)",
         |s, v| {
             s.peers_advertise = Some(v.parse()?);
             Ok(())
         }
     ),
-    key!(
+    key(
         "rack",
-        "where this node stands; replicas go to different racks (none)",
+        "this node's rack; replicas go to different racks (none)",
         |s, v| {
             s.rack = Some(v.to_owned());
             Ok(())
         }
     ),
-    key!(
+    key(
         SECRET,
-        "what only nodes of this cluster know; the same on each, in a file or the environment (none)",
+        "shared secret of the cluster's nodes; the same on each, in a file or the environment (none)",
         |s, v| {
             s.secret = Some(Secret::new(v));
             Ok(())
         }
     ),
-    key!(
+    key(
         "security.dir",
-        "this node's certificate and its cluster's authority, or off (the folder security in the data directory, or /etc/corelog, if it has an authority)",
+        "directory with this node's certificate and its cluster's authority, or off (the folder security in the data directory, or /etc/corelog, if it has an authority)",
         |s, v| s.security.set_dir(v)
     ),
-    key!(
+    key(
         TOKEN,
         "lets this node get its certificate, from `corelog security token`; needed once (none)",
         |s, v| s.security.set_token(v)
     ),
-    key!(
+    key(
         "security.token_file",
         "a file that holds the token (none)",
         |s, v| s.security.set_token_file(v)
     ),
-    key!(
+    key(
         "security.names",
         "more hosts for this node's certificate, such as a load balancer's: HOST,… (none)",
         |s, v| s.security.set_names(v)
     ),
-    key!(
+    key(
         "security.certificate_seconds",
         "lifetime of this node's certificate; it is renewed after half of it (90d)",
         |s, v| s.security.set_lifetime(v)
     ),
-    key!(
+    key(
         "sasl.admin_password_file",
         "file with the password of the user admin, who is created if the cluster has never had a user (admin.password in security.dir, if it is there)",
         |s, v| {
@@ -188,11 +185,11 @@ pub const KEYS: &[Key] = &[
     ),
     sasl_key!(
         sasl::SESSION,
-        "a client must log in again within this, 0 for never (0)"
+        "a client must log in again within this time, 0 for never (0)"
     ),
     sasl_key!(
         sasl::FAILURE_DELAY,
-        "a failed login is answered after this (100)"
+        "delay before the response to a failed login (100)"
     ),
     sasl_key!(
         sasl::JWKS_URL,
@@ -200,13 +197,13 @@ pub const KEYS: &[Key] = &[
     ),
     sasl_key!(
         sasl::JWKS_REFRESH,
-        "the key set is read again after this (3600000)"
+        "interval at which the key set is reloaded (3600000)"
     ),
     sasl_key!(
         sasl::JWKS_AUTHORITY,
         "certificate authorities of the key set's server (the host's)"
     ),
-    sasl_key!(sasl::ISSUER, "the iss of every token (none)"),
+    sasl_key!(sasl::ISSUER, "the iss claim that every token must have (none)"),
     sasl_key!(
         sasl::AUDIENCE,
         "a token must have one of these in aud (none)"
@@ -219,7 +216,7 @@ pub const KEYS: &[Key] = &[
         sasl::CLOCK_SKEW,
         "how far the clock of a token's issuer may differ (30)"
     ),
-    key!(
+    key(
         "kafka.listen",
         "address, or several as NAME://HOST:PORT,… (127.0.0.1:9092; with join, this node's address there)",
         |s, v| {
@@ -227,28 +224,28 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!(
+    key(
         "kafka.advertise",
-        "HOST:PORT that clients are told, or one for each listener as NAME://HOST:PORT,… (the listen address)",
+        "HOST:PORT advertised to clients, or one for each listener as NAME://HOST:PORT,… (the listen address)",
         |s, v| {
             s.kafka_advertise = HostPort::advertised(v)?;
             Ok(())
         }
     ),
-    key!(
+    key(
         "native.listen",
-        "address of core 0, others at the ports after it, or off (127.0.0.1, Kafka's port + 100)",
+        "address of core 0, or off; further cores use the following ports (127.0.0.1, Kafka's port + 100)",
         |s, v| s.set_native_listen(v)
     ),
-    key!(
+    key(
         "native.advertise",
-        "host that native clients are told (the listen address)",
+        "host advertised to native clients (the listen address)",
         |s, v| {
             s.native_advertise = Some(host(v)?);
             Ok(())
         }
     ),
-    key!(
+    key(
         "kafka.connections_max",
         "connections per core, fewer if memory or descriptors are short (16384)",
         |s, v| {
@@ -256,39 +253,39 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!(
+    key(
         "kafka.memory_bytes",
-        "requests and responses of a core (256 MiB, or more for a larger socket.request.max.bytes)",
+        "memory for requests and responses, per core (256 MiB, or more for a larger socket.request.max.bytes)",
         |s, v| {
-            s.request_memory_bytes = Some(bytes(v, 16 << 20)?);
+            s.request_memory_bytes = Some(parse_bytes(v, 16 << 20)?);
             Ok(())
         }
     ),
-    key!(
+    key(
         "kafka.request_wait_seconds",
-        "a request must arrive in this, and 1 s per MiB (30)",
+        "a request must arrive within this time, plus 1 s per MiB (30)",
         |s, v| {
             s.request_wait = seconds(v)?;
             Ok(())
         }
     ),
-    key!(
+    key(
         "kafka.response_wait_seconds",
-        "a client must take 1 MiB of a response in this (30)",
+        "a client must receive 1 MiB of a response within this time (30)",
         |s, v| {
             s.response_wait = seconds(v)?;
             Ok(())
         }
     ),
-    key!(
+    key(
         "http.wait_seconds",
-        "a connection without a response is closed after this (60)",
+        "a connection without a response is closed after this time (60)",
         |s, v| {
             s.http_wait = seconds(v)?;
             Ok(())
         }
     ),
-    key!(
+    key(
         "http.listen",
         "address of the status page, /live, /ready and /metrics (127.0.0.1:9644)",
         |s, v| {
@@ -296,17 +293,17 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!(
+    key(
         "log.level",
-        "lines on standard error: error, warn, info, debug or trace (info)",
+        "level of the log on standard error: error, warn, info, debug or trace (info)",
         |s, v| v.parse().map(|level| s.log_level = level)
     ),
-    key!(
+    key(
         "log.format",
-        "of those lines: text or json (text)",
+        "format of log lines: text or json (text)",
         |s, v| v.parse().map(|format| s.log_format = format)
     ),
-    key!(
+    key(
         "metrics.listen",
         "a further address that serves only /metrics, without TLS or a login, or `off` (off)",
         |s, v| {
@@ -314,33 +311,33 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!(
+    key(
         "protocol",
-        "of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL (PLAINTEXT; a secured node has SASL_SSL, and SSL for HTTP beyond loopback)",
+        "security protocol of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL (PLAINTEXT; a secured node has SASL_SSL, and SSL for HTTP beyond loopback)",
         |s, v| v.parse().map(|protocol| s.protocols.all = Some(protocol))
     ),
-    key!(
+    key(
         "kafka.protocol",
-        "of Kafka's listeners; or NAME:PROTOCOL,… for each (a listener's name if that is a protocol, else as protocol)",
+        "security protocol of Kafka's listeners; or NAME:PROTOCOL,… for each (a listener's name if that is a protocol, else as protocol)",
         |s, v| s.protocols.set_kafka(v)
     ),
-    key!(
+    key(
         "native.protocol",
-        "of the native listener (as protocol)",
+        "security protocol of the native listener (as protocol)",
         |s, v| v
             .parse()
             .map(|protocol| s.protocols.native = Some(protocol))
     ),
-    key!(
+    key(
         "http.protocol",
-        "of the HTTP listener; /live and /ready also answer without TLS (as protocol)",
+        "security protocol of the HTTP listener; /live and /ready also answer without TLS (as protocol)",
         |s, v| v.parse().map(|protocol| s.protocols.http = Some(protocol))
     ),
     ssl!(
         "ssl.keystore.location",
         "file with the key and its certificates: PEM, PKCS12 or JKS (the node's own)"
     ),
-    ssl!("ssl.keystore.password", "of that file (none)"),
+    ssl!("ssl.keystore.password", "password of the key store (none)"),
     ssl!(
         "ssl.keystore.type",
         "PEM, PKCS12 or JKS; the content decides (any)"
@@ -349,11 +346,11 @@ pub const KEYS: &[Key] = &[
         "ssl.key.location",
         "file with the key in PEM, if the key store has only certificates (none)"
     ),
-    ssl!("ssl.key.password", "of the key (that of the key store)"),
+    ssl!("ssl.key.password", "password of the key (that of the key store)"),
     ssl!("ssl.keystore.key", "the key itself, in PEM (none)"),
     ssl!(
         "ssl.keystore.certificate.chain",
-        "its certificates, in PEM (none)"
+        "the key's certificates, in PEM (none)"
     ),
     ssl!(
         "ssl.client.auth",
@@ -363,7 +360,7 @@ pub const KEYS: &[Key] = &[
         "ssl.truststore.location",
         "file with the authorities of clients: PEM, PKCS12 or JKS (the cluster's)"
     ),
-    ssl!("ssl.truststore.password", "of that file (none)"),
+    ssl!("ssl.truststore.password", "password of the trust store (none)"),
     ssl!(
         "ssl.truststore.type",
         "PEM, PKCS12 or JKS; the content decides (any)"
@@ -387,7 +384,7 @@ pub const KEYS: &[Key] = &[
     ),
     ssl!(
         "ssl.keystore.credentials",
-        "file with ssl.keystore.password: a whole path, or within /etc/kafka/secrets (none)"
+        "file with ssl.keystore.password: an absolute path, or within /etc/kafka/secrets (none)"
     ),
     ssl!(
         "ssl.key.credentials",
@@ -397,7 +394,7 @@ pub const KEYS: &[Key] = &[
         "ssl.truststore.credentials",
         "file with ssl.truststore.password, likewise (none)"
     ),
-    key!(
+    key(
         "acl.enforce",
         "allow nothing without an ACL, even if no listener authenticates (true if a listener authenticates)",
         |s, v| {
@@ -405,7 +402,7 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!(
+    key(
         "acl.super_users",
         "principals that need no ACL: User:NAME;User:NAME;… (none)",
         |s, v| {
@@ -413,7 +410,7 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!(
+    key(
         "audit.file",
         "the audit log, or off (audit.log in the data directory if ACLs are enforced, else off)",
         |s, v| {
@@ -421,25 +418,25 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!(
+    key(
         "audit.file_bytes",
         "the audit log is rotated at this size, and 4 older files are kept (64 MiB)",
         |s, v| {
-            s.authorization.audit_file_bytes_max = bytes(v, 1 << 20)?;
+            s.authorization.audit_file_bytes_max = parse_bytes(v, 1 << 20)?;
             Ok(())
         }
     ),
-    key!(
+    key(
         "log.journal_file_bytes",
-        "a journal file (256 MiB)",
+        "size of a journal file (256 MiB)",
         |s, v| {
-            s.log.journal.file_bytes = bytes(v, 1 << 20)?;
+            s.log.journal.file_bytes = parse_bytes(v, 1 << 20)?;
             s.log.journal.prewrite_bytes =
                 s.log.journal.prewrite_bytes.min(s.log.journal.file_bytes);
             Ok(())
         }
     ),
-    key!(
+    key(
         "log.journal_files_max",
         "journal files per core (4)",
         |s, v| {
@@ -469,7 +466,7 @@ pub const KEYS: &[Key] = &[
     ),
     log_bytes!(
         "log.scrub_bytes_per_second",
-        "what each core reads to scrub its disk for corrupt data, 0 for no scrubbing (8 MiB)",
+        "rate at which each core scrubs its disk for corrupt data, 0 for no scrubbing (8 MiB)",
         scrub.bytes_per_second >= 0
     ),
     log_bytes!(
@@ -479,7 +476,7 @@ pub const KEYS: &[Key] = &[
     ),
     log_bytes!(
         "log.disk_reserve_bytes",
-        "appends stop below this much free (256 MiB)",
+        "appends stop below this much free space (256 MiB)",
         disk_reserve_bytes >= 0
     ),
 ];
