@@ -1,89 +1,95 @@
-//! Why the broker did not do what was asked. The listeners translate; nothing here is Kafka's number.
+//! The broker's errors. The listeners translate them into their protocol's error codes.
 
 use std::fmt;
 
 use corelog_base::{LeaderEpoch, NodeId, Offset};
 
+/// The reason why the broker refused or failed an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Error {
     /// No such topic or partition in the metadata.
     UnknownPartition,
     /// No topic has this id.
     UnknownTopicId,
-    /// The ACLs forbid it. Only a listener says so, and no node says it to another.
+    /// The ACLs deny the operation on the topic. Only listeners raise this error, so it is never
+    /// sent between nodes.
     TopicForbidden,
-    /// Another replica leads, or none does. Retriable.
+    /// Another replica is the leader, or there is no leader. Retriable.
     NotLeader {
         leader: Option<NodeId>,
         epoch: LeaderEpoch,
     },
     /// The caller's leader epoch is older than the partition's.
     EpochFenced,
-    /// The caller's leader epoch is newer than this replica knows. Retriable.
+    /// The caller's leader epoch is newer than this replica's. Retriable.
     EpochUnknown,
-    /// Below the log start or above the end of the log.
+    /// The offset is below the log start or above the log end.
     OffsetOutOfRange { start: Offset, end: Offset },
     /// The leader has not yet committed an entry of its own term. Retriable.
     OffsetNotAvailable,
-    /// Too few replicas are in sync, or store what the leader sends them; nothing was appended. Retriable.
+    /// Too few replicas are in sync or able to store records, so nothing was appended. Retriable.
     NotEnoughReplicas,
-    /// Appended, but too few replicas hold it. Retriable.
+    /// The batch was appended, but too few replicas have stored it. Retriable.
     NotEnoughReplicasAfterAppend,
-    /// Not done in time. It may still happen.
+    /// The operation did not complete in time. It may still take effect.
     TimedOut,
-    /// A newer incarnation of the producer has written.
+    /// The producer has been fenced by a write with a newer producer epoch.
     ProducerFenced,
-    /// Sequences are missing before this batch.
+    /// The batch is out of order: sequence numbers are missing before it.
     SequenceGap,
-    /// Appended before, so long ago that its offset is forgotten.
+    /// The batch is a duplicate of one so old that its offset is no longer cached.
     SequenceForgotten,
-    /// The batch would begin a transaction of which the coordinator does not know, or not any more.
+    /// The batch would open a transaction that is not, or no longer, open at the coordinator.
     NotInTransaction,
-    /// The batch is in no transaction, but its producer has one open.
+    /// The batch is not transactional, but its producer has an open transaction.
     OutsideTransaction,
-    /// The partition remembers as many transactions as it may. Retriable: retention makes room.
+    /// The partition tracks the maximum number of transactions. Retriable, because retention frees
+    /// capacity.
     TransactionsFull,
-    /// A newer leader of the coordinator of transactions has written.
+    /// A transaction coordinator with a newer epoch has written to the partition.
     CoordinatorFenced,
     /// The batch is not valid.
     InvalidBatch(String),
-    /// The partition's log failed or is corrupt; the text names what and where.
+    /// The partition's log has failed or is corrupt. The text gives the cause and the location.
     Storage(String),
-    /// The partition takes no local writes: its only replica is corrupt, or its role in mirroring forbids them.
+    /// The partition refuses local writes, because its only replica is corrupt or its mirror role
+    /// forbids them.
     ReadOnly(String),
     /// The batch is larger than one journal entry can be.
     TooLarge,
-    /// The disk is full up to its reserve: nothing was appended, reads go on. Retriable.
+    /// The disk is full up to its reserve, so nothing was appended. Reads still work. Retriable.
     DiskFull,
-    /// Taken before the disk was full, and not written yet. It may still happen. Retriable.
+    /// The batch was accepted before the disk filled up, and may still be written later. Retriable.
     Stalled,
-    /// Metadata changes go to another broker, if one is known. Retriable.
+    /// This node is not the controller. `leader` is the controller, if one is known. Retriable.
     NotController { leader: Option<NodeId> },
     /// This broker is stopping. Retriable elsewhere.
     Stopping,
-    /// The change of metadata is not valid.
+    /// The controller refused a change of the metadata.
     Cluster(corelog_cluster::Error),
-    /// Only for MirrorAppend, so no node says it to another.
+    /// The leader refused a MirrorAppend. This error is never sent between nodes.
     Mirror(MirrorRefusal),
 }
 
-/// Why a leader takes nothing from a mirror process.
+/// The reason why a partition's leader refuses a write from a mirror process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MirrorRefusal {
-    /// Another process holds the partition.
-    Holder,
+    /// Another mirror process has claimed the partition.
+    Holder/*>OtherHolder*/,
     /// The partition has another role or generation, or is still changing to this one.
-    Role,
-    /// The topic mirrors another one.
-    Source,
+    Role/*>RoleMismatch*/,
+    /// The topic mirrors a source topic with a different id.
+    Source/*>SourceMismatch*/,
     /// The batch does not start at the log's end.
-    Offset { end: Offset },
+    Offset/*>OffsetMismatch*/ { end: Offset },
 }
 
+/// The result of a broker operation.
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// The controller's users or ACLs don't allow the change.
+    /// Returns whether the controller refused a metadata change because the client is not
+    /// authorized.
     pub fn is_forbidden(&self) -> bool {
         matches!(self, Error::Cluster(refusal) if matches!(refusal.kind, corelog_cluster::Kind::Forbidden(_)))
     }
@@ -121,25 +127,25 @@ impl fmt::Display for Error {
                 f.write_str("the producer has a transaction open, and the batch is not in it")
             }
             Error::TransactionsFull => {
-                f.write_str("as many transactions are open in the partition as it may have")
+                f.write_str("the partition has reached its limit of open transactions")
             }
             Error::CoordinatorFenced => {
-                f.write_str("a newer leader of the transactions' coordinator has written")
+                f.write_str("a newer transaction coordinator has written to the partition")
             }
-            Error::InvalidBatch(why) => write!(f, "invalid batch: {why}"),
+            Error::InvalidBatch(reason) => write!(f, "invalid batch: {reason}"),
             Error::TooLarge => f.write_str(
                 "the batch is larger than three quarters of log.journal_file_bytes; or it has over 63 MiB, and the \
                  upgrade of the cluster is not finalized",
             ),
-            Error::Storage(why) => write!(f, "storage: {why}"),
-            Error::ReadOnly(why) => write!(f, "the partition is read only: {why}"),
+            Error::Storage(reason) => write!(f, "storage: {reason}"),
+            Error::ReadOnly(reason) => write!(f, "the partition is read only: {reason}"),
             Error::DiskFull => f.write_str(
                 "the disk is full up to its reserve: free space, delete records or shorten \
-                 retention; appends go on by themselves then",
+                 retention; appends then resume automatically",
             ),
             Error::Stalled => f.write_str(
-                "the disk has filled since the batch was taken; it may still be written once there \
-                 is room",
+                "the disk has filled since the batch was accepted; it may still be written once there \
+                 is free space",
             ),
             Error::NotController { leader } => match leader {
                 Some(node) => write!(f, "node {node} is the controller"),

@@ -1,8 +1,9 @@
 //! The broker: one shard per core, and the handle by which the listeners of a core reach all of them.
 //!
-//! A [`Broker`] is the handle of one core. It plans an operation by the cores that own the partitions, sends each at most
-//! one message over the mesh, and gathers the answers. A shard owns its groups alone: it checks batches, assigns offsets,
-//! proposes to Raft, appends to the log, and answers once Raft has committed. No shard sees a socket or Kafka's protocol.
+//! A [`Broker`] is the handle of one core. It splits an operation by the cores that own the
+//! partitions, sends each at most one message over the mesh, and gathers the replies. A shard is
+//! the sole owner of its Raft groups: it checks batches, assigns offsets, proposes to Raft, appends
+//! to the log, and replies once Raft has committed. No shard sees a socket or Kafka's protocol.
 //!
 //! A folder uses only those below it in this table.
 //!
@@ -16,7 +17,7 @@
 //! | `repair` | block repair, snapshots, forced reconfiguration |
 //! | `replication` | catch-up, throttle, ISR, leader transfer, reassignment |
 //! | `view` | read-only access to a shard; routes for clients |
-//! | `metadata`, `coordinators` | the controller and the start of a core; group, transaction and share coordinators |
+//! | `metadata`, `coordinators` | controller, startup; group, transaction, share coordinators |
 //! | `replica` | one partition's replica: append, commit, read, retention |
 //! | `step` | a step's inputs and outputs: messages between cores, effects, jobs |
 //! | `remote` | the calls between nodes, and their frames |

@@ -1,5 +1,7 @@
-//! Changes of the metadata, as a listener asks for them. They go to the core that owns the metadata
-//! group; the answer comes once the change is committed and every core of this node serves it.
+//! Requests to change the metadata, and their replies.
+//!
+//! A request goes to the core that owns the metadata group. The reply is sent once the change is
+//! committed and every core of this node has applied it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ use corelog_cluster::{
 
 use crate::Result;
 
-/// A request to the metadata's leader. Each part succeeds or fails on its own.
+/// A request to the controller to change the metadata. Each part succeeds or fails independently.
 #[derive(Clone, PartialEq, Debug)]
 pub enum AdminRequest {
     CreateTopics {
@@ -24,63 +26,69 @@ pub enum AdminRequest {
         topics: Vec<NewPartitions>,
         validate_only: bool,
     },
+    /// Changes the configuration of topics, brokers or groups.
     AlterConfigs {
         resources: Vec<(ConfigResource, Vec<ConfigChange>)>,
-        /// Changes are all there is: what is not named goes back to its default.
+        /// Whether the changes replace the entire configuration, so that each omitted setting
+        /// reverts to its default.
         replace: bool,
         validate_only: bool,
     },
-    /// This node starts: its addresses, and in a new cluster the cluster's id.
+    /// Registers a starting node with its addresses. In a new cluster, this also sets the cluster
+    /// id.
     RegisterNode {
         cluster: ClusterId,
         node: Node,
     },
-    /// This node has registered, and its file says this.
-    ReportFile(FileReport),
-    /// A block of producer ids that nobody else has.
+    /// Reports the settings in the configuration file of a node that has registered.
+    ReportFile/*>ReportConfigFile*/(FileReport),
+    /// Reserves a block of producer ids for the exclusive use of the requester.
     ReserveProducerIds,
-    /// Replicas go to other nodes, or back to where they are.
+    /// Starts or cancels the reassignment of partitions to other nodes.
     Reassign {
         partitions: Vec<Reassignment>,
-        /// Refuse another number of replicas.
-        keeps_count: bool,
+        /// Whether to refuse a reassignment that would change the number of replicas.
+        keeps_count/*>keeps_replication_factor*/: bool,
     },
-    /// Each partition of these topics gets so many replicas.
-    SetCopies(Vec<(String, u16)>),
-    /// A node is drained, taken back, or leaves.
+    /// Sets the number of replicas per partition of each named topic.
+    SetCopies/*>SetReplicationFactor*/(Vec<(String, u16)>),
+    /// Drains a node, returns it to service, or removes it from the cluster.
     SetNodeState {
         node: NodeId,
         state: NodeState,
     },
-    /// The leader of a partition's group tells that the group has these members and no others. Late and
-    /// repeated reports change nothing.
-    Moved {
+    /// Reports that a partition's Raft group now has exactly these members. The partition's leader
+    /// sends it. Late and repeated reports have no effect.
+    Moved/*>CompleteReassignment*/ {
         topic: TopicId,
         partition: PartitionIndex,
         replicas: Vec<Member>,
-        /// Of the move that this ends.
+        /// The epoch of the reassignment that this report completes.
         epoch: u32,
     },
-    /// A partition goes on with one replica, and all others are given up.
-    Force(Survivor),
-    /// A node without a cluster wants to join this one. Asked again it gets the same answer. A refusal is
-    /// [`AdminReply::Done`].
-    Admit(Admission),
-    /// The cluster reaches a level, and no node goes back to a version that doesn't know it.
-    Finalize {
+    /// Makes a partition continue with one replica, and abandons all its other replicas.
+    Force/*>ForceReconfigure*/(Survivor),
+    /// Admits a node that belongs to no cluster yet. A repeated request gets the same reply. A
+    /// refusal is returned in [`AdminReply::Done`].
+    Admit/*>AdmitNode*/(Admission),
+    /// Raises the cluster's feature level. Afterwards, no node can be downgraded to a version that
+    /// doesn't support this level.
+    Finalize/*>FinalizeFeatureLevel*/ {
         level: u16,
         validate_only: bool,
     },
-    /// Users, ACLs or quotas change.
+    /// Changes users, ACLs or quotas.
     Policy(PolicyRequest),
-    /// Mirrored topics are created, or change their roles.
+    /// Creates mirrored topics, changes their roles, or changes a pair of mirrored clusters.
     Mirror(Vec<MirrorRequest>),
-    /// A client asks for one of the others, and the controller authorizes each part of it (as in KIP-590).
+    /// Wraps a request together with the client that made it, so that the controller can authorize
+    /// each part (as in KIP-590).
     Envelope(Box<Caller>, Box<AdminRequest>),
 }
 
 impl AdminRequest {
-    /// There is no caller on a node that enforces no ACLs.
+    /// Wraps the request in an envelope for `caller`. Returns it unchanged if there is no caller,
+    /// as on a node that enforces no ACLs.
     #[must_use]
     pub fn on_behalf_of(self, caller: Option<Caller>) -> Self {
         match caller {
@@ -89,15 +97,15 @@ impl AdminRequest {
         }
     }
 
-    /// Without its envelope.
-    pub(crate) fn content(&self) -> &Self {
+    /// Returns the request inside the envelope, or `self` if it is not an envelope.
+    pub(crate) fn content/*>without_envelope*/(&self) -> &Self {
         match self {
             Self::Envelope(_, request) => request,
             request => request,
         }
     }
 
-    /// The topics that it creates.
+    /// Returns the topics that this request would create.
     pub(crate) fn new_topics(&self) -> Vec<&TopicSpec> {
         match self {
             Self::CreateTopics { topics, .. } => topics.iter().collect(),
@@ -107,30 +115,32 @@ impl AdminRequest {
     }
 }
 
+/// The controller's reply to an [`AdminRequest`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AdminReply {
-    /// In the order of the request.
+    /// The result for each topic to be created, in request order.
     Created(Vec<Result<CreatedTopic>>),
-    /// All other changes: in the order of the request.
+    /// The result for each part of a request that returns no data, in request order.
     Done(Vec<Result<()>>),
-    /// A block that nobody else has (end exclusive).
+    /// The block of producer ids that is now reserved for the requester.
     ProducerIds(std::ops::Range<i64>),
+    /// The requesting node may join the cluster.
     Admitted {
-        /// The node's id, and its replica of the metadata's group: a learner at first.
+        /// The new node's id and its replica of the metadata group, which starts as a learner.
         replica: Member,
         cluster: ClusterId,
-        /// All nodes with a replica of the metadata, also the new one.
+        /// All nodes with a replica of the metadata, including the new node.
         members: Vec<MetadataReplica>,
     },
 }
 
+/// A topic that the controller has created, or would create if the request only validates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreatedTopic {
-    /// Zero when only validated.
+    /// The topic's id, or zero if the request only validates.
     pub id: TopicId,
-    /// How many.
-    pub partitions: PartitionIndex,
-    pub replication: i16,
-    /// What was set on the topic itself.
+    pub partitions/*>partition_count*/: PartitionIndex,
+    pub replication/*>replication_factor*/: i16,
+    /// The configuration overrides of the topic, without inherited defaults.
     pub configs: BTreeMap<String, String>,
 }

@@ -1,4 +1,7 @@
-//! What is asked of one partition's replica, as requests carry it.
+//! The per-partition items of requests to a shard.
+//!
+//! A listener's *part* identifies its partition by topic and index. The corresponding *item*
+//! identifies it by its Raft group.
 
 use bytes::BytesMut;
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId};
@@ -6,67 +9,82 @@ use corelog_record::BatchHeader;
 
 use crate::api::{EndMarker, Isolation, MarkerEpoch, OffsetQuery, Verified};
 
-/// A list that mostly has one item, which then needs no allocation.
-pub(crate) type Few<T> = smallvec::SmallVec<[T; 1]>;
+/// A vector that stores one item without allocating, for lists that rarely have more.
+pub(crate) type Few/*>SmallList*/<T> = smallvec::SmallVec<[T; 1]>;
 
-/// A produce request that its listener has chosen to time.
+/// The timestamps of a request that its listener has sampled for latency metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Timed {
-    /// For how many it stands.
+pub struct Timed/*>RequestTiming*/ {
+    /// The number of requests that this sample represents.
     pub weight: u64,
-    pub read: Monotonic,
-    /// Its handler began.
-    pub began: Monotonic,
+    /// When the request was read from its connection.
+    pub read/*>received_at*/: Monotonic,
+    /// When the request's handler started.
+    pub began/*>handler_started_at*/: Monotonic,
 }
 
+/// One batch to append to a partition of the receiving shard.
 pub(crate) struct ProduceItem {
     pub(crate) group: GroupId,
+    /// Whether the coordinator has confirmed that the partition is in the batch's transaction.
     pub(crate) verified: Verified,
     pub(crate) header: BatchHeader,
     pub(crate) batch: BytesMut,
 }
 
+/// A transaction marker to write to a partition of the receiving shard.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct MarkerItem {
     pub(crate) group: GroupId,
     pub(crate) producer: ProducerId,
     pub(crate) epoch: ProducerEpoch,
     pub(crate) marker: EndMarker,
-    pub(crate) rule: MarkerEpoch,
+    /// Whether the marker's producer epoch must be higher than that of the transaction.
+    pub(crate) rule/*>epoch_rule*/: MarkerEpoch,
 }
 
+/// A query for the status of a producer's transaction in a partition of the receiving shard.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StandingItem {
+pub(crate) struct StandingItem/*>TransactionStatusItem*/ {
     pub(crate) group: GroupId,
     pub(crate) producer: ProducerId,
     pub(crate) epoch: ProducerEpoch,
 }
 
+/// A read from a partition of the receiving shard, starting at an offset.
 #[derive(Clone, Copy)]
 pub(crate) struct FetchItem {
     pub(crate) group: GroupId,
     pub(crate) offset: Offset,
+    /// The leader epoch that the client expects. `None` skips the check.
     pub(crate) leader_epoch: Option<LeaderEpoch>,
     pub(crate) bytes_max: u64,
 }
 
+/// An offset lookup (ListOffsets) in a partition of the receiving shard.
 #[derive(Clone, Copy)]
-pub(crate) struct OffsetItem {
+pub(crate) struct OffsetItem/*>ListOffsetItem*/ {
     pub(crate) group: GroupId,
     pub(crate) isolation: Isolation,
+    /// The leader epoch that the client expects. `None` skips the check.
     pub(crate) leader_epoch: Option<LeaderEpoch>,
     pub(crate) query: OffsetQuery,
 }
 
+/// A lookup of a leader epoch's end offset in a partition of the receiving shard.
 #[derive(Clone, Copy)]
-pub(crate) struct EpochItem {
+pub(crate) struct EpochItem/*>EpochLookupItem*/ {
     pub(crate) group: GroupId,
-    pub(crate) current: Option<LeaderEpoch>,
-    pub(crate) asked: LeaderEpoch,
+    /// The leader epoch that the client expects. `None` skips the check.
+    pub(crate) current/*>current_epoch*/: Option<LeaderEpoch>,
+    /// The epoch whose end offset is requested.
+    pub(crate) asked/*>requested_epoch*/: LeaderEpoch,
 }
 
+/// A request to advance the log start (DeleteRecords) of a partition of the receiving shard.
 #[derive(Clone, Copy)]
 pub(crate) struct TrimItem {
     pub(crate) group: GroupId,
+    /// The first offset to keep. `None` means the high watermark.
     pub(crate) before: Option<Offset>,
 }

@@ -1,5 +1,4 @@
-//! What a listener asks of the broker, and what it gets. All of it is owned: it travels to the core
-//! that owns the partition.
+//! The requests that listeners make about partitions, and their results.
 
 use std::ops::Range;
 use std::sync::Weak;
@@ -15,22 +14,24 @@ use corelog_record::BatchHeader;
 
 use crate::{Error, Result};
 
-/// A partition of a topic.
+/// Identifies a partition by its topic's id and its index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PartitionKey {
     pub topic: TopicId,
     pub partition: PartitionIndex,
 }
 
-/// Who must hold a batch before it is acknowledged.
+/// The condition under which a produced batch is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acks {
-    /// Committed. Kafka's 0 and 1 are both answered so.
+    /// The batch is committed. This serves Kafka's `acks=0` and `acks=1`.
     Commit,
-    /// Committed, and held by `min.insync.replicas` members. Kafka's -1.
+    /// The batch is committed, and stored on `min.insync.replicas` replicas. This serves Kafka's
+    /// `acks=all`.
     InSync,
 }
 
+/// A request to append batches to one or more partitions.
 #[derive(Debug)]
 pub struct ProduceRequest {
     pub acks: Acks,
@@ -39,138 +40,154 @@ pub struct ProduceRequest {
     pub parts: Vec<ProducePart>,
 }
 
-/// One batch for one partition: exactly one v2 batch that `corelog_record::validate` has passed
-/// under the topic's settings.
+/// One batch of a [`ProduceRequest`], with its partition. It must be exactly one v2 batch that has
+/// passed `corelog_record::validate` under the topic's settings.
 #[derive(Debug)]
 pub struct ProducePart {
     pub key: PartitionKey,
-    /// What is known of its transaction.
+    /// Whether the coordinator has confirmed that the partition is in the batch's transaction.
     pub verified: Verified,
     pub header: BatchHeader,
     pub batch: BytesMut,
 }
 
+/// The result of successfully appending one batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Produced {
-    /// The offset of the first record.
-    pub base: Offset,
+pub struct Produced/*>ProducedBatch*/ {
+    /// The offset of the batch's first record.
+    pub base/*>base_offset*/: Offset,
     pub log_start: Offset,
-    /// The time that the broker stamped, where the topic has LogAppendTime; else none (-1).
+    /// The timestamp that the broker assigned if the topic uses `LogAppendTime`, and otherwise -1.
     pub append_time: TimestampMs,
 }
 
-/// A mirror process.
+/// Identifies the mirror process that claims the exclusive right to write to mirrored partitions.
 #[derive(Clone, Debug)]
 pub struct MirrorHolder {
-    /// 0 claims no partition.
+    /// The id of the mirror process. A process with id 0 claims no partition.
     pub id: u64,
-    /// Once this is gone, another process may take over at once.
+    /// Tracks the process's connection. Once it is closed, another process may take over
+    /// immediately.
     pub connection: Weak<()>,
 }
 
-/// What a mirror process sends for one partition.
+/// The batches and status updates that a mirror process sends for one partition.
 #[derive(Debug)]
 pub struct MirrorPart {
     pub key: PartitionKey,
+    /// The mirror generation that the process expects the partition to have.
     pub generation: u32,
-    /// The topic's id in the other cluster.
+    /// The topic's id in the source cluster.
     pub source: TopicId,
-    /// The listener has verified them and their markers.
+    /// The batches to append. The listener has verified them, including transaction markers.
     pub batches: Vec<(BatchHeader, BytesMut)>,
-    /// Trims the log up to here, at most to its end.
+    /// The offset to advance the log start to, capped at the log end.
     pub log_start: Option<Offset>,
     pub report: Option<MirrorReport>,
     pub progress: Option<MirrorProgress>,
-    /// None leaves it unchanged.
+    /// Opaque status details from the mirror process. `None` keeps the previous ones.
     pub detail: Option<Bytes>,
 }
 
 impl MirrorPart {
-    /// One per batch. A part without batches has one too, whose base is the committed end.
+    /// Returns the number of results that this part yields: one per batch. A part without batches
+    /// yields one result, whose base offset is the committed end.
     pub(crate) fn outcome_count(&self) -> usize {
         self.batches.len().max(1)
     }
 }
 
-/// A partition's committed offsets after a [`MirrorPart`].
+/// The range of a partition's committed offsets after a [`MirrorPart`] was applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MirrorEnds {
+pub struct MirrorEnds/*>MirrorLogRange*/ {
     pub log_start: Offset,
-    /// Exclusive.
+    /// The offset after the last committed record.
     pub end: Offset,
 }
 
-/// What a reader wants to see of transactions.
+/// A reader's isolation level, as in Kafka's `isolation.level`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Isolation {
-    /// All that is committed by the partition's replicas.
+    /// Reads up to the high watermark, regardless of transactions.
     Uncommitted,
-    /// Nothing of transactions that are open, and which ones were aborted.
+    /// Reads up to the last stable offset, and lists the aborted transactions.
     Committed,
 }
 
-/// Whose replica of the records a reader takes.
+/// Selects which replicas may serve a fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Source {
+pub enum Source/*>FetchSource*/ {
+    /// Only the leader serves the fetch.
     Leader,
-    /// Any, also one that hears a little later what is committed (KIP-392).
-    AnyCopy,
-    /// The leader's, with the deleted records that it holds for a mirror's way back.
-    WayBack,
+    /// A follower may serve the fetch too, although its high watermark lags slightly (KIP-392).
+    AnyCopy/*>AnyReplica*/,
+    /// The leader serves the fetch, including deleted records that it retains for reverse
+    /// mirroring.
+    WayBack/*>ReverseMirror*/,
 }
 
+/// A request to read batches from one or more partitions.
 #[derive(Clone, Debug)]
 pub struct FetchRequest {
     pub source: Source,
     pub isolation: Isolation,
-    /// How long to wait for `bytes_min`; zero answers at once.
+    /// How long to wait for `bytes_min` to become available. With zero, the fetch returns
+    /// immediately.
     pub wait_max: Duration,
     pub bytes_min: u64,
-    /// In all; the first partition that has data returns one batch even above it.
+    /// The size limit across all partitions. The first partition that has data returns one batch
+    /// even if that exceeds the limit.
     pub bytes_max: u64,
     pub parts: Vec<FetchPart>,
 }
 
+/// One partition of a [`FetchRequest`], with the offset to read from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FetchPart {
     pub key: PartitionKey,
     pub offset: Offset,
-    /// The leader epoch that the caller knows; none is not checked.
+    /// The leader epoch that the client expects. `None` skips the check.
     pub leader_epoch: Option<LeaderEpoch>,
     pub bytes_max: u64,
 }
 
+/// The batches and offsets that a fetch returns for one partition.
 #[derive(Clone, Debug, Default)]
-pub struct Fetched {
+pub struct Fetched/*>FetchedPartition*/ {
     pub high_watermark: Offset,
-    /// Where readers of committed transactions stop (exclusive).
+    /// The last stable offset: the exclusive limit for `read_committed` consumers.
     pub last_stable: Offset,
     pub log_start: Offset,
-    /// Whole batches, back to back, the first of which contains the offset asked.
+    /// Complete batches, back to back. The first one contains the requested offset.
     pub batches: Vec<Bytes>,
-    /// Under `Isolation::Committed`: the aborted transactions with records from the offset asked to
-    /// the end of these batches, in the order of their first offsets.
+    /// The aborted transactions with records between the requested offset and the end of the
+    /// batches, ordered by first offset. Only filled under [`Isolation::Committed`].
     pub aborted: Vec<Aborted>,
-    /// More can be read now than these batches: it was too large for this answer, or a read that
-    /// went to disk has ended before it.
-    pub is_cut: bool,
-    /// The leader of this epoch doesn't know the high watermark yet. A fetch waits for it as for records, and ends with
-    /// `NotLeader` if it is still unknown then.
-    pub(crate) unready: Option<LeaderEpoch>,
+    /// Whether more records are readable right now. Either they didn't fit into this response, or a
+    /// disk read ended before them.
+    pub is_cut/*>has_more*/: bool,
+    /// The leader's epoch, if that leader has not established its high watermark yet. A fetch waits
+    /// for the high watermark as it does for records, and fails with `NotLeader` if the wait
+    /// expires.
+    pub(crate) unready/*>unready_epoch*/: Option<LeaderEpoch>,
 }
 
 impl Fetched {
-    /// Adds what a read up to `upto` has given. `must_give`: a batch would have come, whatever its
-    /// size, so there is none if none came.
-    pub(crate) fn filled(self, batches: Vec<Bytes>, upto: Offset, must_give: bool) -> Self {
+    /// Sets the batches that a read returned, and records whether more exist below `read_end`.
+    ///
+    /// `at_least_one_batch` means that the read would have returned a first batch of any size. An
+    /// empty result then proves that there are no records.
+    pub(crate) fn filled/*>with_batches*/(self, batches: Vec<Bytes>, read_end: Offset, at_least_one_batch: bool) -> Self {
         let mut fetched = Self { batches, ..self };
-        fetched.is_cut = fetched.end().map_or(!must_give, |end| end < upto);
+        fetched.is_cut = fetched.end().map_or(!at_least_one_batch, |end| end < read_end);
         fetched
     }
 
-    /// Every read ends with this step. A leader that doesn't know its high watermark yet gives no records, and no caller
-    /// may conclude that there are none.
-    pub(crate) fn known(self) -> Result<Self> {
+    /// Fails with `NotLeader` if the leader has not established its high watermark yet.
+    ///
+    /// Every read ends with this check. Such a leader returns no records, and callers must not
+    /// conclude that there are none.
+    pub(crate) fn known/*>require_high_watermark*/(self) -> Result<Self> {
         match self.unready {
             Some(epoch) => Err(Error::NotLeader {
                 leader: None,
@@ -180,51 +197,56 @@ impl Fetched {
         }
     }
 
-    /// The first offset after the batches, if there are any.
-    pub fn end(&self) -> Option<Offset> {
+    /// Returns the offset after the last batch, or `None` if there are no batches.
+    pub fn end/*>next_offset*/(&self) -> Option<Offset> {
         let last = self.batches.last()?;
         let batches = corelog_record::batches(last).filter_map(|batch| batch.ok());
         batches.last().map(|(header, _)| header.next_offset())
     }
 
+    /// Returns the total size of the batches.
     pub fn bytes(&self) -> u64 {
-        self.batches.iter().map(|b| b.len() as u64).sum()
+        self.batches.iter().map(|batch| batch.len() as u64).sum()
     }
 }
 
-/// What ListOffsets looks for.
+/// The offset that a ListOffsets request looks up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OffsetQuery {
-    /// The end of what may be read: the high watermark, or the last stable offset.
+    /// The end of the readable records: the high watermark, or the last stable offset.
     Latest,
+    /// The log start offset.
     Earliest,
     /// The first record at or after a time.
     AtTime(TimestampMs),
     /// The record with the largest timestamp.
     MaxTimestamp,
-    /// The earliest on this broker's disk: the same as `Earliest`, nothing is tiered.
+    /// The earliest offset on local disk. It equals `Earliest`, because there is no tiered storage.
     EarliestLocal,
-    /// The latest in tiered storage: none.
+    /// The latest offset in tiered storage. This query never has a match.
     LatestTiered,
 }
 
+/// The offset lookup for one partition of a ListOffsets request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OffsetPart {
+pub struct OffsetPart/*>ListOffsetPart*/ {
     pub key: PartitionKey,
     pub isolation: Isolation,
+    /// The leader epoch that the client expects. `None` skips the check.
     pub leader_epoch: Option<LeaderEpoch>,
     pub query: OffsetQuery,
 }
 
-/// An answer to [`OffsetQuery`]; no match is offset -1, timestamp -1, epoch -1.
+/// The result of an [`OffsetQuery`]. All fields are -1 if no record matches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OffsetFound {
+pub struct OffsetFound/*>OffsetLookupResult*/ {
     pub offset: Offset,
     pub timestamp: TimestampMs,
     pub epoch: LeaderEpoch,
 }
 
 impl OffsetFound {
+    /// The result of a lookup that matches no record.
     pub const NONE: OffsetFound = OffsetFound {
         offset: Offset(-1),
         timestamp: TimestampMs::NONE,
@@ -232,133 +254,145 @@ impl OffsetFound {
     };
 }
 
+/// The lookup for one partition of an OffsetForLeaderEpoch request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EpochPart {
+pub struct EpochPart/*>EpochLookupPart*/ {
     pub key: PartitionKey,
-    /// The epoch that the caller believes current; none is not checked.
-    pub current: Option<LeaderEpoch>,
-    pub asked: LeaderEpoch,
+    /// The leader epoch that the client expects. `None` skips the check.
+    pub current/*>current_epoch*/: Option<LeaderEpoch>,
+    /// The epoch whose end offset is requested.
+    pub asked/*>requested_epoch*/: LeaderEpoch,
 }
 
-/// The largest epoch at or below the one asked and its end; -1/-1 where there is none.
+/// The largest leader epoch at or below the requested one, and its end offset. Both are -1 if there
+/// is no such epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EpochFound {
+pub struct EpochFound/*>EpochLookupResult*/ {
     pub epoch: LeaderEpoch,
     pub end: Offset,
 }
 
+/// A request to advance the log start of one partition, as in Kafka's DeleteRecords.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TrimPart {
     pub key: PartitionKey,
-    /// The first offset to keep; none is the high watermark (Kafka's -1).
+    /// The first offset to keep. `None` means the high watermark (Kafka's -1).
     pub before: Option<Offset>,
 }
 
-/// One partition's place on this broker's disk.
+/// The disk space that one partition uses on this broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PartitionSize {
     pub key: PartitionKey,
     pub bytes: u64,
 }
 
-/// The replicas of the cluster's metadata, as its leader sees them. Its log is counted by Raft's
-/// entries, not by records.
+/// The state of the controller quorum, as reported by its leader. Its offsets count Raft entries,
+/// not records.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Quorum {
+pub struct Quorum/*>QuorumStatus*/ {
     pub leader: NodeId,
     pub epoch: LeaderEpoch,
-    /// After the last committed entry that is applied.
+    /// The offset after the last entry that is committed and applied.
     pub high_watermark: i64,
-    /// After the last entry of the leader's log.
+    /// The offset after the last entry of the leader's log.
     pub log_end: i64,
     pub voters: Vec<NodeId>,
 }
 
-/// What a node has of a partition that nobody leads.
+/// Describes a node's replica of an offline partition, as a candidate for recovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RemainingReplica {
     pub replica: Member,
-    /// The last entry of its log.
-    pub(crate) last: (Term, LogIndex),
+    /// The term and index of the last entry in the replica's log.
+    pub(crate) last/*>last_entry*/: (Term, LogIndex),
+    /// The replica's log start and log end.
     pub offsets: Range<Offset>,
-    /// It has all that it has acknowledged.
-    pub(crate) is_whole: bool,
-    /// Who decides in this partition, as far as this replica knows.
+    /// Whether the replica still has every entry that it has acknowledged.
+    pub(crate) is_whole/*>is_complete*/: bool,
+    /// The partition's Raft membership according to this replica.
     pub(crate) configuration: Configuration,
 }
 
-/// What a replica is asked before records are given up.
+/// A check that a replica is requested to run on itself before records are discarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Inspection {
+pub(crate) enum Inspection/*>ReplicaInspection*/ {
+    /// Reports whether the replica has its state, and whether it is known to be corrupt.
     State,
-    /// The same, and it reads all of its segments, unless it has done so lately.
-    Read,
-    /// The same, and whether it has all that a log has which ends there.
-    Holds(corelog_log::LogEnd),
+    /// Like `State`, and also verifies all segments unless that was done recently.
+    Read/*>Scrub*/,
+    /// Like `State`, and also checks that the replica has all records of a log with this end.
+    Holds/*>HoldsLog*/(corelog_log::LogEnd),
 }
 
+/// A replica's response to an [`Inspection`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Inspected {
-    /// Its votes count, and no leader contradicts it. A failed replica counts as having its state,
-    /// because only the next start can tell.
+pub(crate) struct Inspected/*>InspectionResult*/ {
+    /// Whether the replica's votes count, and no leader contradicts it. A failed replica counts as
+    /// having its state, because only the next start can determine that.
     pub(crate) has_state: bool,
-    /// As far as it knows.
+    /// Whether corruption has been detected in the replica.
     pub(crate) is_corrupt: bool,
-    /// It has read all of its segments.
-    pub(crate) is_read: bool,
-    /// It lacks nothing, knows of no corruption, and has committed what it was asked for.
-    pub(crate) holds: bool,
+    /// Whether the replica has finished verifying all its segments.
+    pub(crate) is_read/*>is_scrubbed*/: bool,
+    /// Whether the replica is complete, has no known corruption, and has committed the log end
+    /// given in the request.
+    pub(crate) holds/*>holds_log*/: bool,
 }
 
-/// The end of a transaction in one partition.
+/// A transaction marker to write to one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MarkerPart {
     pub key: PartitionKey,
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
     pub marker: EndMarker,
-    pub rule: MarkerEpoch,
+    /// Whether the marker's producer epoch must be higher than that of the transaction.
+    pub rule/*>epoch_rule*/: MarkerEpoch,
 }
 
-/// Where a producer's transaction stands in one partition is asked.
+/// A query for the status of a producer's transaction in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct StandingPart {
+pub struct StandingPart/*>TransactionStatusPart*/ {
     pub key: PartitionKey,
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
 }
 
-/// A producer as DescribeProducers tells it.
+/// A producer's state in a partition, as DescribeProducers reports it.
 pub use corelog_partition::ProducerInfo;
 pub use corelog_partition::{Aborted, MarkerEpoch, Standing, Verified};
 pub use corelog_record::EndMarker;
 
-/// Who leads a partition, as far as this core knows.
+/// A partition's leader and leader epoch, as last seen by this core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Leadership {
     pub leader: Option<NodeId>,
-    /// -1 before the first election that this core heard of.
+    /// The leader epoch, or -1 if this core has seen no election yet.
     pub epoch: LeaderEpoch,
 }
 
-/// A partition's leader and ISR, as clients are told them.
+/// A partition's leader and ISR, as reported to clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Route {
+pub struct Route/*>PartitionRoute*/ {
     pub leadership: Leadership,
-    /// The replicas on these nodes are not in the ISR. A node may be named twice, or have no replica.
+    /// The nodes to exclude from the ISR. The list may have duplicates, and nodes without a
+    /// replica.
     pub out_of_sync: Vec<NodeId>,
     /// The replicas whose nodes are down.
     pub offline: Vec<NodeId>,
 }
 
 impl Leadership {
+    /// The leadership of a partition for which no election has been seen.
     pub const UNKNOWN: Leadership = Leadership {
         leader: None,
         epoch: LeaderEpoch::UNKNOWN,
     };
 
-    /// What `node` says if it does not lead.
-    pub(crate) fn not_leader(self, node: NodeId) -> Error {
+    /// Returns the `NotLeader` error with which `node` redirects a client. The error never names
+    /// `node` itself as the leader.
+    pub(crate) fn not_leader/*>not_leader_error*/(self, node: NodeId) -> Error {
         Error::NotLeader {
             leader: self.leader.filter(|leader| *leader != node),
             epoch: self.epoch,
@@ -366,34 +400,39 @@ impl Leadership {
     }
 }
 
-/// What a core has done since it started; read by metrics.
+/// The cumulative counts of one shard since its start, for metrics.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Counters {
+pub struct Counters/*>ShardCounters*/ {
     pub produced_batches: u64,
     pub produced_bytes: u64,
     pub fetched_bytes: u64,
+    /// The number of elections that this shard's replicas have won.
     pub elections: u64,
 }
 
-/// What one replica has done since its last sample.
+/// The write traffic of one replica since the previous metrics sample.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ReplicaTraffic {
-    /// Proposed as the leader, without transaction markers.
+    /// The bytes proposed as the leader. Like the other `in_` counts, it excludes transaction
+    /// markers.
     pub in_bytes: u64,
+    /// The number of records proposed as the leader.
     pub in_records: u64,
+    /// The number of batches proposed as the leader.
     pub in_batches: u64,
-    /// Committed, in any role.
+    /// The bytes committed as leader or follower.
     pub written_bytes: u64,
+    /// The number of batches committed as leader or follower.
     pub written_batches: u64,
 }
 
-/// Results in the order of the parts that were asked.
+/// One result per part of a request, in request order.
 pub type Outcomes<T> = Vec<Result<T>>;
 
-/// What a node tells others of its time.
+/// The clock readings that a node reports to other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Told {
-    /// It doesn't follow jumps ahead.
+pub(crate) struct Told/*>ClockReport*/ {
+    /// The node's steady clock, which doesn't follow forward jumps of the wall clock.
     pub(crate) steady: TimestampMs,
     pub(crate) wall: TimestampMs,
 }

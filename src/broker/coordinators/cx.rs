@@ -1,8 +1,8 @@
-//! What a step of one coordinator works with, and what it leaves.
+//! The context of a coordinator's step, and its view of the metadata and settings.
 
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, PartitionIndex, TopicId};
 use corelog_cluster::{
-    AclOperation, GroupSettings as OfGroup, Image, LEVEL_OF_MIRROR_FACTS, Requester, ResourceType,
+    AclOperation, GroupSettings as GroupConfig, Image, LEVEL_OF_MIRROR_FACTS, Requester, ResourceType,
 };
 use corelog_coordinator::groups::{TopicRole, Viewer};
 use corelog_coordinator::{
@@ -13,19 +13,24 @@ use crate::replica::Append;
 use crate::status::leaders::Leaders;
 use crate::step::effects::Effects;
 
-pub(crate) struct Cx<'a> {
-    pub(crate) at: At<'a>,
-    /// The partition in which the coordinator lives, and the epoch of its leader.
+/// The inputs of one step of a hosted coordinator, and the appends and effects that it produces.
+pub(crate) struct Cx/*>CoordinatorContext*/<'a> {
+    /// The clocks, topics and settings that the state machine reads during the step.
+    pub(crate) at/*>step*/: At<'a>,
+    /// The Raft group of the partition that stores the coordinator's state.
     pub(crate) group: GroupId,
+    /// The leader epoch of the coordinator's partition.
     pub(crate) epoch: LeaderEpoch,
-    /// Until then no other node leads that partition. None if nobody has followed this leader yet.
+    /// The time until which no other node can lead the coordinator's partition. `None` if no
+    /// follower has acknowledged this leader yet.
     pub(crate) lease_end: Option<Monotonic>,
-    /// For that partition, in this order. If one of them fails, the coordinator is dropped.
+    /// The batches to append to the coordinator's partition, in order. If an append fails, the
+    /// coordinator is dropped.
     pub(crate) appends: Vec<Append>,
-    pub(crate) fx: &'a mut Effects,
+    pub(crate) fx/*>effects*/: &'a mut Effects,
 }
 
-/// The image and the leaders, as coordinators see them.
+/// Implements the coordinators' [`Topics`] interface over the metadata image and the leader cache.
 pub(crate) struct ImageTopics<'a>(pub(crate) &'a Image, pub(crate) &'a Leaders);
 
 impl Topics for ImageTopics<'_> {
@@ -39,15 +44,15 @@ impl Topics for ImageTopics<'_> {
         Some((&topic.name, topic.partition_count()))
     }
 
-    fn each(&self, take: &mut dyn FnMut(&str, TopicId, u32)) {
+    fn each(&self, visit: &mut dyn FnMut(&str, TopicId, u32)) {
         for topic in self.0.topics() {
-            take(&topic.name, topic.id, topic.partition_count());
+            visit(&topic.name, topic.id, topic.partition_count());
         }
     }
 
     fn leader_epoch(&self, topic: TopicId, partition: PartitionIndex) -> Option<LeaderEpoch> {
-        let known = self.1.of(self.0.topic(topic)?.partition(partition)?.group);
-        known.leader.map(|_| known.epoch)
+        let leadership = self.1.of(self.0.topic(topic)?.partition(partition)?.group);
+        leadership.leader.map(|_| leadership.epoch)
     }
 
     fn role(&self, topic: TopicId) -> Option<TopicRole> {
@@ -60,29 +65,29 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn is_visible(&self, viewer: &Viewer, name: &str) -> bool {
-        let who = Requester {
+        let requester = Requester {
             principal: &viewer.principal,
             address: viewer.address,
         };
         let acls = self.0.acls();
         let describe = AclOperation::Describe;
-        let decision = acls.authorize(who, describe, ResourceType::Topic, name);
+        let decision = acls.authorize(requester, describe, ResourceType::Topic, name);
         viewer.is_super_user || decision.is_allowed()
     }
 
-    fn settings_of(&self, group: &str, all: &Settings) -> Settings {
-        let own = self.0.own_group_settings(group);
-        let mut settings = own.map_or(*all, |own| with_group(*all, &own));
+    fn settings_of(&self, group: &str, defaults: &Settings) -> Settings {
+        let overrides = self.0.own_group_settings(group);
+        let mut settings = overrides.map_or(*defaults, |overrides| with_group(*defaults, &overrides));
         settings.shares.has_dead_letter_topic = self.0.dead_letter_topic(group).is_some();
         settings
     }
 }
 
-/// What the broker is configured to allow.
-pub(crate) fn settings(image: &Image) -> Settings {
+/// Returns the coordinators' limits and defaults from the broker's configuration.
+pub(crate) fn settings/*>coordinator_settings*/(image: &Image) -> Settings {
     let limits = image.broker_settings().groups;
     let transactions = image.broker_settings().transactions;
-    let all = Settings {
+    let broker_wide = Settings {
         transactions: TransactionSettings {
             timeout_max: transactions.timeout_max,
             id_expiration: transactions.id_expiration,
@@ -98,24 +103,25 @@ pub(crate) fn settings(image: &Image) -> Settings {
         },
         ..Settings::default()
     };
-    with_group(all, &image.broker_settings().each_group)
+    with_group(broker_wide, &image.broker_settings().each_group)
 }
 
-/// With what is said of one group, or of each.
-fn with_group(mut settings: Settings, group: &OfGroup) -> Settings {
-    settings.groups.consumer_session = group.consumer_session;
-    settings.groups.consumer_heartbeat = group.consumer_heartbeat;
+/// Returns `settings` with the group-level values from `config`, which holds either one group's
+/// configuration or the defaults for all groups.
+fn with_group/*>with_group_config*/(mut settings: Settings, config: &GroupConfig) -> Settings {
+    settings.groups.consumer_session = config.consumer_session;
+    settings.groups.consumer_heartbeat = config.consumer_heartbeat;
     settings.shares = ShareSettings {
-        lock: group.share.lock,
-        deliveries_max: group.share.deliveries_max,
-        records_max: group.share.records_max,
-        session: group.share.session,
+        lock: config.share.lock,
+        deliveries_max: config.share.deliveries_max,
+        records_max: config.share.records_max,
+        session: config.share.session,
         ..settings.shares
     };
     settings.streams = StreamsSettings {
-        session: group.streams.session,
-        initial_delay: group.streams.initial_delay,
-        standbys: group.streams.standbys,
+        session: config.streams.session,
+        initial_delay: config.streams.initial_delay,
+        standbys: config.streams.standbys,
     };
     settings
 }

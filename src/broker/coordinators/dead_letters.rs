@@ -1,11 +1,14 @@
-//! The records that a dead-letter topic gets (KIP-1191), as Kafka 4.4 writes them.
+//! Builds the records for a dead-letter topic (KIP-1191), in the format of Kafka 4.4.
 //!
 //! | part | content |
 //! |---|---|
 //! | partition | that of the original, modulo the topic's number of partitions |
 //! | timestamp | the time of the write |
 //! | key, value | null; the original's if the group copies records, and they can be read and fit |
-//! | headers | `__dlq.errors.` and `topic`, `partition`, `offset`, `group`, `delivery.count`, `message`, all as text |
+//! | headers | the origin and the cause, as text |
+//!
+//! The header keys are `__dlq.errors.` followed by `topic`, `partition`, `offset`, `group`,
+//! `delivery.count` or `message`.
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
@@ -17,39 +20,46 @@ use corelog_record::{
 
 use crate::api::PartitionKey;
 
-/// Of a batch of several letters.
+/// The maximum size of a batch that holds more than one dead letter.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Of a batch whose records are copied, stored or decompressed, and of one letter. Half of a frame between nodes.
+/// The maximum size of one dead letter, and of an original batch (stored or decompressed) whose
+/// records are copied. It is half the size limit of a frame between nodes.
 pub(crate) const ORIGINAL_BYTES_MAX: usize = 32 << 20;
 
-/// Where the dead letters of one partition go, and what they say of their origin.
-pub(crate) struct Destination {
+/// The dead-letter partition for one share partition, with the settings needed to build its
+/// batches.
+pub(crate) struct Destination/*>DeadLetterDestination*/ {
     pub(crate) partition: PartitionKey,
+    /// The share group and partition that the dead letters come from.
     source: Key,
     source_topic: String,
+    /// The size of the largest batch that the dead-letter topic accepts.
     bytes_max: usize,
+    /// Whether the dead-letter topic is compacted, and so refuses records without a key.
     needs_keys: bool,
     codec: Codec,
 }
 
-/// What was read of the source.
-pub(crate) struct Originals {
+/// Batches read from the source partition, whose keys and values are copied into dead letters.
+pub(crate) struct Originals/*>OriginalBatches*/ {
     pub(crate) batches: Bytes,
-    /// A record before this offset that is not in the batches can't be copied.
+    /// The offset at which the read ended. A record below it that is not in the batches can't be
+    /// copied.
     pub(crate) end: Offset,
 }
 
-/// The first letters of a list, in one batch.
-pub(crate) struct Packed {
-    /// None if the topic takes none of them.
+/// The result of packing a prefix of a list of dead letters into one batch.
+pub(crate) struct Packed/*>PackedDeadLetters*/ {
+    /// The batch, or `None` if the topic accepts none of the dead letters.
     pub(crate) batch: Option<BytesMut>,
-    /// At least 1.
+    /// The number of dead letters consumed, including refused ones. It is at least 1.
     pub(crate) count: usize,
-    /// How many of them the topic doesn't take, and why.
+    /// The number of dead letters that the topic can't accept, and the reason for the first.
     pub(crate) refused: Option<(usize, &'static str)>,
 }
 
 impl Originals {
+    /// Returns an empty read result, so that dead letters below `end` get no key and value.
     pub(crate) fn none_before(end: Offset) -> Self {
         let batches = Bytes::new();
         Self { batches, end }
@@ -57,13 +67,14 @@ impl Originals {
 }
 
 impl Destination {
+    /// Selects the partition of the dead-letter `topic` that receives the records of `source`.
     pub(crate) fn new(topic: &Topic, source: &Key, source_topic: &str) -> Self {
         let settings = topic.settings();
-        let count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
+        let partition_count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
         Self {
             partition: PartitionKey {
                 topic: topic.id,
-                partition: PartitionIndex(source.partition.rem_euclid(count)),
+                partition: PartitionIndex(source.partition.rem_euclid(partition_count)),
             },
             source: source.clone(),
             source_topic: source_topic.to_owned(),
@@ -79,7 +90,8 @@ impl Destination {
         }
     }
 
-    /// Packs letters from the first one on, which must lie before the end of `originals`.
+    /// Packs as many leading `letters` as fit into one batch. The first must lie below the end of
+    /// `originals`.
     pub(crate) fn pack(
         &self,
         letters: &[DeadLetter],
@@ -93,12 +105,12 @@ impl Destination {
             count: 0,
             refused: None,
         };
-        let letters = letters.iter().take_while(|l| l.offset < originals.end);
+        let letters = letters.iter().take_while(|letter| letter.offset < originals.end);
         let mut letters = letters.peekable();
         for (header, batch) in batches(&originals.batches).flatten() {
             if letters
                 .peek()
-                .is_none_or(|l| l.offset > header.last_offset())
+                .is_none_or(|letter| letter.offset > header.last_offset())
             {
                 continue;
             }
@@ -107,13 +119,14 @@ impl Destination {
             };
             for record in records.iter().map_while(Result::ok) {
                 // Compaction may have removed a letter's original.
-                while let Some(letter) = letters.next_if(|l| l.offset <= record.offset) {
-                    if !packer.push(letter, Some(&record).filter(|r| r.offset == letter.offset)) {
+                while let Some(letter) = letters.next_if(|letter| letter.offset <= record.offset) {
+                    if !packer.push(letter, Some(&record).filter(|record| record.offset == letter.offset)) {
                         return packer.finish();
                     }
                 }
             }
         }
+        // The remaining letters have no readable original.
         for letter in letters {
             if !packer.push(letter, None) {
                 break;
@@ -122,6 +135,7 @@ impl Destination {
         packer.finish()
     }
 
+    /// Returns the record headers that describe a dead letter's origin and cause.
     fn headers(&self, letter: &DeadLetter) -> [(&'static str, String); 6] {
         // Programs compare these sentences, so they are Kafka's.
         let message = match letter.cause {
@@ -139,36 +153,41 @@ impl Destination {
     }
 }
 
-struct Packer<'a> {
-    to: &'a Destination,
+/// Builds one batch of dead letters within the destination's size limit.
+struct Packer/*>DeadLetterPacker*/<'a> {
+    to/*>destination*/: &'a Destination,
     now: TimestampMs,
     builder: BatchBuilder,
+    /// The number of dead letters consumed so far, including refused ones.
     count: usize,
+    /// The number of refused dead letters, and the reason for the first.
     refused: Option<(usize, &'static str)>,
 }
 
 impl Packer<'_> {
-    /// False if the letter belongs into the next batch.
+    /// Adds a dead letter to the batch, or counts it as refused. Returns false if the batch is
+    /// full, so that the letter must go into the next one.
     fn push(&mut self, letter: &DeadLetter, original: Option<&Record<'_>>) -> bool {
-        let texts = self.to.headers(letter);
-        let headers = texts.each_ref().map(|(key, value)| Header {
+        let header_texts = self.to.headers(letter);
+        let headers = header_texts.each_ref().map(|(key, value)| Header {
             key: key.as_bytes(),
             value: Some(value.as_bytes()),
         });
-        let bytes = |(key, value)| record_bytes_max(key, value, &headers);
-        let fits = |content: &_| BatchHeader::BYTES + bytes(*content) <= self.to.bytes_max;
+        let record_bytes = |(key, value)| record_bytes_max(key, value, &headers);
+        let fits = |content: &_| BatchHeader::BYTES + record_bytes(*content) <= self.to.bytes_max;
         let copy = original.map(|record| (record.key, record.value));
+        // If the original is too large, the dead letter has only its headers.
         let content = copy.filter(fits).unwrap_or((None, None));
         let refusal = match content {
             _ if !fits(&content) => Some("their headers alone exceed its max.message.bytes"),
             (None, _) if self.to.needs_keys => Some("it is compacted, and they have no key"),
             _ => None,
         };
-        if let Some(why) = refusal {
-            self.refused.get_or_insert((0, why)).0 += 1;
+        if let Some(reason) = refusal {
+            self.refused.get_or_insert((0, reason)).0 += 1;
         } else {
-            let total = self.builder.uncompressed_bytes() + bytes(content);
-            if !self.builder.is_empty() && total > self.to.bytes_max.min(BATCH_BYTES_MAX) {
+            let batch_bytes = self.builder.uncompressed_bytes() + record_bytes(content);
+            if !self.builder.is_empty() && batch_bytes > self.to.bytes_max.min(BATCH_BYTES_MAX) {
                 return false;
             }
             let pushed = self.builder.push(self.now, content.0, content.1, &headers);
@@ -178,8 +197,9 @@ impl Packer<'_> {
         true
     }
 
+    /// Returns the batch and its counts. Panics if no dead letter was pushed.
     fn finish(self) -> Packed {
-        assert!(self.count > 0, "the first letter always has room");
+        assert!(self.count > 0, "the first letter always fits into the batch");
         Packed {
             batch: (!self.builder.is_empty()).then(|| self.builder.finish()),
             count: self.count,

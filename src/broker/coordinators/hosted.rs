@@ -1,14 +1,16 @@
-//! One coordinator, in a partition of an internal topic that this core leads.
+//! Hosts one coordinator in a partition of an internal topic that this core leads.
 //!
-//! A coordinator changes its state at once and leaves records to append. What it answers waits until
-//! all that it had appended before is committed, so nothing is told that a crash could take back. If
-//! leadership or an append is lost, the instance is dropped whole, and the state is read again from
+//! A coordinator changes its state immediately, and emits records to append. A reply is held until
+//! all earlier appends have committed, so clients never see state that a crash could undo. If
+//! leadership is lost or an append fails, the instance is dropped and the state is reloaded from
 //! the log.
 //!
-//! Another node may have taken over without this one knowing. A producer would then hear that it is fenced, or a
-//! consumer get an old offset. So an answer also waits until it is certain that this node led when it decided: by the
-//! lease, or by the commit of a batch that was appended since. The answer is held and not refused, because the step has
-//! changed the state already. If this node has been replaced, the state is dropped with the answer.
+//! Another node may have become the leader without this node noticing. A stale coordinator could
+//! then wrongly fence a producer, or return an old offset. So a reply is also held until it is
+//! certain that this node was the leader during the step. The proof is either the leader lease, or
+//! the commit of a batch that was appended since. The request can't be refused instead, because the
+//! step has already changed the state. If this node has been replaced, the state and the reply are
+//! dropped together.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,8 +18,8 @@ use bytes::BytesMut;
 use corelog_base::{Monotonic, TopicId};
 use corelog_cluster::Change;
 use corelog_coordinator::{
-    Bookmark, Coordinator, Effect, Error as Refusal, Event, ProgressPage, Replayed,
-    Reply as Answer, Request, Result as Answered, Token, Topics, shares::DeadLetters,
+        Bookmark, Coordinator, Effect, Error as Refusal, Event, ProgressPage, Replayed,
+        Token, Request, Topics, shares::DeadLetters,
     transactions::Mark,
 };
 use corelog_partition::Origin;
@@ -30,72 +32,83 @@ use crate::replica::{Append, Appender};
 use crate::step::job::{DeadLettersJob, Job, MarkJob};
 use crate::step::message::{Reply, ReplyTo};
 
-/// Requests that one coordinator holds at a time; beyond it, clients are told to come again.
-const REQUESTS_MAX: usize = 100_000;
+/// The maximum number of pending requests per coordinator. Further requests get a retriable error.
+const REQUESTS_MAX/*>PENDING_REQUESTS_MAX*/: usize = 100_000;
 
-pub(crate) struct Hosted {
+/// A coordinator's state machine, with the replies and jobs that wait for its records to commit.
+pub(crate) struct Hosted/*>HostedCoordinator*/ {
+    /// The number that distinguishes this instance from all others on this core.
     instance: u64,
-    /// Its partition, as people know it.
-    partition: String,
-    machine: Box<dyn Coordinator>,
+    /// The partition's name as `topic-index`, for log lines.
+    partition/*>partition_label*/: String,
+    machine/*>state_machine*/: Box<dyn Coordinator>,
+    /// Whether the partition's log is still being replayed.
     is_loading: bool,
-    news: News,
-    /// It waits for room on the disk, and the log says so.
-    is_starved: bool,
-    /// Batches that it has left, and how many of them are committed.
-    appended: u64,
-    committed: u64,
-    /// In the order of the steps.
-    waiting: VecDeque<(Decided, Waiting)>,
-    /// How many requests it has taken. The slots of their askers would not tell them apart: askers on
-    /// two nodes may have the same.
-    requests: u64,
-    /// Where the answers go.
-    asked: BTreeMap<Token, ReplyTo>,
+    news/*>metadata_changes*/: News,
+    /// Whether the coordinator waits until records can be stored again, and has logged a warning
+    /// about it.
+    is_starved/*>is_write_blocked*/: bool,
+    /// The number of batches that this instance has submitted for appending.
+    appended/*>appended_batches*/: u64,
+    /// The number of submitted batches that have committed.
+    committed/*>committed_batches*/: u64,
+    /// The effects that wait for a commit or for the lease, in step order.
+    waiting/*>deferred*/: VecDeque<(Decided, Waiting)>,
+    /// The number of requests accepted so far, which provides their tokens. Reply slots can't serve
+    /// as tokens, because requesters on two nodes may use the same slot.
+    requests/*>request_count*/: u64,
+    /// The reply address of each request that has no reply yet.
+    asked/*>pending_requests*/: BTreeMap<Token, ReplyTo>,
 }
 
-/// What a coordinator has not been told of the metadata yet.
+/// The metadata changes that have not been delivered to a coordinator yet.
 #[derive(Default)]
-struct News {
-    /// Topics were made, grown or deleted, or the ACLs have changed.
+struct News/*>PendingTopicChanges*/ {
+    /// Whether topics were created, extended or deleted, or the ACLs have changed.
     topics_changed: bool,
     topics_deleted: Vec<TopicId>,
 }
 
-/// When a step was taken.
+/// The time and the append counts of a step, which determine when its deferred effect may run.
 #[derive(Clone, Copy)]
-struct Decided {
-    at: Monotonic,
-    /// The batches that were appended before the step, and those up to this effect of it.
+struct Decided/*>ReleaseCondition*/ {
+    at/*>step_time*/: Monotonic,
+    /// The number of batches appended before the step. The commit of any later batch proves that
+    /// this node was still the leader.
     appended_before: u64,
-    appended: u64,
+    /// The number of batches appended before this effect, all of which must commit first.
+    appended/*>commits_required*/: u64,
 }
 
-/// What a coordinator wants done once all that it had left before is committed.
-enum Waiting {
-    Answer(Token, Answered<Answer>),
-    Mark(Mark),
-    DeadLetters(DeadLetters),
+/// An effect of a coordinator that runs only after all its earlier appends have committed.
+enum Waiting/*>DeferredEffect*/ {
+    /// Replies to the request with this token.
+    Answer/*>Reply*/(Token, corelog_coordinator::Result<corelog_coordinator::Reply>),
+    /// Writes the markers that end a transaction.
+    Mark/*>WriteMarkers*/(Mark),
+    /// Writes records to a share group's dead-letter topic.
+    DeadLetters/*>WriteDeadLetters*/(DeadLetters),
 }
 
 impl Hosted {
-    /// `gone`: topics that were deleted while no instance here could take note, or one that is lost.
+    /// Creates an instance in the loading state. `deleted_topics` are the topics that were deleted
+    /// while no instance was hosted here, or while one was that has since been dropped.
     pub(super) fn new(
         instance: u64,
         partition: String,
         machine: Box<dyn Coordinator>,
-        gone: Vec<TopicId>,
+        deleted_topics: Vec<TopicId>,
     ) -> Self {
-        let news = News {
-            topics_changed: !gone.is_empty(),
-            topics_deleted: gone,
+        let metadata_changes = News {
+            topics_changed: !deleted_topics.is_empty(),
+            topics_deleted: deleted_topics,
         };
         Self {
             instance,
             partition,
             machine,
             is_loading: true,
-            news,
+            news: metadata_changes,
             is_starved: false,
             appended: 0,
             committed: 0,
@@ -105,7 +118,7 @@ impl Hosted {
         }
     }
 
-    /// Tells one instance from the next.
+    /// Returns the number that distinguishes this instance from all others on this core.
     pub(crate) fn instance(&self) -> u64 {
         self.instance
     }
@@ -114,21 +127,24 @@ impl Hosted {
         self.is_loading
     }
 
+    /// Returns one page of the read progress of this coordinator's groups, starting at `from`.
     pub(crate) fn progress(&self, from: &Bookmark, topics: &dyn Topics) -> ProgressPage {
         self.machine.progress(from, topics)
     }
 
-    /// Everything that it has left is committed.
-    pub(crate) fn is_stored(&self) -> bool {
+    /// Returns whether every batch that the coordinator has appended is committed.
+    pub(crate) fn is_stored/*>is_fully_committed*/(&self) -> bool {
         self.appended == self.committed
     }
 
-    pub(super) fn into_asked(self) -> impl Iterator<Item = ReplyTo> {
+    /// Drops the coordinator, and returns the reply addresses of its pending requests.
+    pub(super) fn into_asked/*>into_pending_requests*/(self) -> impl Iterator<Item = ReplyTo> {
         self.asked.into_values()
     }
 
-    pub(super) fn note(&mut self, change: &Change) {
-        // Assignments depend on names and numbers of partitions, not on where they are.
+    /// Records a metadata change, to be delivered to the coordinator at the next tick.
+    pub(super) fn note/*>note_metadata_change*/(&mut self, change: &Change) {
+        // Assignments depend on topic names and partition counts, not on replica placement.
         self.news.topics_changed |= matches!(
             change,
             Change::Everything
@@ -141,45 +157,50 @@ impl Hosted {
         }
     }
 
-    /// The ACLs decide which topics a pattern matches.
-    pub(super) fn note_acls(&mut self) {
+    /// Records an ACL change as a change of topics, because ACLs determine which topics a
+    /// subscription pattern matches.
+    pub(super) fn note_acls/*>note_acl_change*/(&mut self) {
         self.news.topics_changed = true;
     }
 
-    pub(super) fn is_busy(&self, now: Monotonic, is_stalled: bool) -> bool {
-        let timer = self.machine.deadline().is_some_and(|at| at <= now);
-        let is_due = !self.is_loading && (timer || self.news.topics_changed);
+    /// Returns whether a tick has work to do: a due timer, a metadata change, an effect that waits
+    /// only for the lease, or requests to refuse because the log `is_stalled`.
+    pub(super) fn is_busy/*>needs_tick*/(&self, now: Monotonic, is_stalled: bool) -> bool {
+        let is_timer_due = self.machine.deadline().is_some_and(|deadline| deadline <= now);
+        let is_due = !self.is_loading && (is_timer_due || self.news.topics_changed);
         let first = self.waiting.front();
-        let waits_for_lease = first.is_some_and(|(decided, _)| decided.appended <= self.committed);
+        let waits_for_lease = first.is_some_and(|(condition, _)| condition.appended <= self.committed);
         is_due || waits_for_lease || is_stalled && !self.asked.is_empty()
     }
 
-    /// `room` says whether records could be stored now.
-    pub(crate) fn ask(
+    /// Passes a request to the state machine. Refuses it if the coordinator is loading or
+    /// overloaded, or if `write_capacity` reports that records can't be stored now.
+    pub(crate) fn ask/*>handle_request*/(
         &mut self,
         request: Request,
-        answer: ReplyTo,
-        room: Result<(), Error>,
+        reply_to: ReplyTo,
+        write_capacity: Result<(), Error>,
         cx: &mut Cx<'_>,
     ) {
-        let refusal = match room {
+        let refusal = match write_capacity {
             _ if self.is_loading => Refusal::Loading,
-            Err(why) => {
-                self.tell_starved(&why);
+            Err(error) => {
+                self.tell_starved(&error);
                 Refusal::Unavailable
             }
             Ok(()) if self.asked.len() >= REQUESTS_MAX => Refusal::Unavailable,
             Ok(()) => {
                 self.requests += 1;
                 let token = Token(self.requests);
-                self.asked.insert(token, answer);
+                self.asked.insert(token, reply_to);
                 return self.step(Event::Request { token, request }, cx);
             }
         };
-        cx.fx.reply(answer, Reply::Coordinated(Err(refusal)));
+        cx.fx.reply(reply_to, Reply::Coordinated(Err(refusal)));
     }
 
-    /// One that loads takes no step: it does not know yet what it would decide on.
+    /// Applies an event to the state machine. The event is ignored during loading, because the
+    /// state is incomplete.
     pub(crate) fn step(&mut self, event: Event, cx: &mut Cx<'_>) {
         if !self.is_loading {
             let mut effects = Vec::new();
@@ -188,10 +209,11 @@ impl Hosted {
         }
     }
 
-    fn take(&mut self, effects: Vec<Effect>, cx: &mut Cx<'_>) {
+    /// Submits the appends among a step's effects, and defers all other effects.
+    fn take/*>queue_effects*/(&mut self, effects: Vec<Effect>, cx: &mut Cx<'_>) {
         let appended_before = self.appended;
         for effect in effects {
-            let waiting = match effect {
+            let deferred = match effect {
                 Effect::Append { records, producer } => {
                     for batch in batches(&records, producer, cx.at.wall) {
                         self.append(batch, cx);
@@ -202,56 +224,58 @@ impl Hosted {
                 Effect::Mark(mark) => Waiting::Mark(mark),
                 Effect::DeadLetters(letters) => Waiting::DeadLetters(letters),
             };
-            let decided = Decided {
+            let condition = Decided {
                 at: cx.at.now,
                 appended_before,
                 appended: self.appended,
             };
-            self.waiting.push_back((decided, waiting));
+            self.waiting.push_back((condition, deferred));
         }
     }
 
-    /// All that it knows, for a log that has lost some of it.
-    pub(crate) fn retell(&mut self, cx: &Cx<'_>) -> Vec<BytesMut> {
+    /// Returns the coordinator's entire state as batches, to replace a log that has lost records.
+    pub(crate) fn retell/*>snapshot_batches*/(&mut self, cx: &Cx<'_>) -> Vec<BytesMut> {
         let mut effects = Vec::new();
         self.machine.retell(&cx.at, &mut effects);
-        let told = effects.into_iter().flat_map(|effect| match effect {
+        let snapshot = effects.into_iter().flat_map(|effect| match effect {
             Effect::Append { records, producer } => batches(&records, producer, cx.at.wall),
             Effect::Reply { .. } | Effect::Mark(_) | Effect::DeadLetters(_) => {
-                unreachable!("it only says what it knows")
+                unreachable!("a snapshot of a coordinator consists of appends only")
             }
         });
-        told.collect()
+        snapshot.collect()
     }
 
-    /// Leaves a batch for its partition.
+    /// Queues a batch for appending to the coordinator's partition.
     pub(crate) fn append(&mut self, batch: BytesMut, cx: &mut Cx<'_>) {
         self.appended += 1;
         cx.appends.push(Append {
             appender: Appender::Coordinator(self.instance),
             origin: Origin::Coordinator,
-            header: BatchHeader::parse(&batch).expect("it was built here"),
+            header: BatchHeader::parse(&batch).expect("a locally built batch is valid"),
             batch,
             in_sync: false,
         });
     }
 
-    /// One of its batches has committed.
-    pub(crate) fn committed(&mut self) {
+    /// Records that one more of the coordinator's batches has committed.
+    pub(crate) fn committed/*>note_batch_committed*/(&mut self) {
         self.committed += 1;
     }
 
-    /// Sends the answers, and begins with the markers, that wait for nothing any more.
-    pub(crate) fn answer(&mut self, cx: &mut Cx<'_>) {
-        while let Some((decided, _)) = self.waiting.front()
-            && decided.appended <= self.committed
-            && (decided.appended_before < self.committed || Some(decided.at) <= cx.lease_end)
-            && let Some((_, waiting)) = self.waiting.pop_front()
+    /// Sends the deferred replies and starts the deferred jobs that are now safe, in order.
+    pub(crate) fn answer/*>release_deferred*/(&mut self, cx: &mut Cx<'_>) {
+        // An effect is safe once its records have committed, and either a later commit or the lease
+        // proves that this node was the leader during the step.
+        while let Some((condition, _)) = self.waiting.front()
+            && condition.appended <= self.committed
+            && (condition.appended_before < self.committed || Some(condition.at) <= cx.lease_end)
+            && let Some((_, deferred)) = self.waiting.pop_front()
         {
-            match waiting {
+            match deferred {
                 Waiting::Answer(token, reply) => {
-                    if let Some(to) = self.asked.remove(&token) {
-                        cx.fx.reply(to, Reply::Coordinated(reply));
+                    if let Some(reply_to) = self.asked.remove(&token) {
+                        cx.fx.reply(reply_to, Reply::Coordinated(reply));
                     }
                 }
                 Waiting::DeadLetters(letters) => {
@@ -271,21 +295,23 @@ impl Hosted {
         }
     }
 
-    /// Timers, and what has changed in the metadata. Both wait while there is no room for records: a
-    /// step whose records are refused costs the instance, and what it had decided.
-    pub(crate) fn tick(&mut self, room: Result<(), Error>, cx: &mut Cx<'_>) {
-        if let Err(why) = room {
-            return self.starve(&why, cx);
+    /// Delivers pending metadata changes and due timers to the state machine.
+    ///
+    /// While `write_capacity` is an error, both are postponed and pending requests are refused. A
+    /// step whose append fails would drop the instance, together with the step's result.
+    pub(crate) fn tick(&mut self, write_capacity: Result<(), Error>, cx: &mut Cx<'_>) {
+        if let Err(error) = write_capacity {
+            return self.starve(&error, cx);
         }
         if std::mem::take(&mut self.is_starved) {
-            tracing::info!(partition = self.partition, "this coordinator goes on");
+            tracing::info!(partition = self.partition, "this coordinator has resumed");
         }
-        let is_due = self.machine.deadline().is_some_and(|at| at <= cx.at.now);
-        let news = std::mem::take(&mut self.news);
-        if !news.topics_deleted.is_empty() {
-            self.step(Event::TopicsDeleted(news.topics_deleted), cx);
+        let is_due = self.machine.deadline().is_some_and(|deadline| deadline <= cx.at.now);
+        let changes = std::mem::take(&mut self.news);
+        if !changes.topics_deleted.is_empty() {
+            self.step(Event::TopicsDeleted(changes.topics_deleted), cx);
         }
-        if news.topics_changed {
+        if changes.topics_changed {
             self.step(Event::TopicsChanged, cx);
         }
         if is_due {
@@ -293,34 +319,35 @@ impl Hosted {
         }
     }
 
-    /// Nothing can be stored: waiting clients are told to come again, and hear so now, not when the time
-    /// for an answer is over.
-    fn starve(&mut self, why: &Error, cx: &mut Cx<'_>) {
-        self.tell_starved(why);
-        for to in std::mem::take(&mut self.asked).into_values() {
+    /// Fails all pending requests with a retriable error, because records can't be stored. Their
+    /// clients would otherwise wait for a timeout.
+    fn starve/*>refuse_pending_requests*/(&mut self, cause: &Error, cx: &mut Cx<'_>) {
+        self.tell_starved(cause);
+        for reply_to in std::mem::take(&mut self.asked).into_values() {
             let refusal = Reply::Coordinated(Err(Refusal::Unavailable));
-            cx.fx.reply(to, refusal);
+            cx.fx.reply(reply_to, refusal);
         }
     }
 
-    /// Says once for what it waits.
-    pub(crate) fn tell_starved(&mut self, why: &Error) {
+    /// Logs why the coordinator can't store records, once per outage.
+    pub(crate) fn tell_starved/*>warn_write_blocked*/(&mut self, cause: &Error) {
         if !std::mem::replace(&mut self.is_starved, true) {
             tracing::warn!(
                 partition = self.partition,
-                "this coordinator waits, and its clients are told to come again: {why}"
+                "this coordinator waits, and its clients get a retriable error: {cause}"
             );
         }
     }
 
-    /// A committed batch of its partition, while it loads.
+    /// Applies a committed batch of the partition during loading. Unreadable records are logged and
+    /// skipped.
     pub(crate) fn replay(&mut self, header: &BatchHeader, batch: &[u8], cx: &Cx<'_>) {
         if !header.attributes.is_control() {
-            if let Err(why) = self.replay_records(header, batch, cx) {
+            if let Err(error) = self.replay_records(header, batch, cx) {
                 tracing::error!(
                     partition = self.partition,
                     offset = header.base_offset.0,
-                    "a coordinator's record cannot be read, and is left out: {why}"
+                    "a coordinator's record cannot be read, and is skipped: {error}"
                 );
             }
         } else if let Some(marker) = marker(header, batch) {
@@ -328,6 +355,8 @@ impl Hosted {
         }
     }
 
+    /// Applies the keyed records of a data batch. It continues after a record that the state
+    /// machine rejects, and returns the last such error.
     fn replay_records(
         &mut self,
         header: &BatchHeader,
@@ -337,7 +366,7 @@ impl Hosted {
         let transactional = header.attributes.is_transactional();
         let producer = transactional.then(|| producer_of(header));
         let records = records(batch, RECORDS_BYTES_MAX).map_err(|e| e.to_string())?;
-        let mut unread = Ok(());
+        let mut result = Ok(());
         for record in records.iter() {
             let record = record.map_err(|e| e.to_string())?;
             let Some(key) = record.key else {
@@ -350,14 +379,14 @@ impl Hosted {
                 producer,
             };
             if let Err(error) = self.machine.replay(&cx.at, &replayed) {
-                unread = Err(error.to_string());
+                result = Err(error.to_string());
             }
         }
-        unread
+        result
     }
 
-    /// All is replayed: requests are served.
-    pub(crate) fn loaded(&mut self, cx: &mut Cx<'_>) {
+    /// Ends the replay of the log, so that the coordinator starts to serve requests.
+    pub(crate) fn loaded/*>finish_loading*/(&mut self, cx: &mut Cx<'_>) {
         self.is_loading = false;
         let mut effects = Vec::new();
         self.machine.loaded(&cx.at, &mut effects);

@@ -1,4 +1,4 @@
-//! Which partitions get a marker at the end of a transaction, and what the coordinator hears then.
+//! Determines which partitions get a marker at the end of a transaction.
 
 use corelog_base::PartitionIndex;
 use corelog_cluster::Image;
@@ -8,7 +8,8 @@ use corelog_record::EndMarker;
 use crate::api::{MarkerEpoch, MarkerPart, PartitionKey};
 use crate::step::job::MarkJob;
 
-/// The transaction's partitions, without those that are not known here.
+/// Returns one marker per partition of the transaction, skipping partitions that are not in
+/// `image`.
 pub(crate) fn marker_parts(image: &Image, job: &MarkJob) -> Vec<MarkerPart> {
     let mark = &job.mark;
     let mut parts = Vec::new();
@@ -17,8 +18,8 @@ pub(crate) fn marker_parts(image: &Image, job: &MarkJob) -> Vec<MarkerPart> {
             continue;
         };
         let indexes = indexes.iter().copied().map(PartitionIndex);
-        let known = indexes.filter(|index| topic.partition(*index).is_some());
-        parts.extend(known.map(|partition| MarkerPart {
+        let existing = indexes.filter(|index| topic.partition(*index).is_some());
+        parts.extend(existing.map(|partition| MarkerPart {
             key: PartitionKey {
                 topic: topic.id,
                 partition,

@@ -1,7 +1,7 @@
-//! The coordinators of this core: one in each partition of an internal topic that it leads.
+//! The coordinators of this core: one for each partition of an internal topic that it leads.
 //!
-//! Nothing here waits or reads a disk: `core` loads coordinators, writes their markers, and puts what
-//! is sound of a corrupt partition into a new log.
+//! Nothing here waits or reads a disk. Jobs in `core` load the coordinators, write their markers,
+//! and copy the intact records of a corrupt partition into a new log.
 
 mod cx;
 mod dead_letters;

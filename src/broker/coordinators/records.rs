@@ -1,15 +1,16 @@
-//! A coordinator's records on their way to its partition, and what is read back from there.
+//! Converts between a coordinator's records and the batches of its partition.
 
 use bytes::BytesMut;
 use corelog_base::TimestampMs;
 use corelog_coordinator::{Marker, Producer, Stored};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, EndMarker, ProducerState};
 
-/// A coordinator's records go into batches of about this size.
-const BATCH_BYTES: usize = 512 << 10;
-/// How large a batch's records may be once they are decompressed.
+/// The size at which a batch of a coordinator's records is closed.
+const BATCH_BYTES/*>BATCH_BYTES_TARGET*/: usize = 512 << 10;
+/// The maximum decompressed size of the records in one batch of a coordinator's partition.
 pub(super) const RECORDS_BYTES_MAX: usize = 4 << 20;
 
+/// Returns the id and epoch of the producer that wrote a batch.
 pub(super) fn producer_of(header: &BatchHeader) -> Producer {
     Producer {
         id: header.producer_id,
@@ -17,8 +18,8 @@ pub(super) fn producer_of(header: &BatchHeader) -> Producer {
     }
 }
 
-/// What a control batch says of its transaction.
-pub(super) fn marker(header: &BatchHeader, batch: &[u8]) -> Option<Marker> {
+/// Returns the transaction marker in a control batch, or `None` if it holds no valid marker.
+pub(super) fn marker/*>parse_marker*/(header: &BatchHeader, batch: &[u8]) -> Option<Marker> {
     let EndMarker { committed, .. } = EndMarker::parse(header, batch).ok()??;
     Some(Marker {
         producer: producer_of(header),
@@ -26,34 +27,36 @@ pub(super) fn marker(header: &BatchHeader, batch: &[u8]) -> Option<Marker> {
     })
 }
 
-/// Builds batches of about [`BATCH_BYTES`].
-pub(super) fn batches(
+/// Packs records into batches of about [`BATCH_BYTES`]. With a `producer`, the batches are part of
+/// its transaction.
+pub(super) fn batches/*>build_batches*/(
     records: &[Stored],
     producer: Option<Producer>,
     now: TimestampMs,
 ) -> Vec<BytesMut> {
-    let mut done = Vec::new();
-    let mut open: Option<BatchBuilder> = None;
+    let mut finished = Vec::new();
+    let mut current: Option<BatchBuilder> = None;
     for record in records {
-        let builder = open.get_or_insert_with(|| builder(producer));
+        let builder = current.get_or_insert_with(|| builder(producer));
         let key = &record.key[..];
         let value = record.value.as_deref();
         let pushed = builder.push(now, Some(key), value, &[]);
         pushed.expect("a coordinator's records are bounded by the requests that they come from");
         if builder.uncompressed_bytes() >= BATCH_BYTES
-            && let Some(full) = open.take()
+            && let Some(full) = current.take()
         {
-            done.push(full.finish());
+            finished.push(full.finish());
         }
     }
-    done.extend(open.map(BatchBuilder::finish));
-    done
+    finished.extend(current.map(BatchBuilder::finish));
+    finished
 }
 
-fn builder(producer: Option<Producer>) -> BatchBuilder {
+/// Returns a builder for an uncompressed batch, which is transactional if there is a `producer`.
+fn builder/*>new_batch_builder*/(producer: Option<Producer>) -> BatchBuilder {
     let mut builder = BatchBuilder::new(Codec::None);
     if let Some(producer) = producer {
-        // Without sequences, as Kafka writes them: the coordinator is the only writer here.
+        // As in Kafka, the batch has no sequence number: the coordinator is the only writer.
         builder.transactional().producer(ProducerState {
             id: producer.id,
             epoch: producer.epoch,

@@ -1,10 +1,12 @@
-//! A partition of an internal topic whose only replica is corrupt: what is sound goes into a new log.
+//! Rescues the intact records of a coordinator's partition whose only replica is corrupt.
 //!
-//! Nobody writes there but the partition's coordinator, which needs the last record of each key and
-//! nothing else. These records are put into a file of their own; then the log is removed and begun
-//! again, and the records are appended to it before the coordinator loads. The file is there from
-//! before the old log goes until the new one has all of it: a start that finds one begins the new log
-//! once more. Corrupt records are read from replicas that are being added, if they have them.
+//! The coordinator is the only writer of its partition, and needs only the latest record of each
+//! key. A rescue saves these records to a file, replaces the log with an empty one, and appends
+//! them before the coordinator loads. Corrupt records are read from replicas that are being added,
+//! if those have them.
+//!
+//! The file exists from before the old log is removed until the new log has all its records. A node
+//! that finds the file at startup creates the new log again.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,24 +18,39 @@ use corelog_record::{BatchHeader, records};
 
 use super::records::{RECORDS_BYTES_MAX, batches, marker, producer_of};
 
+/// The first bytes of a rescue file.
 const MAGIC: [u8; 8] = *b"CLRESCUE";
+/// The format version of a rescue file.
 const VERSION: u32 = 1;
-/// Magic, version, checksum of all that follows, term.
+/// The size of a rescue file's header: the magic bytes, then the three fields below.
 const HEADER_BYTES: usize = 24;
+/// The position of the format version in a rescue file.
+const VERSION_FIELD: Range<usize> = 8..12;
+/// The position of the CRC-32C in a rescue file. It covers all bytes after it.
+const CRC_FIELD: Range<usize> = 12..16;
+/// The position of the old log's term in a rescue file.
+const TERM_FIELD: Range<usize> = 16..HEADER_BYTES;
 
-/// What is sound of a partition, as far as it still counts.
+/// Collects the intact records of a corrupt coordinator partition: the latest of each key, and
+/// those of open transactions.
 #[derive(Default)]
-pub(crate) struct Sound {
-    /// By key: where it stood among all records, and its value.
-    last: BTreeMap<Bytes, (u64, Option<Bytes>)>,
-    /// Of transactions without a marker so far, with the places of their records.
-    pending: BTreeMap<ProducerId, (Producer, Vec<(u64, Stored)>)>,
-    count: u64,
-    pub(crate) lost: Vec<Range<Offset>>,
+pub(crate) struct Sound/*>RescuedRecords*/ {
+    /// The sequence number and value of each key's latest record.
+    last/*>latest_by_key*/: BTreeMap<Bytes, (u64, Option<Bytes>)>,
+    /// The records of transactions that have no marker yet, with their sequence numbers.
+    pending/*>open_transactions*/: BTreeMap<ProducerId, (Producer, Vec<(u64, Stored)>)>,
+    /// The number of records added so far, which provides their sequence numbers.
+    count/*>record_count*/: u64,
+    /// The offset ranges that could not be read.
+    pub(crate) lost/*>lost_ranges*/: Vec<Range<Offset>>,
 }
 
 impl Sound {
-    pub(crate) fn add(
+    /// Adds the next batch of the log. A marker applies or discards the records of its transaction.
+    ///
+    /// # Errors
+    /// If the batch's records can't be decoded.
+    pub(crate) fn add/*>add_batch*/(
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
@@ -43,8 +60,8 @@ impl Sound {
                 && let Some((_, records)) = self.pending.remove(&marker.producer.id)
                 && marker.committed
             {
-                for (place, record) in records {
-                    self.keep(place, record);
+                for (sequence, record) in records {
+                    self.keep(sequence, record);
                 }
             }
             return Ok(());
@@ -72,29 +89,32 @@ impl Sound {
         Ok(())
     }
 
-    /// What was written after a transaction's record, and outside of it, is newer than that, whenever
-    /// the transaction ends.
-    fn keep(&mut self, place: u64, record: Stored) {
-        let known = self.last.get(&record.key);
-        if known.is_none_or(|(newest, _)| *newest < place) {
-            self.last.insert(record.key, (place, record.value));
+    /// Stores a record unless its key has a later one. A transactional record ranks by when it was
+    /// written, not by when its transaction commits.
+    fn keep/*>keep_if_latest*/(&mut self, sequence: u64, record: Stored) {
+        let existing = self.last.get(&record.key);
+        if existing.is_none_or(|(newest, _)| *newest < sequence) {
+            self.last.insert(record.key, (sequence, record.value));
         }
     }
 
-    /// In the order in which compaction would leave them. What is still pending keeps its place, too: when its
-    /// transaction commits, what was written after it stays the newer one.
-    pub(crate) fn batches(self, now: TimestampMs) -> Vec<BytesMut> {
+    /// Returns the records as batches, in the order that compaction would leave.
+    ///
+    /// Records of open transactions keep their order too. So a record that was written after them
+    /// remains the newer one when they commit.
+    pub(crate) fn batches/*>into_batches*/(self, now: TimestampMs) -> Vec<BytesMut> {
         let last = self.last.into_iter();
-        let mut all: Vec<(u64, Option<Producer>, Stored)> = last
-            .map(|(key, (place, value))| (place, None, Stored { key, value }))
+        let mut ordered: Vec<(u64, Option<Producer>, Stored)> = last
+            .map(|(key, (sequence, value))| (sequence, None, Stored { key, value }))
             .collect();
         for (producer, records) in self.pending.into_values() {
             let records = records.into_iter();
-            all.extend(records.map(|(place, record)| (place, Some(producer), record)));
+            ordered.extend(records.map(|(sequence, record)| (sequence, Some(producer), record)));
         }
-        all.sort_unstable_by_key(|(place, ..)| *place);
+        ordered.sort_unstable_by_key(|(sequence, ..)| *sequence);
+        // A batch has only one producer, so group consecutive records by their producer.
         let mut runs: Vec<(Option<Producer>, Vec<Stored>)> = Vec::new();
-        for (_, producer, record) in all {
+        for (_, producer, record) in ordered {
             match runs.last_mut() {
                 Some((last, records)) if *last == producer => records.push(record),
                 _ => runs.push((producer, vec![record])),
@@ -106,31 +126,35 @@ impl Sound {
     }
 }
 
-/// What the file holds.
-pub(crate) struct Saved {
-    /// Of the old log's leaders: partitions take no marker of an older coordinator.
+/// The content of the file that holds rescued records while their log is replaced.
+pub(crate) struct Saved/*>RescueFile*/ {
+    /// The term that the old log had reached. It must be preserved, because partitions refuse
+    /// markers from an older coordinator epoch.
     pub(crate) term: Term,
+    /// The rescued batches, back to back.
     pub(crate) batches: Vec<u8>,
 }
 
 impl Saved {
+    /// Returns the bytes of the rescue file: a header with a checksum, then the batches.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut rest = self.term.0.to_le_bytes().to_vec();
-        rest.extend_from_slice(&self.batches);
+        let mut checksummed = self.term.0.to_le_bytes().to_vec();
+        checksummed.extend_from_slice(&self.batches);
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&VERSION.to_le_bytes());
-        bytes.extend_from_slice(&corelog_base::crc32c(&rest).to_le_bytes());
-        bytes.append(&mut rest);
+        bytes.extend_from_slice(&corelog_base::crc32c(&checksummed).to_le_bytes());
+        bytes.append(&mut checksummed);
         bytes
     }
 
+    /// Parses a rescue file. Returns `None` if it is truncated, corrupt or of an unknown version.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Saved> {
-        let (head, batches) = bytes.split_at_checked(HEADER_BYTES)?;
-        let version = u32::from_le_bytes(head.get(8..12)?.try_into().ok()?);
-        let crc = u32::from_le_bytes(head.get(12..16)?.try_into().ok()?);
-        let term = u64::from_le_bytes(head.get(16..24)?.try_into().ok()?);
-        let sound = head.starts_with(&MAGIC) && crc == corelog_base::crc32c(bytes.get(16..)?);
-        (sound && version == VERSION).then(|| Saved {
+        let (header, batches) = bytes.split_at_checked(HEADER_BYTES)?;
+        let version = u32::from_le_bytes(header.get(VERSION_FIELD)?.try_into().ok()?);
+        let crc = u32::from_le_bytes(header.get(CRC_FIELD)?.try_into().ok()?);
+        let term = u64::from_le_bytes(header.get(TERM_FIELD)?.try_into().ok()?);
+        let is_intact = header.starts_with(&MAGIC) && crc == corelog_base::crc32c(bytes.get(CRC_FIELD.end..)?);
+        (is_intact && version == VERSION).then(|| Saved {
             term: Term(term),
             batches: batches.to_vec(),
         })
@@ -150,43 +174,43 @@ mod tests {
         epoch: ProducerEpoch(0),
     };
 
-    /// A coordinator that loads takes what it reads last for the newest.
+    /// A loading coordinator treats the record that it reads last as the newest.
     #[test]
-    fn what_is_pending_keeps_its_place() {
-        let mut sound = Sound::default();
-        add(&mut sound, "in the transaction", Some(PRODUCER));
-        add(&mut sound, "outside of it", None);
-        let batches = sound.batches(NOW);
+    fn what_is_pending_keeps_its_place/*>records_of_open_transactions_keep_their_order*/() {
+        let mut rescued = Sound::default();
+        add(&mut rescued, "in the transaction", Some(PRODUCER));
+        add(&mut rescued, "outside of it", None);
+        let batches = rescued.batches(NOW);
         let headers = batches.iter().map(|batch| BatchHeader::parse(batch));
         let are_pending = headers.map(|header| header.unwrap().attributes.is_transactional());
         assert_eq!(are_pending.collect::<Vec<_>>(), [true, false]);
     }
 
-    fn add(sound: &mut Sound, value: &'static str, producer: Option<Producer>) {
+    fn add(rescued: &mut Sound, value: &'static str, producer: Option<Producer>) {
         let record = Stored {
             key: Bytes::from_static(b"key"),
             value: Some(Bytes::from_static(value.as_bytes())),
         };
         let batch = batches(&[record], producer, NOW).remove(0);
         let header = BatchHeader::parse(&batch).unwrap();
-        sound.add(&header, &batch).unwrap();
+        rescued.add(&header, &batch).unwrap();
     }
 
     #[test]
     fn what_was_written_after_a_transactions_record_outlives_it() {
         let producer = PRODUCER;
-        let mut sound = Sound::default();
-        add(&mut sound, "in the transaction", Some(producer));
-        add(&mut sound, "outside of it", None);
+        let mut rescued = Sound::default();
+        add(&mut rescued, "in the transaction", Some(producer));
+        add(&mut rescued, "outside of it", None);
         let marker = EndMarker {
             committed: true,
             coordinator_epoch: 1,
         };
         let marker = marker.batch(producer.id, producer.epoch, NOW);
-        sound
+        rescued
             .add(&BatchHeader::parse(&marker).unwrap(), &marker)
             .unwrap();
-        let (_, value) = &sound.last[&b"key"[..]];
+        let (_, value) = &rescued.last[&b"key"[..]];
         assert_eq!(value.as_deref(), Some(&b"outside of it"[..]));
     }
 }

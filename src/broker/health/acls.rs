@@ -1,4 +1,4 @@
-//! Nodes on which the cluster's users and ACLs may not hold.
+//! Warns about nodes on which the cluster's users and ACLs may not be in effect.
 
 use corelog_base::{GroupId, NodeId};
 use corelog_cluster::{AclScope, AclStance, Image};
@@ -8,17 +8,22 @@ use super::cluster::listed;
 use crate::status::findings::{Finding, FindingKind, Findings, Subject};
 use crate::view::View;
 
-const ENFORCEMENT: FindingKind = FindingKind::warning("acl_enforcement");
-const REVOCATIONS: FindingKind = FindingKind::warning("revocations_delayed");
+/// The warning that ACL enforcement is not configured uniformly for the cluster.
+const ENFORCEMENT/*>ACL_ENFORCEMENT*/: FindingKind = FindingKind::warning("acl_enforcement");
+/// The warning that some nodes may still accept revoked users and ACLs.
+const REVOCATIONS/*>REVOCATIONS_DELAYED*/: FindingKind = FindingKind::warning("revocations_delayed");
 
-pub(super) fn find(view: &View<'_>, answers: &Answers<'_>, found: &mut Findings) {
-    found.put(ENFORCEMENT, Subject::Cluster, enforcement(view.image));
-    found.put(REVOCATIONS, Subject::Cluster, revocations(view, answers));
+/// Adds the warnings about ACL enforcement and delayed revocations.
+pub(super) fn find/*>add_findings*/(view: &View<'_>, reports: &Answers<'_>, findings: &mut Findings) {
+    findings.put(ENFORCEMENT, Subject::Cluster, enforcement(view.image));
+    findings.put(REVOCATIONS, Subject::Cluster, revocations(view, reports));
 }
 
-fn enforcement(image: &Image) -> Option<Finding> {
-    let [open, enforcing] =
-        [AclStance::Open, AclStance::Enforcing].map(|stance| listed(&image.nodes_with(stance)));
+/// Returns a finding if ACL enforcement is left to each node, or if the nodes' settings disagree
+/// with each other or with the cluster.
+fn enforcement/*>check_enforcement*/(image: &Image) -> Option<Finding> {
+        let open = listed(&image.nodes_with(AclStance::Open));
+        let enforcing = listed(&image.nodes_with(AclStance::Enforcing));
     match image.acl_scope() {
         Some(AclScope::PerNode) => Some(
             Finding::new("a node that starts without ACLs would open the whole cluster")
@@ -37,25 +42,27 @@ fn enforcement(image: &Image) -> Option<Finding> {
     }
 }
 
-fn revocations(view: &View<'_>, answers: &Answers<'_>) -> Option<Finding> {
+/// Returns a finding if ACLs are in use and some nodes may lack the latest metadata.
+fn revocations/*>check_revocations*/(view: &View<'_>, reports: &Answers<'_>) -> Option<Finding> {
     let image = view.image;
     if image.acl_scope().is_none() && image.nodes_with(AclStance::Enforcing).is_empty() {
         return None;
     }
-    let late: Vec<NodeId> = match answers.led(GroupId::METADATA) {
-        Some(led) => {
-            let is_late = |node: &NodeId| {
-                !view.can_reach(*node) || led.out_of_sync.iter().any(|behind| behind.node == *node)
+    let stale_nodes: Vec<NodeId> = match reports.led(GroupId::METADATA) {
+        Some(controller) => {
+            let is_stale = |node: &NodeId| {
+                !view.can_reach(*node) || controller.out_of_sync.iter().any(|replica| replica.node == *node)
             };
-            image.nodes().map(|node| node.id).filter(is_late).collect()
+            image.nodes().map(|node| node.id).filter(is_stale).collect()
         }
+        // Without a report from the controller, this node's own metadata may be stale.
         None => vec![view.node],
     };
-    (!late.is_empty()).then(|| {
+    (!stale_nodes.is_empty()).then(|| {
         Finding::new(format!(
             "these nodes may lack the latest users and ACLs: {}. If they run, revoked clients can still use them: stop \
              them if that matters",
-            listed(&late)
+            listed(&stale_nodes)
         ))
     })
 }

@@ -1,5 +1,5 @@
-//! Findings about the cluster as a whole. They follow from the metadata and from the nodes' answers, so the node that
-//! is asked makes them.
+//! Findings about the entire cluster. The node that handles the health request derives them from
+//! the metadata and from all nodes' reports.
 
 use std::collections::BTreeMap;
 
@@ -11,38 +11,45 @@ use super::{Answers, controller};
 use crate::status::findings::{Finding, FindingKind, Findings, Subject, Summary};
 use crate::view::View;
 
+/// The problem that several nodes advertise the same address to clients.
 const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
+/// The warning that several nodes advertise the same loopback address on one of their listeners.
 const SHARED_LOOPBACK: FindingKind = FindingKind::warning("shared_loopback");
-const NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
+/// The warning that the feature level with the safety rules is not finalized.
+const NOT_FINALIZED/*>LEVEL_NOT_FINALIZED*/: FindingKind = FindingKind::warning("level_not_finalized");
+/// The warning that a partition has two replicas, and so tolerates no failure.
 const TWO_REPLICAS: FindingKind = FindingKind::warning("two_replicas");
+/// The warning that replicas of a partition share a rack although another rack is available.
 const SHARED_RACK: FindingKind = FindingKind::warning("shared_rack");
 
+/// The warning that a partition has no leader although all its nodes respond.
 const NO_ELECTION: FindingKind = FindingKind::warning("no_election");
 
-const FINALIZE: &str = "corelog cluster upgrade finalize";
+const FINALIZE/*>FINALIZE_COMMAND*/: &str = "corelog cluster upgrade finalize";
 
-/// `silent` are the nodes that can be reached, were asked, and have not answered.
-pub(crate) fn find(view: &View<'_>, answers: &Answers<'_>, silent: &[NodeId]) -> Vec<Summary> {
-    let mut found = Findings::default();
-    if let Some((kind, why)) = controller::trouble(view, answers, silent) {
-        found.set(kind, Subject::Cluster, Finding::new(why));
+/// Returns the findings that concern the cluster rather than one node. `unresponsive` lists the
+/// reachable nodes that did not respond to the health request.
+pub(crate) fn find/*>cluster_findings*/(view: &View<'_>, reports: &Answers<'_>, unresponsive: &[NodeId]) -> Vec<Summary> {
+    let mut findings = Findings::default();
+    if let Some((kind, message)) = controller::trouble(view, reports, unresponsive) {
+        findings.set(kind, Subject::Cluster, Finding::new(message));
     }
     let image = view.image;
     for kind in [SHARED_ADDRESS, SHARED_LOOPBACK] {
-        found.put(kind, Subject::Cluster, shared_addresses(image, kind));
+        findings.put(kind, Subject::Cluster, shared_addresses(image, kind));
     }
-    let level = not_finalized(image).map(|why| Finding::new(why).with_command(FINALIZE));
-    found.put(NOT_FINALIZED, Subject::Cluster, level);
-    found.put(
+    let level = not_finalized(image).map(|message| Finding::new(message).with_command(FINALIZE));
+    findings.put(NOT_FINALIZED, Subject::Cluster, level);
+    findings.put(
         METADATA_BEHIND,
         Subject::Cluster,
-        controller::unheard(view, answers).map(Finding::new),
+        controller::unheard(view, reports).map(Finding::new),
     );
-    no_election(answers, &mut found);
-    two_replicas(image, &mut found);
-    super::acls::find(view, answers, &mut found);
-    shared_racks(image, &mut found);
-    let reported = found.report(view.node, image);
+    no_election(reports, &mut findings);
+    two_replicas(image, &mut findings);
+    super::acls::find(view, reports, &mut findings);
+    shared_racks(image, &mut findings);
+    let reported = findings.report(view.node, image);
     let summaries = reported.into_iter().map(|reported| Summary {
         node: None,
         ..reported.into()
@@ -50,66 +57,71 @@ pub(crate) fn find(view: &View<'_>, answers: &Answers<'_>, silent: &[NodeId]) ->
     summaries.collect()
 }
 
-/// The log line that says that the feature level is not finalized. None while the metadata is not current.
-pub(crate) fn level_warning(view: &View<'_>) -> Option<String> {
-    let why = not_finalized(view.image).filter(|_| view.boot.is_complete())?;
-    Some(format!("{why}; run '{FINALIZE}'"))
+/// Returns the warning to log if the feature level is not finalized. Returns `None` while this node
+/// is still catching up with the metadata at startup.
+pub(crate) fn level_warning/*>feature_level_warning*/(view: &View<'_>) -> Option<String> {
+    let message = not_finalized(view.image).filter(|_| view.boot.is_complete())?;
+    Some(format!("{message}; run '{FINALIZE}'"))
 }
 
-fn not_finalized(image: &Image) -> Option<String> {
-    let old = image.nodes();
-    let old = old.filter(|node| *node.versions.end() < LEVEL_OF_SAFETY_RULES);
-    let old: Vec<NodeId> = old.map(|node| node.id).collect();
+/// Returns a description of the consequences if a formed cluster is still below the feature level
+/// of the safety rules.
+fn not_finalized/*>check_feature_level*/(image: &Image) -> Option<String> {
+    let outdated = image.nodes();
+    let outdated = outdated.filter(|node| *node.versions.end() < LEVEL_OF_SAFETY_RULES);
+    let outdated: Vec<NodeId> = outdated.map(|node| node.id).collect();
     if image.level() >= LEVEL_OF_SAFETY_RULES || image.is_forming() {
         return None;
     }
-    // A single node lacks no rule: its file and its clock are the cluster's.
+    // A single node needs none of the rules: its configuration file and clock are the cluster's.
     if image.nodes().count() < 2 {
         return Some(format!(
             "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so no other node can join"
         ));
     }
-    let first = if old.is_empty() {
+    let upgrade_hint = if outdated.is_empty() {
         String::new()
     } else {
         format!(
             ". First upgrade these nodes, which also don't notice a data directory that was restored from a backup: {}",
-            listed(&old)
+            listed(&outdated)
         )
     };
     Some(format!(
         "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so these rules don't protect yet: deleting needs a \
          permit of the controller quorum; retention and durability are settings of the cluster, not of each node's \
-         file and clock. No new node can join{first}"
+         file and clock. No new node can join{upgrade_hint}"
     ))
 }
 
-/// One of several listeners may be meant for the tools on the node's own machine.
-fn kind_if_shared(host: &str, listeners: usize) -> FindingKind {
+/// Returns the kind of finding for a `host` that several nodes advertise. A loopback address among
+/// several listeners is only a warning, because it may be meant for local tools.
+fn kind_if_shared/*>shared_address_kind*/(host: &str, listener_count: usize) -> FindingKind {
     let is_loopback = matches!(host, "localhost" | "::1") || host.starts_with("127.");
-    if is_loopback && listeners > 1 {
+    if is_loopback && listener_count > 1 {
         SHARED_LOOPBACK
     } else {
         SHARED_ADDRESS
     }
 }
 
-/// Clients that are sent to one of these nodes reach another one.
-fn shared_addresses(image: &Image, kind: FindingKind) -> Option<Finding> {
-    let mut users: BTreeMap<(&str, u16), Vec<NodeId>> = BTreeMap::new();
+/// Returns a finding for the first address of this `kind` that several nodes advertise. Clients
+/// that are directed to one of those nodes may reach another.
+fn shared_addresses/*>check_shared_addresses*/(image: &Image, kind: FindingKind) -> Option<Finding> {
+    let mut nodes_by_address: BTreeMap<(&str, u16), Vec<NodeId>> = BTreeMap::new();
     for node in image.nodes() {
-        let named = node.listeners.iter().map(|at| (at.host.as_str(), at.port));
-        for address in named.chain([(node.host.as_str(), node.port)]) {
+        let listener_addresses = node.listeners.iter().map(|listener| (listener.host.as_str(), listener.port));
+        for address in listener_addresses.chain([(node.host.as_str(), node.port)]) {
             if kind_if_shared(address.0, node.listeners.len()) != kind {
                 continue;
             }
-            let nodes = users.entry(address).or_default();
+            let nodes = nodes_by_address.entry(address).or_default();
             if !nodes.contains(&node.id) {
                 nodes.push(node.id);
             }
         }
     }
-    let ((host, port), nodes) = users.iter().find(|(_, nodes)| nodes.len() > 1)?;
+    let ((host, port), nodes) = nodes_by_address.iter().find(|(_, nodes)| nodes.len() > 1)?;
     Some(Finding::new(format!(
         "nodes {} advertise the same address, {host}:{port}, so clients reach only one of them there: restart each \
          with an advertised address of its own",
@@ -117,48 +129,52 @@ fn shared_addresses(image: &Image, kind: FindingKind) -> Option<Finding> {
     )))
 }
 
-/// Whatever the cause is, the command says what each replica has, and changes nothing while an election is possible.
-fn no_election(answers: &Answers<'_>, found: &mut Findings) {
-    let why = "the partition is offline although all its nodes answer. If this lasts and no other finding explains it, \
+/// Adds a warning for each partition that has no leader although all its nodes respond.
+fn no_election/*>add_stalled_elections*/(reports: &Answers<'_>, findings: &mut Findings) {
+    let message = "the partition is offline although all its nodes respond. If this lasts and no other finding explains it, \
                its replicas can't elect a leader";
-    let partitions = answers.image.topics().flat_map(|topic| topic.partitions());
-    for partition in partitions.filter(|partition| answers.is_unled(partition)) {
-        let finding = Finding::new(why).with_command("corelog cluster recover");
-        found.set(NO_ELECTION, Subject::Group(partition.group), finding);
+    let partitions = reports.image.topics().flat_map(|topic| topic.partitions());
+    for partition in partitions.filter(|partition| reports.is_unled(partition)) {
+        // The command is safe whatever the cause: it lists what each replica has, and changes
+        // nothing while an election is possible.
+        let finding = Finding::new(message).with_command("corelog cluster recover");
+        findings.set(NO_ELECTION, Subject::Group(partition.group), finding);
     }
 }
 
-fn two_replicas(image: &Image, found: &mut Findings) {
-    let why = "a partition with two replicas needs both for a quorum, so it is offline while either node is stopped";
+/// Adds a warning for each partition whose target assignment has exactly two replicas.
+fn two_replicas/*>add_two_replica_warnings*/(image: &Image, findings: &mut Findings) {
+    let message = "a partition with two replicas needs both for a quorum, so it is offline while either node is stopped";
     let finding = match image.nodes().count() {
-        ..3 => Finding::new(format!("{why}: add a third node")),
-        _ => Finding::new(why).with_command("corelog topic alter {topic} --replicas 3"),
+        ..3 => Finding::new(format!("{message}: add a third node")),
+        _ => Finding::new(message).with_command("corelog topic alter {topic} --replicas 3"),
     };
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         if partition.target().len() == 2 {
             let subject = Subject::Group(partition.group);
-            found.set(TWO_REPLICAS, subject, finding.clone());
+            findings.set(TWO_REPLICAS, subject, finding.clone());
         }
     }
 }
 
-/// The planner ends this by itself, unless the topic is pinned or the other racks have no room.
-fn shared_racks(image: &Image, found: &mut Findings) {
-    let why = "several replicas are in one rack although another rack could have one";
+/// Adds a warning for each partition whose replicas share a rack needlessly. The planner resolves
+/// this automatically, unless the topic is pinned or the other racks lack space.
+fn shared_racks/*>add_shared_rack_warnings*/(image: &Image, findings: &mut Findings) {
+    let message = "several replicas are in one rack although another rack could have one";
     for topic in image.topics() {
         let finding = if topic.is_balanced() {
             Finding::new(format!(
-                "{why}: one moves there once a node in that rack has room"
+                "{message}: one moves there once a node in that rack has room"
             ))
         } else {
             Finding::new(format!(
-                "{why}, and the topic's replicas don't move by themselves"
+                "{message}, and the topic's replicas don't move by themselves"
             ))
             .with_command("corelog topic alter {topic} -s corelog.balance.enable=true")
         };
         for partition in topic.partitions() {
             if image.shares_rack_needlessly(&partition.target_nodes()) {
-                found.set(
+                findings.set(
                     SHARED_RACK,
                     Subject::Group(partition.group),
                     finding.clone(),
@@ -168,7 +184,8 @@ fn shared_racks(image: &Image, found: &mut Findings) {
     }
 }
 
-pub(super) fn listed(nodes: &[NodeId]) -> String {
+/// Formats node ids as a comma-separated list.
+pub(super) fn listed/*>format_node_list*/(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     nodes.join(", ")
 }

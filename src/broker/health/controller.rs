@@ -1,4 +1,5 @@
-//! Whether the metadata has a leader or can elect one. A voter that can be reached may still take no part.
+//! Checks whether the controller quorum has a leader or can elect one. Even a reachable voter may
+//! be unable to take part.
 
 use corelog_base::{GroupId, NodeId};
 
@@ -7,70 +8,79 @@ use super::cluster::listed;
 use crate::status::findings::FindingKind;
 use crate::view::View;
 
+/// The problem that too few voters of the controller quorum are available to elect a leader.
 const QUORUM_LOST: FindingKind = FindingKind::problem("controller_quorum_lost");
+/// The problem that the controller quorum has no leader, although it has enough voters to elect
+/// one.
 const NO_CONTROLLER: FindingKind = FindingKind::problem("no_controller");
 
-const RECOVER: &str = "stop all nodes and run 'corelog log recover' on the one that has most";
+/// The advice of last resort when the controller quorum can't be restored.
+const RECOVER/*>RECOVER_HINT*/: &str = "stop all nodes and run 'corelog log recover' on the one that has the most data";
 
-/// Why no topic or setting can change, and what ends that.
-pub(super) fn trouble(
+/// Returns the kind and message of the problem if the controller quorum has no working leader.
+/// `unresponsive` lists the reachable nodes that sent no report.
+pub(super) fn trouble/*>check_quorum*/(
     view: &View<'_>,
-    answers: &Answers<'_>,
-    silent: &[NodeId],
+    reports: &Answers<'_>,
+    unresponsive: &[NodeId],
 ) -> Option<(FindingKind, String)> {
     let group = GroupId::METADATA;
     let voters: Vec<NodeId> = view.image.voters().iter().map(|voter| voter.node).collect();
-    let mut away = Vec::new();
-    let mut mute = Vec::new();
-    let mut stateless = Vec::new();
+    let mut unreachable = Vec::new();
+    let mut unresponsive_voters = Vec::new();
+    let mut lost_state = Vec::new();
     for &node in &voters {
         if !view.can_reach(node) {
-            away.push(node);
-        } else if silent.contains(&node) {
-            mute.push(node);
-        } else if answers.is_called_unfit(group, node) {
-            stateless.push(node);
+            unreachable.push(node);
+        } else if unresponsive.contains(&node) {
+            unresponsive_voters.push(node);
+        } else if reports.is_called_unfit(group, node) {
+            lost_state.push(node);
         }
     }
-    // The leader may be behind a cut link, or run a version without reports.
-    let heard = view.leadership(group);
-    let is_led =
-        answers.led(group).is_some() || heard.leader.is_some() && !answers.is_denied(group, heard);
-    let absent = away.len() + mute.len();
-    if voters.is_empty() || is_led && 2 * away.len() < voters.len() {
+    // A leader may exist without having reported: its link to this node may be down, or its version
+    // may have no health reports.
+    let cached = view.leadership(group);
+    let has_leader =
+        reports.led(group).is_some() || cached.leader.is_some() && !reports.is_denied(group, cached);
+    let absent_count = unreachable.len() + unresponsive_voters.len();
+    if voters.is_empty() || has_leader && 2 * unreachable.len() < voters.len() {
         return None;
     }
-    let sound = voters.len() - absent - stateless.len();
-    // If all voters agree, half of them with their state are enough.
-    if 2 * sound > voters.len() || absent == 0 && 2 * sound == voters.len() {
-        let why = format!(
-            "the controller quorum has no leader, so no topic or setting can change. Enough of its nodes {} answer for an \
-             election: look again in a few seconds. If this lasts although all nodes run and reach each other, {RECOVER}",
+    let healthy_count = voters.len() - absent_count - lost_state.len();
+    // If all voters take part, it is enough that half of them have their state.
+    if 2 * healthy_count > voters.len() || absent_count == 0 && 2 * healthy_count == voters.len() {
+        let message = format!(
+            "the controller quorum has no leader, so no topic or setting can change. Enough of its nodes {} respond for an \
+             election: check again in a few seconds. If this lasts although all nodes run and reach each other, {RECOVER}",
             listed(&voters)
         );
-        return Some((NO_CONTROLLER, why));
+        return Some((NO_CONTROLLER, message));
     }
     let reasons = [
-        (format!("node {} cannot reach", view.node), away),
-        ("no answer comes from".to_owned(), mute),
-        ("the metadata has lost its state on".to_owned(), stateless),
+        (format!("node {} cannot reach", view.node), unreachable),
+        ("no response comes from".to_owned(), unresponsive_voters),
+        ("the metadata has lost its state on".to_owned(), lost_state),
     ];
     let reasons = reasons.iter().filter(|(_, nodes)| !nodes.is_empty());
-    let reasons = Vec::from_iter(reasons.map(|(why, nodes)| format!("{why} {}", listed(nodes))));
-    let why = format!(
+    let reasons = Vec::from_iter(reasons.map(|(message, nodes)| format!("{message} {}", listed(nodes))));
+    let message = format!(
         "the controller quorum is lost: of its nodes {}, {}. No topic or setting can change until a majority is back with \
          its latest data directories. If those are gone for good, {RECOVER}",
         listed(&voters),
         reasons.join(", and ")
     );
-    Some((QUORUM_LOST, why))
+    Some((QUORUM_LOST, message))
 }
 
-/// The controller answers this node, and doesn't send it the metadata. A controller writes an entry when its term starts.
-pub(super) fn unheard(view: &View<'_>, answers: &Answers<'_>) -> Option<String> {
-    let led = answers.led(GroupId::METADATA)?;
+/// Returns a warning if the controller responds to this node but doesn't replicate the metadata to
+/// it.
+///
+/// A controller writes an entry at the start of its term, so the local log should end in that term.
+pub(super) fn unheard/*>check_metadata_term*/(view: &View<'_>, reports: &Answers<'_>) -> Option<String> {
+    let controller = reports.led(GroupId::METADATA)?;
     let (term, _) = view.consensus.last(GroupId::METADATA)?;
-    (u64::try_from(led.epoch.0) != Ok(term.0)).then(|| format!(
-"node {} has no metadata of the present controller. If this lasts although all nodes reach each other, the \
+    (u64::try_from(controller.epoch.0) != Ok(term.0)).then(|| format!(
+"node {} has no metadata from the current controller. If this lasts although all nodes reach each other, the \
              controller quorum was restored from backups that don't know it: keep all data directories, {RECOVER}", view.node))
 }

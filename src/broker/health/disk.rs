@@ -1,4 +1,4 @@
-//! What a core's disk means for the cluster's health: it is full, has failed, or has corrupt records.
+//! Findings about a core's storage: a full disk, failed replicas and corrupt records.
 
 use std::ops::Range;
 
@@ -11,39 +11,43 @@ use crate::replica::condition::Condition;
 use crate::status::findings::{Finding, FindingKind, Findings, Subject};
 use crate::view::View;
 
+/// The problem that a node accepts no records because its disk is full.
 const DISK_FULL: FindingKind = FindingKind::problem("disk_full");
-const FAILED: FindingKind = FindingKind::problem("replica_failed");
-/// Other replicas may have what is corrupt here.
-const CORRUPT: FindingKind = FindingKind::problem("corrupt_replica");
-const CORRUPT_ONLY: FindingKind = FindingKind::problem("corrupt_only_replica");
+/// The problem that a replica has failed, and accepts no records until its node restarts.
+const FAILED/*>REPLICA_FAILED*/: FindingKind = FindingKind::problem("replica_failed");
+/// The problem that a replica has corrupt records, which other replicas may have intact.
+const CORRUPT/*>CORRUPT_REPLICA*/: FindingKind = FindingKind::problem("corrupt_replica");
+/// The problem that a partition's only replica has corrupt records.
+const CORRUPT_ONLY/*>CORRUPT_ONLY_REPLICA*/: FindingKind = FindingKind::problem("corrupt_only_replica");
 
-pub(super) fn find(view: &View<'_>, log: &CoreStats, repairs: &Repairs, found: &mut Findings) {
-    if log.lacks_headroom {
-        let why = "its disk is full and the journal's headroom is used up, so it can't delete records either: free space \
+/// Adds the problems of this core's storage: a full disk, and failed or corrupt replicas.
+pub(super) fn find/*>add_findings*/(view: &View<'_>, log_stats: &CoreStats, repairs: &Repairs, findings: &mut Findings) {
+    if log_stats.lacks_headroom {
+        let message = "its disk is full and the journal's headroom is used up, so it can't delete records either: free space \
                    by other means";
-        found.set(DISK_FULL, Subject::Node, Finding::new(why));
-    } else if log.disk_full {
-        let why = "its disk is full up to its reserve or a quota, so it takes no records: free space, delete records or \
+        findings.set(DISK_FULL, Subject::Node, Finding::new(message));
+    } else if log_stats.disk_full {
+        let message = "its disk is full up to its reserve or a quota, so it takes no records: free space, delete records or \
                    shorten retention";
-        found.set(DISK_FULL, Subject::Node, Finding::new(why));
+        findings.set(DISK_FULL, Subject::Node, Finding::new(message));
     }
     for (group, range) in repairs.under_way() {
-        found.set(CORRUPT, Subject::Group(group), repair(view, group, range));
+        findings.set(CORRUPT, Subject::Group(group), repair(view, group, range));
     }
     for (group, replica) in view.replicas {
         if let Some(finding) = corrupt_segment(view, *group, replica) {
-            found.set(CORRUPT_ONLY, Subject::Group(*group), finding);
+            findings.set(CORRUPT_ONLY, Subject::Group(*group), finding);
         }
     }
     for (group, condition) in view.conditions.all() {
         let replica = view.replicas.get(&group);
         let failure = replica.and_then(|replica| replica.check_health().err());
         let failure = failure.map_or_else(String::new, |error| format!(" ({error})"));
-        let (kind, why) = match condition {
+        let (kind, message) = match condition {
             Condition::ReadOnly => (
                 CORRUPT_ONLY,
                 format!(
-                    "the only replica is corrupt, so the partition is read only{failure}: copy what is sound, then \
+                    "the only replica is corrupt, so the partition is read only{failure}: copy the intact records, then \
                      delete the topic"
                 ),
             ),
@@ -59,28 +63,31 @@ pub(super) fn find(view: &View<'_>, log: &CoreStats, repairs: &Repairs, found: &
             ),
             _ => continue,
         };
-        found.set(kind, Subject::Group(group), Finding::new(why));
+        findings.set(kind, Subject::Group(group), Finding::new(message));
     }
 }
 
-/// If fetching can't repair it, the replica is rebuilt. That waits until the others are a quorum without it.
-fn repair(view: &View<'_>, group: GroupId, Range { start, end }: &Range<Offset>) -> Finding {
-    let why = format!(
+/// Returns the finding for a corrupt offset range that is being fetched from other replicas.
+fn repair/*>repair_finding*/(view: &View<'_>, group: GroupId, Range { start, end }: &Range<Offset>) -> Finding {
+    let message = format!(
         "offsets {start} to {end} are corrupt in this replica, and are being fetched from the others"
     );
+    // If fetching fails, the replica must be rebuilt. That requires the other voters to form a
+    // quorum without it.
     let configuration = view.consensus.configuration(group);
-    if configuration.is_none_or(|all| all.has_quorum(|voter| voter.node != view.node)) {
-        return Finding::new(why);
+    if configuration.is_none_or(|members| members.has_quorum(|voter| voter.node != view.node)) {
+        return Finding::new(message);
     }
-    let why = format!("{why}. If this lasts, it must be rebuilt, which needs a third replica");
+    let message = format!("{message}. If this lasts, it must be rebuilt, which needs a third replica");
     match view.image.nodes().count() {
-        ..3 => Finding::new(format!("{why}: add a third node")),
-        _ => Finding::new(why).with_command("corelog topic alter {topic} --replicas 3"),
+        ..3 => Finding::new(format!("{message}: add a third node")),
+        _ => Finding::new(message).with_command("corelog topic alter {topic} --replicas 3"),
     }
 }
 
-/// Corrupt records above the log start that no other voter has. The rest of the partition goes on.
-fn corrupt_segment(view: &View<'_>, group: GroupId, replica: &Replica) -> Option<Finding> {
+/// Returns a finding if the partition's only voter has corrupt records above the log start. The
+/// rest of the partition remains available.
+fn corrupt_segment/*>check_only_replica*/(view: &View<'_>, group: GroupId, replica: &Replica) -> Option<Finding> {
     let log_start = replica.partition().log_start();
     let Range { start, end } = replica.upkeep.corrupt_above(log_start)?;
     let configuration = view.consensus.configuration(group);
@@ -88,18 +95,18 @@ fn corrupt_segment(view: &View<'_>, group: GroupId, replica: &Replica) -> Option
         return None;
     }
     let end: Offset = end.min(replica.partition().high_watermark());
-    let why = format!(
-        "the only replica has corrupt records from offset {start} to {end}, which readers are refused"
+    let message = format!(
+        "the only replica has corrupt records from offset {start} to {end}, which can't be read"
     );
-    // A topic that is only compacted takes no log start.
+    // A topic that is only compacted can't be trimmed.
     Some(if replica.assigned.settings.cleanup.delete {
         Finding::new(format!(
-            "{why}. Copy what is sound, then give up all records below {end}"
+            "{message}. Copy the intact records, then give up all records below {end}"
         ))
         .with_command(format!(
             "corelog topic trim {{topic}} -p {{partition}} -o {end}"
         ))
     } else {
-        Finding::new(format!("{why}. Copy what is sound to a new topic"))
+        Finding::new(format!("{message}. Copy the intact records to a new topic"))
     })
 }

@@ -1,6 +1,7 @@
-//! Findings that follow from what a core holds anyway. They are made when somebody asks, and never stored.
+//! Health findings that are derived from a core's state on request, and never stored.
 //!
-//! The node that is asked joins the reports of all nodes into its verdicts: healthy (`verdict`), and may stop (`stop`).
+//! The node that handles a request combines the reports of all nodes. From them it decides whether
+//! the cluster is healthy (`verdict`), and whether a node may stop (`stop`).
 
 mod acls;
 pub(crate) mod cluster;
@@ -8,7 +9,7 @@ mod controller;
 mod disk;
 pub(crate) mod drains;
 pub(crate) mod outages;
-pub(crate) mod own;
+pub(crate) mod own/*>local_groups*/;
 mod reassignments;
 mod replicas;
 mod settings;

@@ -1,4 +1,4 @@
-//! What the log says when this node loses other nodes or the controller quorum, and when they are back.
+//! Logs when this node loses or regains contact with other nodes and with the controller quorum.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,40 +7,49 @@ use corelog_base::{CollectTree, NodeId};
 
 use crate::view::View;
 
-/// A connection that is opened again at once is no outage, and neither are nodes that start or stop one after the other.
-const LOST_AFTER: Duration = Duration::from_secs(3);
+/// How long a node must be unreachable before an outage is logged. This ignores quick reconnects,
+/// and nodes that start or stop one after another.
+const LOST_AFTER/*>OUTAGE_DURATION_MIN*/: Duration = Duration::from_secs(3);
 
-/// What the log has said.
+/// Logs the start and the end of each outage of a node or of the controller quorum, once each.
 #[derive(Default)]
-pub(crate) struct Outages {
-    lost: BTreeSet<NodeId>,
+pub(crate) struct Outages/*>OutageLogger*/ {
+    /// The nodes whose outage has been logged and has not ended.
+    lost/*>unreachable_nodes*/: BTreeSet<NodeId>,
     is_quorum_lost: bool,
 }
 
+/// The start or end of an outage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Change {
-    Lost(NodeId),
-    /// It is reached again, or is no member any more.
-    Ended(NodeId),
+enum Change/*>OutageEvent*/ {
+    /// The node has become unreachable.
+    Lost/*>NodeLost*/(NodeId),
+    /// The node is reachable again, or has left the cluster.
+    Ended/*>NodeOutageEnded*/(NodeId),
+    /// At least half of the controller quorum's voters have become unreachable.
     QuorumLost,
-    QuorumBack,
+    /// A majority of the controller quorum is reachable again.
+    QuorumBack/*>QuorumRestored*/,
 }
 
 impl Outages {
+    /// Logs the outages that have started or ended since the previous call.
     pub(crate) fn log_changes(&mut self, view: &View<'_>) {
         let lost = view.status.lost().filter(|(node, since)| {
             view.image.node(*node).is_some() && view.now().since(*since) >= LOST_AFTER
         });
-        let voters: Vec<NodeId> = view.image.voters().iter().map(|v| v.node).collect();
+        let voters: Vec<NodeId> = view.image.voters().iter().map(|voter| voter.node).collect();
         for change in self.changes(lost.map(|(node, _)| node).collect_tree(), &voters) {
             self.log(change, &voters, view);
         }
     }
 
-    fn changes(&mut self, lost: BTreeSet<NodeId>, voters: &[NodeId]) -> Vec<Change> {
-        let new = lost.difference(&self.lost).copied().map(Change::Lost);
+    /// Stores the set of unreachable nodes, and returns the events that lead to it from the
+    /// previous set.
+    fn changes/*>update*/(&mut self, lost: BTreeSet<NodeId>, voters: &[NodeId]) -> Vec<Change> {
+        let started = lost.difference(&self.lost).copied().map(Change::Lost);
         let ended = self.lost.difference(&lost).copied().map(Change::Ended);
-        let mut changes: Vec<Change> = ended.chain(new).collect();
+        let mut changes: Vec<Change> = ended.chain(started).collect();
         let missing = voters.iter().filter(|node| lost.contains(node)).count();
         let is_quorum_lost = missing > 0 && 2 * missing >= voters.len();
         match (self.is_quorum_lost, is_quorum_lost) {
@@ -55,11 +64,12 @@ impl Outages {
         changes
     }
 
-    fn log(&self, change: Change, voters: &[NodeId], view: &View<'_>) {
+    /// Writes the log line for an event. Nothing is logged for a node that has left the cluster.
+    fn log/*>log_event*/(&self, change: Change, voters: &[NodeId], view: &View<'_>) {
         match change {
             Change::Lost(node) => {
-                let known = view.image.node(node).and_then(|node| node.peers.as_ref());
-                let address = known.map(ToString::to_string).unwrap_or_default();
+                let endpoint = view.image.node(node).and_then(|node| node.peers.as_ref());
+                let address = endpoint.map(ToString::to_string).unwrap_or_default();
                 let health = view.cluster_health();
                 tracing::warn!(
                     under_replicated = health.under_replicated,
@@ -93,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_loss_and_each_return_is_told_once() {
+    fn each_loss_and_each_return_is_told_once/*>each_loss_and_each_return_is_logged_once*/() {
         let mut outages = Outages::default();
         let mut check = |lost: &[i32], expected: &[Change]| {
             let lost = lost.iter().copied().map(NodeId).collect();

@@ -1,24 +1,28 @@
-//! Reassignments that cannot end, and those that the metadata has forgotten.
+//! Findings about reassignments that can't complete, or that are missing from the metadata.
 
 use crate::replica::condition::Condition;
 use crate::status::findings::{Finding, FindingKind, Findings, Subject};
 use crate::view::View;
 
-const STUCK: FindingKind = FindingKind::problem("reassignment_stuck");
+/// The problem that a reassignment can't complete because the only voter is corrupt.
+const STUCK/*>REASSIGNMENT_STUCK*/: FindingKind = FindingKind::problem("reassignment_stuck");
 
+/// The warning that a node's metadata is out of date, possibly after a restore from a backup.
 pub(super) const METADATA_BEHIND: FindingKind = FindingKind::warning("metadata_behind");
-const CANCEL: &str = "corelog cluster moves --cancel {topic}:{partition}";
+const CANCEL/*>CANCEL_COMMAND*/: &str = "corelog cluster moves --cancel {topic}:{partition}";
 
-pub(super) fn find(view: &View<'_>, found: &mut Findings) {
-    find_corrupt(view, found);
-    find_forgotten(view, found);
+/// Adds the findings about reassignments of this core's partitions.
+pub(super) fn find/*>add_findings*/(view: &View<'_>, findings: &mut Findings) {
+    find_corrupt(view, findings);
+    find_forgotten(view, findings);
 }
 
-/// A leader whose log has later members than the metadata follows no move, and serves replicas that the metadata lacks.
-fn find_forgotten(view: &View<'_>, found: &mut Findings) {
+/// Adds a warning for each locally led partition whose Raft configuration is newer than the
+/// metadata. Such a leader follows no reassignment, and serves replicas that the metadata lacks.
+fn find_forgotten/*>add_stale_assignments*/(view: &View<'_>, findings: &mut Findings) {
     for partition in view.image.topics().flat_map(|topic| topic.partitions()) {
         let group = partition.group;
-        let Some(present) = view
+        let Some(configuration) = view
             .consensus
             .configuration(group)
             .filter(|_| view.leads(group))
@@ -26,26 +30,28 @@ fn find_forgotten(view: &View<'_>, found: &mut Findings) {
             continue;
         };
         let is_behind = match &partition.moving {
-            Some(moving) => moving.epoch < present.epoch,
+            Some(moving) => moving.epoch < configuration.epoch,
             None => {
-                present.voters.len() != partition.replicas.len()
-                    || present
+                configuration.voters.len() != partition.replicas.len()
+                    || configuration
                         .voters
                         .iter()
                         .any(|voter| !partition.replicas.contains(voter))
             }
         };
-        if is_behind && present.epoch > 0 {
-            let why = "the partition's log names later replicas than the metadata here. If this lasts although all nodes \
+        if is_behind && configuration.epoch > 0 {
+            let message = "the partition's log names later replicas than the metadata here. If this lasts although all nodes \
                        reach each other, the metadata was restored from a backup: stop all nodes, keep their data \
-                       directories, and run 'corelog log recover' on the one that has most";
-            found.set(METADATA_BEHIND, Subject::Group(group), Finding::new(why));
+                       directories, and run 'corelog log recover' on the one that has the most data";
+            findings.set(METADATA_BEHIND, Subject::Group(group), Finding::new(message));
         }
     }
 }
 
-/// A corrupt voter that is not served at all has lost its state: `replicas.rs` names that one.
-fn find_corrupt(view: &View<'_>, found: &mut Findings) {
+/// Adds a problem for each reassignment that is blocked because its only voter is corrupt.
+///
+/// A corrupt voter that is not served at all has lost its state, which `replicas.rs` reports.
+fn find_corrupt/*>add_stuck_reassignments*/(view: &View<'_>, findings: &mut Findings) {
     for (_, partition, moving) in view.image.moves() {
         let group = partition.group;
         let Some(replica) = view.replicas.get(&group) else {
@@ -64,12 +70,12 @@ fn find_corrupt(view: &View<'_>, found: &mut Findings) {
         let is_corrupt =
             view.conditions.of(group) == Condition::ReadOnly || is_only_voter && corrupt.is_some();
         if is_corrupt && moving.target.iter().any(|member| member.node != view.node) {
-            let why = "the partition is being reassigned, and its new replicas cannot catch up because its only voter \
+            let message = "the partition is being reassigned, and its new replicas cannot catch up because its only voter \
                        is corrupt. Cancel the reassignment, or give up the corrupt records";
-            found.set(
+            findings.set(
                 STUCK,
                 Subject::Group(group),
-                Finding::new(why).with_command(CANCEL),
+                Finding::new(message).with_command(CANCEL),
             );
         }
     }

@@ -1,17 +1,19 @@
-//! This node's configuration says something else than the cluster goes by.
+//! Warns about settings in this node's configuration that the cluster overrides.
 
 use crate::status::findings::{Finding, FindingKind, Findings, Subject};
 use crate::step::message::METADATA_CORE;
 use crate::view::View;
 
-const SETTINGS: FindingKind = FindingKind::warning("settings");
+/// The warning that a node's configuration differs from the cluster's effective settings.
+const SETTINGS/*>SETTINGS_OVERRIDDEN*/: FindingKind = FindingKind::warning("settings");
 
-pub(super) fn find(view: &View<'_>, found: &mut Findings) {
+/// Adds a warning that lists this node's overridden settings. Only the metadata core reports it.
+pub(super) fn find/*>add_findings*/(view: &View<'_>, findings: &mut Findings) {
     if view.core != METADATA_CORE {
         return;
     }
     let overruled = view.image.overruled();
     if !overruled.is_empty() {
-        found.set(SETTINGS, Subject::Node, Finding::new(overruled.join("; ")));
+        findings.set(SETTINGS, Subject::Node, Finding::new(overruled.join("; ")));
     }
 }

@@ -1,4 +1,4 @@
-//! All findings of one core.
+//! Collects all findings of one core.
 
 use corelog_log::CoreStats;
 
@@ -6,17 +6,17 @@ use crate::repair::Repairs;
 use crate::status::findings::{Findings, Reported};
 use crate::view::View;
 
-/// The findings that were `set`, and those that are derived. Each source of derived findings has a line here.
-pub(crate) fn report(
+/// Returns the `stored` findings of a core together with those derived from its current state.
+pub(crate) fn report/*>core_findings*/(
     view: &View<'_>,
-    log: &CoreStats,
+    log_stats: &CoreStats,
     repairs: &Repairs,
-    set: &Findings,
+    stored: &Findings,
 ) -> Vec<Reported> {
-    let mut found = set.clone();
-    super::disk::find(view, log, repairs, &mut found);
-    super::replicas::find(view, &mut found);
-    super::reassignments::find(view, &mut found);
-    super::settings::find(view, &mut found);
-    found.report(view.node, view.image)
+    let mut findings = stored.clone();
+    super::disk::find(view, log_stats, repairs, &mut findings);
+    super::replicas::find(view, &mut findings);
+    super::reassignments::find(view, &mut findings);
+    super::settings::find(view, &mut findings);
+    findings.report(view.node, view.image)
 }

@@ -1,6 +1,7 @@
-//! Whether a node may stop: every group with a replica there has to go on without it.
+//! Decides whether a node may stop: every Raft group with a replica there must stay available.
 //!
-//! Only a replica counts whose node has just said that it is fit, and whose leader has just said that it keeps up.
+//! A remaining replica counts only if its node has just reported it as usable, and its leader has
+//! just reported it as caught up.
 
 use std::collections::BTreeMap;
 
@@ -9,171 +10,184 @@ use corelog_cluster::{Topic, is_internal};
 
 use super::verdict::Answers;
 
-/// So many partitions are named for one obstacle. The others are counted.
-const NAMED_MAX: usize = 3;
+/// The maximum number of partitions listed by name per obstacle. The rest are only counted.
+const NAMED_MAX/*>LISTED_PARTITIONS_MAX*/: usize = 3;
 
-/// The answer to `corelog cluster may-stop`.
+/// The result of `corelog cluster may-stop`: the reasons, if any, against stopping a node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StopVerdict {
     pub obstacles: Vec<StopObstacle>,
 }
 
-/// One reason why something would pause while the node is stopped.
+/// One reason why partitions or the controller quorum would be unavailable while a node is stopped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StopObstacle {
-    pub why: String,
-    /// All other replicas are in sync, and they are too few: so waiting doesn't help. That is so with one or two
-    /// replicas, and where `min.insync.replicas` asks for all.
+    /// The explanation for the operator.
+    pub why/*>message*/: String,
+    /// Whether the obstacle exists even though all other replicas are in sync, so that waiting
+    /// doesn't help. This applies with one or two replicas, or if `min.insync.replicas` requires
+    /// all.
     pub is_by_design: bool,
 }
 
 impl StopVerdict {
-    /// All partitions and the controller quorum go on without the node.
+    /// Returns whether all partitions and the controller quorum stay available without the node.
     pub fn is_safe(&self) -> bool {
         self.obstacles.is_empty()
     }
 }
 
-/// What would become of a group without the node.
+/// The way in which stopping a node would endanger the availability of a Raft group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Harm {
+enum Harm/*>StopImpact*/ {
+    /// The node has the group's only replica.
     OnlyReplica,
-    /// Nobody says which replicas are in sync, and this one may be needed to elect a leader.
+    /// The group has no leader to report its ISR, and may need this replica to elect one.
     Offline,
+    /// The remaining in-sync replicas would not be a majority.
     NoQuorum {
-        left: usize,
+        left/*>remaining*/: usize,
         replicas: usize,
     },
-    BelowMinimum {
-        left: usize,
+    /// The remaining in-sync replicas would be fewer than `min.insync.replicas`.
+    BelowMinimum/*>BelowMinIsr*/ {
+        left/*>remaining*/: usize,
         replicas: usize,
-        minimum: usize,
+        minimum/*>min_isr*/: usize,
     },
-    /// Its voters are changing, so no count of them holds for long.
-    Changing,
+    /// The group's voters are changing, so any count of them would soon be outdated.
+    Changing/*>Reconfiguring*/,
 }
 
-pub(crate) fn judge_stop(answers: &Answers<'_>, node: NodeId) -> StopVerdict {
-    let mut obstacles: Vec<StopObstacle> = controller_obstacle(answers, node).into_iter().collect();
-    let mut topics: Vec<&Topic> = answers.image.topics().collect();
+/// Returns the obstacles to stopping `node`, with the partitions grouped by how they are affected.
+pub(crate) fn judge_stop/*>check_may_stop*/(reports: &Answers<'_>, node: NodeId) -> StopVerdict {
+    let mut obstacles: Vec<StopObstacle> = controller_obstacle(reports, node).into_iter().collect();
+    let mut topics: Vec<&Topic> = reports.image.topics().collect();
+    // Only the first partitions are listed by name, so put the users' topics first.
     topics.cold_sort_by_key(|topic| is_internal(&topic.name));
-    let mut harmed: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
+    let mut affected: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
     for topic in topics {
-        let minimum = topic.settings().min_insync_replicas as usize;
+        let min_isr = topic.settings().min_insync_replicas as usize;
         for partition in topic.partitions() {
-            let is_here = partition.members().any(|member| member.node == node);
+            let has_replica = partition.members().any(|member| member.node == node);
             let replicas = partition.replica_nodes();
-            let harm = match partition.moving {
-                _ if !is_here => None,
+            let impact = match partition.moving {
+                _ if !has_replica => None,
                 Some(_) => Some(Harm::Changing),
-                None => harm(answers, (partition.group, &replicas), minimum, node),
+                None => harm(reports, partition.group, &replicas, min_isr, node),
             };
-            if let Some(harm) = harm {
+            if let Some(impact) = impact {
                 let name = format!("{}-{}", topic.name, partition.index.0);
-                harmed.entry(harm).or_default().push(name);
+                affected.entry(impact).or_default().push(name);
             }
         }
     }
-    obstacles.extend(harmed.iter().map(|(harm, partitions)| StopObstacle {
-        why: harm.of_partitions(&first_named(partitions)),
-        is_by_design: harm.is_by_design(),
+    obstacles.extend(affected.iter().map(|(impact, partitions)| StopObstacle {
+        why: impact.of_partitions(&first_named(partitions)),
+        is_by_design: impact.is_by_design(),
     }));
     StopVerdict { obstacles }
 }
 
-fn controller_obstacle(answers: &Answers<'_>, node: NodeId) -> Option<StopObstacle> {
+/// Returns an obstacle if stopping `node` would endanger the controller quorum.
+fn controller_obstacle(reports: &Answers<'_>, node: NodeId) -> Option<StopObstacle> {
     let group = GroupId::METADATA;
-    let voters: Vec<NodeId> = answers.image.voters().iter().map(|v| v.node).collect();
-    // A node that has lost its vote in the metadata may still have it in the group.
-    let harm = match answers.led(group).is_some_and(|led| led.is_changing) {
-        true => Harm::Changing,
-        false if voters.contains(&node) => harm(answers, (group, &voters), 1, node)?,
-        false => return None,
-    };
-    let why = match harm {
+    let voters: Vec<NodeId> = reports.image.voters().iter().map(|voter| voter.node).collect();
+        // During a reconfiguration, a node that the metadata no longer lists may still be a voter.
+        let impact = if reports.led(group).is_some_and(|report| report.is_changing) {
+            Harm::Changing
+        } else if voters.contains(&node) {
+            // The metadata has no `min.insync.replicas`: a majority is enough.
+            harm(reports, group, &voters, 1, node)?
+        } else {
+            return None;
+        };
+    let message = match impact {
         Harm::OnlyReplica => "the node is the only member of the controller quorum".to_owned(),
         Harm::Offline => {
             "the controller quorum has no leader: see 'corelog cluster health'".to_owned()
         }
-        Harm::NoQuorum { left, replicas } | Harm::BelowMinimum { left, replicas, .. } => format!(
-            "the controller quorum would be lost: {left} of {replicas} voters would be in sync and reach each other"
+        Harm::NoQuorum { left: remaining, replicas } | Harm::BelowMinimum { left: remaining, replicas, .. } => format!(
+            "the controller quorum would be lost: {remaining} of {replicas} voters would be in sync and reach each other"
         ),
         Harm::Changing => {
-            "the controller quorum is getting other members: ask again soon".to_owned()
+            "the controller quorum is changing its members: try again soon".to_owned()
         }
     };
-    let is_by_design = harm.is_by_design();
-    Some(StopObstacle { why, is_by_design })
+    let is_by_design = impact.is_by_design();
+    Some(StopObstacle { why: message, is_by_design })
 }
 
-/// `minimum` is `min.insync.replicas`.
-fn harm(
-    answers: &Answers<'_>,
-    (group, nodes): (GroupId, &[NodeId]),
-    minimum: usize,
+/// Returns how stopping the node `stopped` would affect a group with replicas on `nodes`, or `None`
+/// if the group would stay available.
+fn harm/*>stop_impact*/(
+    reports: &Answers<'_>,
+    group: GroupId, nodes: &[NodeId],
+    min_isr: usize,
     stopped: NodeId,
 ) -> Option<Harm> {
     let replicas = nodes.len();
     if replicas == 1 {
         return Some(Harm::OnlyReplica);
     }
-    let Some(led) = answers.led(group) else {
+    let Some(leader_report) = reports.led(group) else {
         return Some(Harm::Offline);
     };
-    let counts = |node: &NodeId| {
-        let lags = led.lagging.contains(node) || led.out_of_sync.iter().any(|r| r.node == *node);
-        *node != stopped && !lags && answers.is_fit(group, *node)
+    let stays_in_sync = |node: &NodeId| {
+        let lags = leader_report.lagging.contains(node) || leader_report.out_of_sync.iter().any(|replica| replica.node == *node);
+        *node != stopped && !lags && reports.is_fit(group, *node)
     };
-    let in_sync: Vec<NodeId> = nodes.iter().copied().filter(counts).collect();
-    // Any of them may be the next leader, so the one counts that reaches the fewest.
-    let reached = in_sync.iter().map(|leader| {
-        let is_linked = |node: &&NodeId| answers.are_linked(group, [*leader, **node]);
+    let in_sync: Vec<NodeId> = nodes.iter().copied().filter(stays_in_sync).collect();
+    // Any of them may become the leader, so assume the one that reaches the fewest others.
+    let reachable_counts = in_sync.iter().map(|leader| {
+        let is_linked = |node: &&NodeId| reports.are_linked(group, *leader, **node);
         in_sync.iter().filter(is_linked).count()
     });
-    // A partition asks for no more acknowledgements than it has replicas.
-    let left = reached.min().unwrap_or(0);
-    let minimum = minimum.min(replicas);
-    match left {
-        _ if left <= replicas / 2 => Some(Harm::NoQuorum { left, replicas }),
-        _ if left < minimum => Some(Harm::BelowMinimum {
-            left,
-            replicas,
-            minimum,
-        }),
-        _ => led.is_changing.then_some(Harm::Changing),
-    }
+        let remaining = reachable_counts.min().unwrap_or(0);
+        // A partition never requires more acknowledgements than it has replicas.
+        let min_isr = min_isr.min(replicas);
+        if remaining <= replicas / 2 {
+            Some(Harm::NoQuorum { left: remaining, replicas })
+        } else if remaining < min_isr {
+            Some(Harm::BelowMinimum { left: remaining, replicas, minimum: min_isr })
+        } else {
+            leader_report.is_changing.then_some(Harm::Changing)
+        }
 }
 
 impl Harm {
+    /// Returns whether the impact exists even though all other replicas are in sync.
     fn is_by_design(self) -> bool {
         match self {
             Self::OnlyReplica => true,
-            Self::NoQuorum { left, replicas } | Self::BelowMinimum { left, replicas, .. } => {
-                left + 1 == replicas
+            Self::NoQuorum { left: remaining, replicas } | Self::BelowMinimum { left: remaining, replicas, .. } => {
+                remaining + 1 == replicas
             }
             Self::Offline | Self::Changing => false,
         }
     }
 
-    fn of_partitions(self, names: &str) -> String {
+    /// Returns the message for the operator about the partitions listed in `names`.
+    fn of_partitions/*>describe*/(self, names: &str) -> String {
         match self {
             Self::OnlyReplica => format!("the node has the only replica of {names}"),
             Self::Offline => format!(
-                "offline: {names}. Ask again once there is a leader, or see 'corelog cluster recover'"
+                "offline: {names}. Try again once there is a leader, or see 'corelog cluster recover'"
             ),
-            Self::NoQuorum { left, replicas } => format!(
-                "{names} would lose the quorum: {left} of {replicas} replicas would be in sync and reach each other"
+            Self::NoQuorum { left: remaining, replicas } => format!(
+                "{names} would lose the quorum: {remaining} of {replicas} replicas would be in sync and reach each other"
             ),
-            Self::BelowMinimum { left, minimum, .. } => format!(
-                "{names} would refuse acks=all: {left} replicas would be in sync, and min.insync.replicas is {minimum}"
+            Self::BelowMinimum { left: remaining, minimum: min_isr, .. } => format!(
+                "{names} would refuse acks=all: {remaining} replicas would be in sync, and min.insync.replicas is {min_isr}"
             ),
             Self::Changing => format!("still moving between nodes: {names}"),
         }
     }
 }
 
-fn first_named(all: &[String]) -> String {
-    let (first, others) = all.split_at(all.len().min(NAMED_MAX));
+/// Joins the first few names with commas, and appends the count of the rest.
+fn first_named/*>abbreviate_list*/(names: &[String]) -> String {
+    let (first, others) = names.split_at(names.len().min(NAMED_MAX));
     match others.len() {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),

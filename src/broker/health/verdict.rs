@@ -1,4 +1,4 @@
-//! Whether the cluster is healthy, by what all nodes say now.
+//! Decides whether the cluster is healthy, from the current reports of all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,19 +10,21 @@ use crate::status::cluster::{ClusterHealth, ClusterStatus};
 use crate::status::findings::{Finding, FindingKind, Findings, Severity, Subject, Summary};
 use crate::status::report::{Led, Link, Report};
 
+/// The problem that one node can't reach a core of another node.
 const LINK_DOWN: FindingKind = FindingKind::problem("link_down");
 
-/// The answer to `corelog cluster health`.
+/// The result of `corelog cluster health`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HealthVerdict {
-    /// Nodes, leaders and replicas.
+    /// The reachability of the nodes, and the offline and under-replicated partitions.
     pub partitions: ClusterHealth,
-    /// Problems first, then warnings.
+    /// The findings of all nodes, with problems before warnings.
     pub findings: Vec<Summary>,
 }
 
 impl HealthVerdict {
-    /// Every partition takes writes and has all its replicas in sync, all nodes reach each other, and none has a problem.
+    /// Returns whether every partition has a leader and a full ISR, all nodes reach each other, and
+    /// no finding is a problem.
     pub fn is_healthy(&self) -> bool {
         let ClusterHealth {
             nodes,
@@ -30,25 +32,28 @@ impl HealthVerdict {
             under_replicated,
             ..
         } = &self.partitions;
-        (*leaderless, *under_replicated) == (0, 0)
+        *leaderless == 0 && *under_replicated == 0
             && nodes.iter().all(|node| node.is_reachable)
             && self
                 .findings
                 .iter()
-                .all(|f| f.severity != Severity::Problem)
+                .all(|finding| finding.severity != Severity::Problem)
     }
 }
 
-/// The reports of all nodes that have answered, beside what the asking node knows itself.
-pub(crate) struct Answers<'a> {
+/// An index over the health reports of all nodes that responded, combined with the local node's
+/// metadata and status.
+pub(crate) struct Answers/*>NodeReports*/<'a> {
     pub(super) image: &'a Image,
     status: &'a ClusterStatus,
     reports: &'a BTreeMap<NodeId, Report>,
-    /// Of several nodes that claim a group, the one with the latest epoch.
+    /// The leader of each group, with its report. If several nodes claim a group, the latest epoch
+    /// wins.
     leaders: BTreeMap<GroupId, (NodeId, &'a Led)>,
-    unfit: BTreeSet<(NodeId, GroupId)>,
-    /// By the node that has found them broken.
-    broken: BTreeSet<(NodeId, Link)>,
+    /// The replicas that their nodes reported as unable to vote or accept records.
+    unfit/*>unusable_replicas*/: BTreeSet<(NodeId, GroupId)>,
+    /// The broken links, each with the node that reported it.
+    broken/*>broken_links*/: BTreeSet<(NodeId, Link)>,
 }
 
 impl<'a> Answers<'a> {
@@ -57,7 +62,7 @@ impl<'a> Answers<'a> {
         status: &'a ClusterStatus,
         reports: &'a BTreeMap<NodeId, Report>,
     ) -> Self {
-        let mut answers = Self {
+        let mut index = Self {
             image,
             status,
             reports,
@@ -66,28 +71,30 @@ impl<'a> Answers<'a> {
             broken: BTreeSet::new(),
         };
         for (&node, report) in reports {
-            for led in &report.led {
-                let known = answers.leaders.entry(led.group).or_insert((node, led));
-                if known.1.epoch < led.epoch {
-                    *known = (node, led);
+            for claim in &report.led {
+                let latest = index.leaders.entry(claim.group).or_insert((node, claim));
+                if latest.1.epoch < claim.epoch {
+                    *latest = (node, claim);
                 }
             }
-            answers
+            index
                 .unfit
-                .extend(report.unfit.iter().map(|g| (node, *g)));
-            answers
+                .extend(report.unfit.iter().map(|group| (node, *group)));
+            index
                 .broken
-                .extend(report.broken.iter().map(|l| (node, *l)));
+                .extend(report.broken.iter().map(|link| (node, *link)));
         }
-        answers
+        index
     }
 
-    pub(super) fn led(&self, group: GroupId) -> Option<&'a Led> {
-        self.leaders.get(&group).map(|(_, led)| *led)
+    /// Returns the report of a group's leader, or `None` if no responding node claims to lead it.
+    pub(super) fn led/*>leader_report*/(&self, group: GroupId) -> Option<&'a Led> {
+        self.leaders.get(&group).map(|(_, report)| *report)
     }
 
-    /// Whether nobody leads a partition although each node with a replica has answered for all its cores, and is fit.
-    pub(super) fn is_unled(&self, partition: &Partition) -> bool {
+    /// Returns whether a partition has no leader, although each node with a replica has responded
+    /// for all its cores and is usable.
+    pub(super) fn is_unled/*>is_election_stalled*/(&self, partition: &Partition) -> bool {
         self.led(partition.group).is_none()
             && partition.members().all(|member| {
                 self.reports
@@ -96,76 +103,82 @@ impl<'a> Answers<'a> {
             })
     }
 
-    /// Whether a node is said to lead a group, and has not claimed it. Leadership may have moved between two reports.
-    pub(crate) fn is_denied(&self, group: GroupId, heard: Leadership) -> bool {
-        let has_answered = |node| self.reports.contains_key(&node);
-        self.led(group).is_none() && heard.leader.is_some_and(has_answered)
+    /// Returns whether the cached leader of a group has responded, and yet no node claims the
+    /// group. Leadership may have moved between two reports.
+    pub(crate) fn is_denied/*>is_leader_refuted*/(&self, group: GroupId, cached_leadership: Leadership) -> bool {
+        let has_responded = |node| self.reports.contains_key(&node);
+        self.led(group).is_none() && cached_leadership.leader.is_some_and(has_responded)
     }
 
-    /// `heard` is who leads as far as the asking node has heard. It counts only for nodes that have not answered.
-    pub(crate) fn partitions(&self, heard: impl Fn(GroupId) -> Leadership) -> ClusterHealth {
+    /// Computes the health of all nodes and partitions from the reports. `cached_leadership` is the
+    /// local node's view, and is used only for leaders that did not respond.
+    pub(crate) fn partitions/*>cluster_health*/(&self, cached_leadership: impl Fn(GroupId) -> Leadership) -> ClusterHealth {
         let mut status = self.status.clone();
-        for (group, (_, led)) in &self.leaders {
-            status.hear(*group, &led.out_of_sync);
+        for (group, (_, report)) in &self.leaders {
+            status.hear(*group, &report.out_of_sync);
         }
         status.report(self.image, |group| match self.leaders.get(&group) {
-            Some((node, led)) => Leadership {
+            Some((node, report)) => Leadership {
                 leader: Some(*node),
-                epoch: led.epoch,
+                epoch: report.epoch,
             },
-            None if self.is_denied(group, heard(group)) => Leadership::UNKNOWN,
-            None => heard(group),
+            None if self.is_denied(group, cached_leadership(group)) => Leadership::UNKNOWN,
+            None => cached_leadership(group),
         })
     }
 
-    /// Whether a node has said that its replica of a group could vote and take records.
-    pub(super) fn is_fit(&self, group: GroupId, node: NodeId) -> bool {
+    /// Returns whether `node` has responded, and its replica of `group` can vote and accept
+    /// records.
+    pub(super) fn is_fit/*>is_replica_usable*/(&self, group: GroupId, node: NodeId) -> bool {
         let report = self.reports.get(&node);
         report.is_some_and(|report| !report.is_unfit) && !self.is_called_unfit(group, node)
     }
 
-    /// Whether a node has said that this very replica has lost its state, or has failed.
-    pub(super) fn is_called_unfit(&self, group: GroupId, node: NodeId) -> bool {
+    /// Returns whether `node` has reported that its replica of `group` has lost its state or
+    /// failed.
+    pub(super) fn is_called_unfit/*>is_reported_unusable*/(&self, group: GroupId, node: NodeId) -> bool {
         self.unfit.contains(&(node, group))
     }
 
-    /// Whether the replicas of a group on two nodes reach each other.
-    pub(super) fn are_linked(&self, group: GroupId, [one, other]: [NodeId; 2]) -> bool {
+    /// Returns whether the replicas of `group` on two nodes reach each other in both directions.
+    pub(super) fn are_linked(&self, group: GroupId, first: NodeId, second: NodeId) -> bool {
         let core = |node| core_of(group, self.image.node(node).map_or(1, |n| n.cores));
-        let is_broken = |by: NodeId, node: NodeId| {
-            let from = core(by);
+        let is_broken = |reporter: NodeId, node: NodeId| {
+            let from = core(reporter);
             let core = core(node);
-            self.broken.contains(&(by, Link { from, node, core }))
+            self.broken.contains(&(reporter, Link { from, node, core }))
         };
-        !is_broken(one, other) && !is_broken(other, one)
+        !is_broken(first, second) && !is_broken(second, first)
     }
 
-    /// One problem per pair of nodes with a broken link. A node that the asking node can't reach is named anyway.
+    /// Returns one problem per pair of nodes with a broken link. Links to a node that the local
+    /// node can't reach are skipped, because that node is reported as unreachable anyway.
     pub(crate) fn link_findings(&self) -> Vec<Summary> {
         let mut cores: BTreeMap<(NodeId, NodeId), BTreeSet<CoreId>> = BTreeMap::new();
-        for (by, link) in &self.broken {
+        for (reporter, link) in &self.broken {
             if self.status.lost_since(link.node).is_none() {
-                cores.entry((*by, link.node)).or_default().insert(link.core);
+                cores.entry((*reporter, link.node)).or_default().insert(link.core);
             }
         }
-        let findings = cores.into_iter().flat_map(|((by, node), cores)| {
+        let findings = cores.into_iter().flat_map(|((reporter, node), cores)| {
             let peers = self.image.node(node).and_then(|node| node.peers.as_ref());
             let addresses = cores.iter().filter_map(|core| address(peers?, *core));
             let addresses: Vec<String> = addresses.collect();
-            let why = format!(
+            let message = format!(
                 "it cannot reach node {node} at {}: check the network and the firewalls between the two",
                 addresses.join(", ")
             );
-            let mut found = Findings::default();
-            found.set(LINK_DOWN, Subject::Node, Finding::new(why));
-            found.report(by, self.image)
+            let mut link_findings = Findings::default();
+            link_findings.set(LINK_DOWN, Subject::Node, Finding::new(message));
+            link_findings.report(reporter, self.image)
         });
         findings.map(Summary::from).collect()
     }
 }
 
-/// Where a core of a node listens for other nodes.
-fn address(peers: &Endpoint, core: CoreId) -> Option<String> {
+/// Returns the address at which a core listens for other nodes: the node's peer port plus the
+/// core's number.
+fn address/*>core_peer_address*/(peers: &Endpoint, core: CoreId) -> Option<String> {
     let host = peers.host.clone();
     let port = peers.port.checked_add(core.0)?;
     Some(Endpoint { host, port }.to_string())

@@ -1,4 +1,4 @@
-//! Both verdicts, from the reports of three nodes with two cores each.
+//! Tests the verdicts of `health` and `may-stop` on the reports of three nodes with two cores each.
 
 use corelog_base::{LeaderEpoch, Member, PartitionIndex, TimestampMs, TopicId};
 use corelog_cluster::{Node, Partition, Record, TopicCreated};
@@ -7,15 +7,16 @@ use super::*;
 use crate::health::{StopObstacle, judge_stop};
 use crate::status::cluster::Behind;
 
-/// On core 1.
+/// The Raft group of the only partition, which core 1 owns.
 const ORDERS: GroupId = GroupId(1);
 
-struct Cluster {
+/// The metadata and the health reports of three nodes.
+struct Cluster/*>TestCluster*/ {
     image: Image,
     reports: BTreeMap<NodeId, Report>,
 }
 
-fn led(group: GroupId, epoch: i32) -> Led {
+fn led/*>healthy_leader_report*/(group: GroupId, epoch: i32) -> Led {
     Led {
         group,
         epoch: LeaderEpoch(epoch),
@@ -25,8 +26,8 @@ fn led(group: GroupId, epoch: i32) -> Led {
     }
 }
 
-/// Node 1 leads the metadata, and the only partition, which has so many replicas.
-fn cluster(replicas: i32, minimum: &str) -> Cluster {
+/// Returns a cluster with one partition. Node 1 leads both that partition and the metadata.
+fn cluster(replicas: i32, min_isr: &str) -> Cluster {
     let member = |n: i32| Member {
         node: NodeId(n),
         id: u64::from(n.unsigned_abs()),
@@ -46,7 +47,7 @@ fn cluster(replicas: i32, minimum: &str) -> Cluster {
             replicas: (1..=replicas).map(member).collect(),
             moving: None,
         }],
-        configs: [("min.insync.replicas".into(), minimum.into())].into(),
+        configs: [("min.insync.replicas".into(), min_isr.into())].into(),
     };
     let mut image = Image::default();
     let voters = Record::Voters((1..=3).map(member).collect());
@@ -65,27 +66,27 @@ impl Cluster {
         self.reports.get_mut(&NodeId(node)).unwrap()
     }
 
-    /// The asking node has heard that all is well, and that node 1 leads.
+    /// Returns the verdict of a node whose cached status shows no outage, and node 1 as the leader.
     fn health(&self) -> HealthVerdict {
         let status = ClusterStatus::default();
-        let answers = Answers::new(&self.image, &status, &self.reports);
-        let heard = Leadership {
+        let reports = Answers::new(&self.image, &status, &self.reports);
+        let cached_leadership = Leadership {
             leader: Some(NodeId(1)),
             epoch: LeaderEpoch(1),
         };
         HealthVerdict {
-            partitions: answers.partitions(|_| heard),
-            findings: answers.link_findings(),
+            partitions: reports.partitions(|_| cached_leadership),
+            findings: reports.link_findings(),
         }
     }
 
     fn obstacles(&self, node: i32) -> Vec<StopObstacle> {
         let status = ClusterStatus::default();
-        let answers = Answers::new(&self.image, &status, &self.reports);
-        judge_stop(&answers, NodeId(node)).obstacles
+        let reports = Answers::new(&self.image, &status, &self.reports);
+        judge_stop(&reports, NodeId(node)).obstacles
     }
 
-    /// Which of the three nodes may stop.
+    /// Returns for each of the three nodes whether it may stop.
     fn may_stop(&self) -> [bool; 3] {
         [1, 2, 3].map(|node| self.obstacles(node).is_empty())
     }
@@ -99,25 +100,25 @@ fn any_one_node_of_a_healthy_cluster_may_stop() {
 }
 
 #[test]
-fn a_partition_is_unled_only_if_all_its_nodes_have_answered() {
-    let is_unled = |cluster: &Cluster| {
+fn a_partition_is_unled_only_if_all_its_nodes_have_answered/*>an_election_is_stalled_only_if_all_nodes_of_the_partition_have_responded*/() {
+    let is_stalled = |cluster: &Cluster| {
         let partition = &cluster.image.topics().next().unwrap().partitions()[0];
         Answers::new(&cluster.image, &ClusterStatus::default(), &cluster.reports)
             .is_unled(partition)
     };
     let mut cluster = cluster(3, "1");
-    assert!(!is_unled(&cluster));
+    assert!(!is_stalled(&cluster));
     cluster.report(1).led.clear();
-    assert!(is_unled(&cluster));
+    assert!(is_stalled(&cluster));
     cluster.report(2).is_unfit = true;
-    assert!(!is_unled(&cluster));
+    assert!(!is_stalled(&cluster));
     cluster.reports.remove(&NodeId(2));
-    assert!(!is_unled(&cluster));
+    assert!(!is_stalled(&cluster));
 }
 
 #[test]
 fn a_broken_link_between_two_other_nodes_counts_on_any_core() {
-    for (core, address, harmed) in [(0, "n3:9292", "controller"), (1, "n3:9293", "orders-0")] {
+    for (core, address, affected) in [(0, "n3:9292", "controller"), (1, "n3:9293", "orders-0")] {
         let mut cluster = cluster(3, "1");
         cluster.report(2).broken = vec![Link {
             from: CoreId(core),
@@ -131,7 +132,7 @@ fn a_broken_link_between_two_other_nodes_counts_on_any_core() {
         let [obstacle] = &cluster.obstacles(1)[..] else {
             panic!("one group uses this link");
         };
-        assert!(obstacle.why.contains(harmed) && !obstacle.is_by_design);
+        assert!(obstacle.why.contains(affected) && !obstacle.is_by_design);
     }
 }
 
@@ -170,21 +171,21 @@ fn a_partition_that_its_leader_does_not_claim_is_offline() {
     cluster.report(1).led.remove(0);
     assert_eq!(cluster.health().partitions.leaderless, 1);
     assert_eq!(cluster.may_stop(), [false; 3]);
-    // A node of the version before is not asked, and what it has announced holds.
+    // A node of an older version gets no health request, so its announcement still counts.
     cluster.reports.remove(&NodeId(1));
     assert!(cluster.health().is_healthy());
 }
 
 #[test]
 fn a_pause_is_by_design_only_while_all_other_replicas_are_in_sync() {
-    for (replicas, minimum, why) in [
+    for (replicas, min_isr, expected) in [
         (1, "1", "the only replica of orders-0"),
         (2, "1", "quorum: 1 of 2"),
         (3, "3", "min.insync.replicas is 3"),
     ] {
-        let mut cluster = cluster(replicas, minimum);
+        let mut cluster = cluster(replicas, min_isr);
         let obstacles = cluster.obstacles(1);
-        assert!(obstacles[0].why.contains(why), "{obstacles:?}");
+        assert!(obstacles[0].why.contains(expected), "{obstacles:?}");
         assert!(obstacles.iter().all(|obstacle| obstacle.is_by_design));
         cluster.report(2).unfit = vec![ORDERS];
         assert_eq!(cluster.obstacles(1)[0].is_by_design, replicas == 1);

@@ -21,6 +21,7 @@ use crate::{Outcomes, Result};
 /// One message between two brokers: a request, a response, or a notification that gets no response.
 #[derive(PartialEq, Debug)]
 pub(crate) enum Frame {
+    /// A Raft message for one group.
     Raft(PeerMessage),
     Request {
         /// The sender's core that waits for the response.
@@ -79,7 +80,7 @@ pub(crate) enum PeerRequest {
 
 /// An operation that a node forwards to a partition's leader, for dead letters or the status page.
 #[derive(PartialEq, Debug)]
-pub(crate) enum Forwarded {
+pub(crate) enum Forwarded/*>ForwardedRequest*/ {
     /// Reads batches, starting at an offset.
     Read(GroupId, Offset),
     /// Appends one batch, like a producer with `acks=all`.

@@ -45,7 +45,7 @@ fn frames() -> Vec<Frame> {
     named_frames().into_iter().map(|(_, frame)| frame).collect()
 }
 
-fn questions() -> Vec<PeerRequest> {
+fn questions/*>peer_requests*/() -> Vec<PeerRequest> {
     pick!(frames(), Frame::Request { request, .. } => request)
 }
 
@@ -53,7 +53,7 @@ fn admin_requests() -> Vec<AdminRequest> {
     pick!(questions(), PeerRequest::Admin(request) => request)
 }
 
-fn answers() -> Vec<PeerResponse> {
+fn answers/*>peer_responses*/() -> Vec<PeerResponse> {
     pick!(frames(), Frame::Response { response, .. } => response)
 }
 
@@ -79,8 +79,9 @@ fn frames_are_as_recorded() {
     check_recorded("broker.txt", &samples);
 }
 
-/// Since 3d94421, a mark and the wall clock stand between the header and the archive. Earlier
-/// releases skip these 16 bytes: they read an archive from its end, and its alignment stays.
+/// Returns whether today's frame differs from the released one only by the wall clock. Since
+/// 3d94421, a mark and the wall clock stand between the header and the archive. Earlier releases
+/// skip these 16 bytes: they read an archive from its end, and its alignment stays.
 fn adds_wall_clock(released: &[u8], today: &[u8]) -> bool {
     released == [&today[..HEADER_BYTES], &today[HEADER_BYTES + 16..]].concat()
 }
@@ -109,7 +110,7 @@ fn each_frame_has_a_sample() {
 }
 
 #[test]
-fn each_question_has_a_sample() {
+fn each_question_has_a_sample/*>each_request_has_a_sample*/() {
     assert_each_variant!(
         questions(),
         [
@@ -155,7 +156,7 @@ fn each_question_has_a_sample() {
 }
 
 #[test]
-fn each_question_for_a_coordinator_has_a_sample() {
+fn each_question_for_a_coordinator_has_a_sample/*>each_coordinator_request_has_a_sample*/() {
     use shares::Mode;
     use transactions::Protocol;
     use transactions::Request::{Add, Describe, End, Init, List, Verify};
@@ -251,9 +252,9 @@ fn each_admin_request_has_a_sample() {
     );
 }
 
-fn assert_contains_all<T: PartialEq + std::fmt::Debug>(found: impl Iterator<Item = T>, all: &[T]) {
-    let found: Vec<T> = found.collect();
-    let missing: Vec<_> = all.iter().filter(|one| !found.contains(one)).collect();
+fn assert_contains_all<T: PartialEq + std::fmt::Debug>(sampled: impl Iterator<Item = T>, expected: &[T]) {
+    let sampled: Vec<T> = sampled.collect();
+    let missing: Vec<_> = expected.iter().filter(|value| !sampled.contains(value)).collect();
     assert!(missing.is_empty(), "no sample of {missing:?}");
 }
 
@@ -290,7 +291,7 @@ fn each_policy_request_has_a_sample() {
 }
 
 #[test]
-fn each_answer_has_a_sample() {
+fn each_answer_has_a_sample/*>each_response_has_a_sample*/() {
     use transactions::Reply::{Described, Done, Listed, Partitions, Producer};
     assert_each_variant!(
         answers(),
@@ -372,7 +373,7 @@ fn each_error_has_a_sample() {
             Error::NotController { .. },
             Error::Cluster(_),
         ],
-        // These only answer a client of the node itself.
+        // These errors only go to the node's own clients.
         never_sent: Error::TopicForbidden | Error::Mirror(_)
     );
     let errors = pick!(answers(), PeerResponse::Transaction(Err(error)) => error);
@@ -410,19 +411,19 @@ fn each_refusal_of_the_controller_has_a_sample() {
     );
 }
 
-/// A stranger's bytes are refused or mean something; they never end the process.
+/// Truncated and mutated frames either decode or are refused. They never cause a panic.
 #[test]
 fn no_bytes_end_the_process() {
     let mut random = Random::new(3);
     for bytes in frames().iter().map(encode) {
-        for cut in 0..bytes.len() {
-            drop(decode(&bytes[..cut]));
+        for length in 0..bytes.len() {
+            drop(decode(&bytes[..length]));
         }
         for _ in 0..200 {
             let mut mutant = bytes.clone();
             for _ in 0..1 + random.next_u64() % 4 {
-                let at = random.next_u64() as usize % mutant.len();
-                mutant[at] = random.next_u64() as u8;
+                let position = random.next_u64() as usize % mutant.len();
+                mutant[position] = random.next_u64() as u8;
             }
             drop(decode(&mutant));
         }

@@ -14,7 +14,9 @@ use corelog_base::{CoreId, Gathered, TimestampMs};
 
 use super::frame::{Frame, FrameError, PeerRequest, PeerResponse};
 
+/// The size of the header of every frame between brokers.
 pub(super) const HEADER_BYTES: usize = 16;
+/// The protocol version in the first byte of every frame.
 const VERSION: u8 = 1;
 /// The size of the header field whose meaning depends on the frame's kind.
 const EXTENSION_BYTES: usize = 6;
@@ -27,6 +29,7 @@ pub(super) struct RequestHeader {
     kind: u8,
     /// The sender's core that waits for the response.
     pub(super) reply_core: CoreId,
+    /// The request's id among the pending requests of `reply_core`.
     slot: u64,
 }
 
@@ -37,6 +40,7 @@ pub(super) struct ResponseHeader {
     /// The sender's steady clock. Only a response about the controller quorum carries it. Versions
     /// before 0.2.0 neither send nor read it.
     pub(super) steady_clock: Option<TimestampMs>,
+    /// The slot of the request that this frame responds to.
     slot: u64,
 }
 
@@ -159,10 +163,12 @@ impl RawHeader {
         })
     }
 
+    /// Returns the frame's type, which selects its codec in the table of calls.
     pub(super) fn kind(self) -> u8 {
         self.kind
     }
 
+    /// Encodes the header alone, without a body.
     pub(super) fn to_bytes(self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let mut rest = bytes.as_mut_slice();

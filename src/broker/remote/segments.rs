@@ -1,31 +1,38 @@
-//! Parts of a partition's files, as another broker fetches them: what compaction has left below its log's start
-//! index, and records that are corrupt there.
+//! Requests for parts of a replica's files, and their responses.
+//!
+//! Another broker uses them to fetch the segments that compaction has left below the log's start
+//! index, and to replace its own corrupt records.
 
 use bytes::Bytes;
 use corelog_base::Offset;
 use corelog_log::SegmentFile;
 
+/// A request for a part of a replica's files, to rebuild or repair another replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SegmentPart {
-    /// What there is.
+pub(crate) enum SegmentPart/*>SegmentRequest*/ {
+    /// Lists the segments and the spill files of aborted transactions.
     List,
-    /// What the other log needs to know of a segment.
+    /// Reads a segment's map, which describes the segment's content.
     Map(SegmentFile),
-    /// Bytes of a segment from this position on.
+    /// Reads a segment's bytes, starting at this position.
     Bytes(SegmentFile, u64),
-    /// What was put aside under this name.
-    Aside(Offset),
-    /// Bytes of batches, to fill a hole: see [`corelog_log::Log::read_for_repair`].
+    /// Reads the spill file of aborted transactions that is named by this offset.
+    Aside/*>SpillFile*/(Offset),
+    /// Reads raw bytes of batches to repair a corrupt range. See
+    /// [`corelog_log::Log::read_for_repair`].
     Records { from: Offset, skip: u64, bytes: u32 },
 }
 
+/// The file listing or data that a replica returns for a [`SegmentPart`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum SegmentPiece {
+pub(crate) enum SegmentPiece/*>SegmentResponse*/ {
     List {
-        /// Ascending.
+        /// The replica's segments, in offset order.
         segments: Vec<SegmentFile>,
-        aside: Vec<Offset>,
+        /// The offsets that name the spill files of aborted transactions.
+        aside/*>spill_files*/: Vec<Offset>,
     },
-    /// Empty behind the end of a segment, and for what is not aside any more.
+    /// The requested bytes. They are empty past the end of a segment, or if the spill file no
+    /// longer exists.
     Data(Bytes),
 }

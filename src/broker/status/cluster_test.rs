@@ -6,17 +6,18 @@ use corelog_cluster::{
 
 use super::*;
 
-const THEN: TimestampMs = TimestampMs(1_000);
+const THEN/*>OUTAGE_START*/: TimestampMs = TimestampMs(1_000);
 
-/// Three nodes, and one topic of three partitions with a replica on each.
+/// Returns an image with three nodes, and one topic of three partitions with a replica on each
+/// node.
 fn cluster() -> Image {
     let mut image = Image::default();
-    let take = |records: Vec<Record>, image: &mut Image| {
+    let apply = |records: Vec<Record>, image: &mut Image| {
         for record in records {
             let _ = image.apply(&record);
         }
     };
-    take(plan_bootstrap(&image, ClusterId([5; 16]), &[]), &mut image);
+    apply(plan_bootstrap(&image, ClusterId([5; 16]), &[]), &mut image);
     for id in 1..=3 {
         let node = Node {
             id: NodeId(id),
@@ -25,7 +26,7 @@ fn cluster() -> Image {
             cores: 1,
             ..Node::default()
         };
-        take(plan_register_node(&image, &node).unwrap(), &mut image);
+        apply(plan_register_node(&image, &node).unwrap(), &mut image);
     }
     let spec = TopicSpec {
         name: "orders".into(),
@@ -34,7 +35,7 @@ fn cluster() -> Image {
         ..TopicSpec::default()
     };
     let created = plan_create_topic(&image, &Observed::default(), &spec, TopicId([1; 16])).unwrap();
-    take(created, &mut image);
+    apply(created, &mut image);
     image
 }
 
@@ -45,7 +46,7 @@ fn led_by(node: i32) -> Leadership {
     }
 }
 
-fn behind(node: i32) -> Behind {
+fn behind/*>out_of_sync_replica*/(node: i32) -> Behind {
     Behind {
         node: NodeId(node),
         since: THEN,
@@ -67,45 +68,45 @@ fn a_healthy_cluster_lacks_nothing() {
 }
 
 #[test]
-fn a_lost_node_lacks_copies_and_leads_nothing() {
+fn a_lost_node_lacks_copies_and_leads_nothing/*>an_unreachable_node_is_out_of_sync_and_leads_nothing*/() {
     let mut status = ClusterStatus::default();
-    let lost = |is_reachable, since| Reached {
+    let reachability = |is_reachable, since| Reached {
         at: Monotonic(0),
         is_reachable,
         since,
     };
-    status.reach(NodeId(3), lost(false, THEN));
-    // Told again: it is away since the first time.
-    status.reach(NodeId(3), lost(false, TimestampMs(9_000)));
+    status.reach(NodeId(3), reachability(false, THEN));
+    // A repeated report keeps the time of the first.
+    status.reach(NodeId(3), reachability(false, TimestampMs(9_000)));
     let health = status.report(&cluster(), |group| led_by(1 + (group.0 % 3) as i32));
     assert_eq!((health.leaderless, health.under_replicated), (1, 3));
-    let nobody = health.lacking.iter().filter(|lacks| lacks.leader.is_none());
-    assert_eq!(nobody.count(), 1);
+    let offline = health.lacking.iter().filter(|partition| partition.leader.is_none());
+    assert_eq!(offline.count(), 1);
     assert!(
         health
             .lacking
             .iter()
-            .all(|lacks| lacks.behind == [behind(3)])
+            .all(|partition| partition.behind == [behind(3)])
     );
     assert_eq!(health.nodes[2].since, Some(THEN));
-    status.reach(NodeId(3), lost(true, TimestampMs(9_500)));
+    status.reach(NodeId(3), reachability(true, TimestampMs(9_500)));
     let health = status.report(&cluster(), |_| led_by(3));
     assert_eq!((health.leaderless, health.under_replicated), (0, 0));
 }
 
 #[test]
-fn a_copy_is_behind_until_its_leader_says_otherwise() {
+fn a_copy_is_behind_until_its_leader_says_otherwise/*>a_replica_is_out_of_sync_until_its_leader_reports_otherwise*/() {
     let mut status = ClusterStatus::default();
     let image = cluster();
     let topic = image.topic_named("orders").unwrap();
     let group = topic.partitions()[0].group;
     assert!(status.hear(group, &[behind(2)]));
-    assert!(!status.hear(group, &[behind(2)]), "that was no news");
+    assert!(!status.hear(group, &[behind(2)]), "nothing changed");
     let health = status.report(&image, |_| led_by(1));
     assert_eq!((health.under_replicated, health.leaderless), (1, 0));
     assert_eq!(health.lacking[0].partition, PartitionIndex(0));
     assert!(status.hear(group, &[]) && status.behind.is_empty());
-    // A node that has no replica any more lacks nothing.
+    // A node that no longer has a replica is ignored.
     status.hear(group, &[behind(9)]);
     assert_eq!(status.report(&image, |_| led_by(1)).under_replicated, 0);
 }
@@ -126,13 +127,14 @@ fn nobody_leads_without_a_majority() {
     assert_eq!((health.leaderless, health.nodes[0].leads), (3, 0));
 }
 
-/// A partition goes on with one replica, and two others are made.
+/// A partition continues with one replica, and two new replicas are added.
 #[test]
 fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
     let mut status = ClusterStatus::default();
     let mut image = cluster();
     let topic = image.topic_named("orders").unwrap();
-    let (topic, partition) = (topic.id, topic.partitions()[0].clone());
+        let partition = topic.partitions()[0].clone();
+        let topic = topic.id;
     let group = partition.group;
     let replicas = partition.replicas;
     let alone = Record::Moved {
@@ -154,14 +156,14 @@ fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
     for record in [alone, grows] {
         let _ = image.apply(&record);
     }
-    let [left, one, other] = [0, 1, 2].map(|at: usize| replicas[at].node.0);
-    let mut lacks = |without_vote: &[Behind]| {
+    let [survivor, second, third] = [0, 1, 2].map(|index: usize| replicas[index].node.0);
+    let mut under_replicated = |without_vote: &[Behind]| {
         status.hear(group, without_vote);
-        let health = status.report(&image, |_| led_by(left));
+        let health = status.report(&image, |_| led_by(survivor));
         assert_eq!(health.leaderless, 0);
         health.under_replicated
     };
-    assert_eq!(lacks(&[behind(one), behind(other)]), 1);
-    assert_eq!(lacks(&[behind(other)]), 1, "a quorum is not all");
-    assert_eq!(lacks(&[]), 0);
+    assert_eq!(under_replicated(&[behind(second), behind(third)]), 1);
+    assert_eq!(under_replicated(&[behind(third)]), 1, "a quorum is not all");
+    assert_eq!(under_replicated(&[]), 0);
 }

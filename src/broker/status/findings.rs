@@ -1,50 +1,56 @@
-//! What the parts of a core tell `corelog cluster health`.
+//! The problems and warnings that a core reports to `corelog cluster health`.
 //!
-//! The owner of a state declares a [`FindingKind`] as a constant, and sets or clears a [`Finding`] of this kind in its
-//! core's [`Findings`]. Nothing is sent until somebody asks for the cluster's health.
+//! Each component declares its [`FindingKind`]s as constants, and sets or clears a [`Finding`] of
+//! such a kind in its core's [`Findings`]. Nothing is sent until the cluster's health is requested.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{ColdSort, CollectTree, GroupId, NodeId, PartitionIndex};
 use corelog_cluster::{Image, is_internal};
 
-/// As Apache Kafka calls the log of its metadata.
-pub(crate) const METADATA_NAME: &str = "__cluster_metadata";
-/// So many partitions are named in one summary. The rest is counted.
-const NAMED_MAX: usize = 100;
-/// So many summaries are told. Warnings are left out first.
+/// The topic name under which reports show the metadata log, as in Apache Kafka.
+pub(crate) const METADATA_NAME/*>METADATA_TOPIC_NAME*/: &str = "__cluster_metadata";
+/// The maximum number of partitions listed in one summary. The rest are only counted.
+const NAMED_MAX/*>LISTED_PARTITIONS_MAX*/: usize = 100;
+/// The maximum number of summaries in a health report. Warnings are dropped first.
 const SUMMARIES_MAX: usize = 200;
 
+/// Whether a finding makes the cluster unhealthy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Severity {
-    /// The cluster is not healthy.
+    /// The finding makes the cluster unhealthy.
     Problem,
-    /// It is named, and the cluster stays healthy. Otherwise the rolling restart that ends it would wait for ever.
+    /// The finding is shown, but the cluster still counts as healthy. Otherwise a rolling restart
+    /// that would resolve it would wait forever.
     Warning,
 }
 
-/// A kind of finding. Programs read its name, so a name that was released stays.
+/// The name and severity of a type of health finding. Programs read the name, so it must not change
+/// after a release.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FindingKind {
     severity: Severity,
     name: &'static str,
 }
 
-/// What a finding is about.
+/// The part of the cluster that a health finding concerns.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Subject {
-    /// Equal findings of several nodes are shown once.
+pub enum Subject/*>FindingSubject*/ {
+    /// The entire cluster. Equal findings from several nodes are shown once.
     Cluster,
-    /// Equal findings of several cores are shown once.
+    /// The reporting node. Equal findings from several cores are shown once.
     Node,
     /// This node's replica of a partition, or of the metadata.
     Group(GroupId),
 }
 
-/// Both texts may have `{node}`, and for a group `{topic}` and `{partition}`: these are filled in.
+/// The message of a health problem or warning, with an optional command that resolves it.
+///
+/// Both texts may contain the placeholder `{node}`, and for a group also `{topic}` and
+/// `{partition}`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
-    why: String,
+    why/*>message*/: String,
     command: Option<String>,
 }
 
@@ -52,9 +58,9 @@ pub struct Finding {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Findings(BTreeMap<(Subject, FindingKind), Finding>);
 
-/// A [`Subject`] as people know it.
+/// A [`Subject`] for display, with a Raft group resolved to its topic name and partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Scope {
+pub enum Scope/*>FindingScope*/ {
     Cluster,
     Node,
     Partition {
@@ -63,38 +69,46 @@ pub enum Scope {
     },
 }
 
-/// One finding, with its names filled in.
+/// A health finding of one node, with its subject resolved and its placeholders filled in.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Reported {
+pub struct Reported/*>ReportedFinding*/ {
     pub node: NodeId,
+    /// The name of the finding's [`FindingKind`].
     pub kind: String,
     pub severity: Severity,
     pub scope: Scope,
-    pub why: String,
+    pub why/*>message*/: String,
+    /// The command that resolves the finding.
     pub command: Option<String>,
 }
 
-/// One line of the cluster's health: a finding, or all of one kind that a node has about partitions.
+/// One line of the health output: a single finding, or all of one node's findings of one kind about
+/// partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Summary {
-    /// None if it is about the cluster.
+pub struct Summary/*>FindingSummary*/ {
+    /// The reporting node, or `None` if the finding concerns the entire cluster.
     pub node: Option<NodeId>,
+    /// The name of the findings' [`FindingKind`].
     pub kind: String,
     pub severity: Severity,
-    /// The first ones, users' topics before the cluster's own. `why` and `command` are those of the very first.
+    /// The affected partitions up to a limit, with users' topics before internal ones. The message
+    /// and the command refer to the first.
     pub partitions: Vec<(String, PartitionIndex)>,
-    /// Of all, also those that are not named.
+    /// The number of affected partitions, including those that are not listed.
     pub partition_count: u32,
-    pub why: String,
+    pub why/*>message*/: String,
+    /// The command that resolves the finding.
     pub command: Option<String>,
 }
 
 impl FindingKind {
+    /// Declares a kind of finding that makes the cluster unhealthy.
     pub const fn problem(name: &'static str) -> Self {
         let severity = Severity::Problem;
         Self { severity, name }
     }
 
+    /// Declares a kind of finding that is shown without making the cluster unhealthy.
     pub const fn warning(name: &'static str) -> Self {
         let severity = Severity::Warning;
         Self { severity, name }
@@ -106,21 +120,23 @@ impl FindingKind {
 }
 
 impl Finding {
-    /// The node and the partition are put before the sentence, so it need not name them.
-    pub fn new(why: impl Into<String>) -> Self {
-        let why = why.into();
+    /// Creates a finding without a command. The output prefixes the node and the partition, so the
+    /// message need not name them.
+    pub fn new(message: impl Into<String>) -> Self {
+        let message = message.into();
         let command = None;
-        Self { why, command }
+        Self { why: message, command }
     }
 
-    /// The command that ends it.
+    /// Adds the command that resolves the finding.
     #[must_use]
     pub fn with_command(mut self, command: impl Into<String>) -> Self {
         self.command = Some(command.into());
         self
     }
 
-    fn reported(&self, kind: FindingKind, node: NodeId, scope: Scope) -> Reported {
+    /// Returns the finding with its placeholders filled in from `node` and `scope`.
+    fn reported/*>to_reported*/(&self, kind: FindingKind, node: NodeId, scope: Scope) -> Reported {
         let fill = |text: &String| {
             let text = text.replace("{node}", &node.to_string());
             match &scope {
@@ -142,34 +158,37 @@ impl Finding {
 }
 
 impl Findings {
+    /// Stores a finding, replacing any with the same kind and subject.
     pub(crate) fn set(&mut self, kind: FindingKind, subject: Subject, finding: Finding) {
         self.0.insert((subject, kind), finding);
     }
 
+    /// Removes the finding with this kind and subject, if there is one.
     pub(crate) fn clear(&mut self, kind: FindingKind, subject: Subject) {
         self.0.remove(&(subject, kind));
     }
 
     /// Sets the finding, or clears it if there is none.
-    pub(crate) fn put(&mut self, kind: FindingKind, subject: Subject, finding: Option<Finding>) {
+    pub(crate) fn put/*>set_or_clear*/(&mut self, kind: FindingKind, subject: Subject, finding: Option<Finding>) {
         match finding {
             Some(finding) => self.set(kind, subject, finding),
             None => self.clear(kind, subject),
         }
     }
 
-    /// The sentence of a finding that is set.
-    pub(crate) fn why(&self, kind: FindingKind, subject: Subject) -> Option<&str> {
+    /// Returns the message of the stored finding with this kind and subject.
+    pub(crate) fn why/*>message*/(&self, kind: FindingKind, subject: Subject) -> Option<&str> {
         self.0.get(&(subject, kind)).map(|finding| &*finding.why)
     }
 
-    /// These groups were deleted.
-    pub(crate) fn forget(&mut self, groups: &[GroupId]) {
-        let gone: BTreeSet<Subject> = groups.iter().copied().map(Subject::Group).collect_tree();
-        self.0.retain(|(subject, _), _| !gone.contains(subject));
+    /// Removes all findings about these deleted groups.
+    pub(crate) fn forget/*>remove_groups*/(&mut self, groups: &[GroupId]) {
+        let deleted: BTreeSet<Subject> = groups.iter().copied().map(Subject::Group).collect_tree();
+        self.0.retain(|(subject, _), _| !deleted.contains(subject));
     }
 
-    /// All findings but those about groups that the image doesn't have.
+    /// Returns all findings with their placeholders filled in, except those about groups that are
+    /// not in `image`.
     pub(crate) fn report(&self, node: NodeId, image: &Image) -> Vec<Reported> {
         let subjects: BTreeSet<Subject> = self.0.keys().map(|(subject, _)| *subject).collect_tree();
         if subjects.is_empty() {
@@ -219,24 +238,27 @@ impl From<Reported> for Summary {
     }
 }
 
-/// Users' topics come before the cluster's own.
-pub(crate) fn rank(topic: &str, partition: PartitionIndex) -> (bool, &str, PartitionIndex) {
-    let is_own = is_internal(topic) || topic == METADATA_NAME;
-    (is_own, topic, partition)
+/// Returns a key that sorts partitions by name and index, with users' topics before internal ones.
+pub(crate) fn rank/*>partition_sort_key*/(topic: &str, partition: PartitionIndex) -> (bool, &str, PartitionIndex) {
+    let is_internal_topic = is_internal(topic) || topic == METADATA_NAME;
+    (is_internal_topic, topic, partition)
 }
 
-/// Joins what belongs on one line, and gives problems before warnings. Its results can be merged again.
-pub(crate) fn merge(summaries: impl IntoIterator<Item = Summary>) -> Vec<Summary> {
-    fn first(summary: &Summary) -> Option<(bool, &str, PartitionIndex)> {
+/// Combines the summaries that belong on one line, and sorts problems before warnings. The result
+/// can be merged again.
+pub(crate) fn merge/*>merge_summaries*/(summaries: impl IntoIterator<Item = Summary>) -> Vec<Summary> {
+    fn first/*>first_partition_key*/(summary: &Summary) -> Option<(bool, &str, PartitionIndex)> {
         let first = summary.partitions.first();
         first.map(|(topic, partition)| rank(topic, *partition))
     }
     let mut summaries: Vec<Summary> = summaries.into_iter().collect();
-    summaries.cold_sort_by(|one, other| first(one).cmp(&first(other)));
+    // A line keeps the message of its first summary, which must be that of its first partition.
+    summaries.cold_sort_by(|left, right| first(left).cmp(&first(right)));
     let mut lines: BTreeMap<_, Summary> = BTreeMap::new();
     for summary in summaries {
-        let own_line = summary.partitions.is_empty().then(|| summary.why.clone());
-        let key = (summary.node, summary.kind.clone(), own_line);
+        // Findings that are not about partitions share a line only if their messages are equal.
+        let distinct_message = summary.partitions.is_empty().then(|| summary.why.clone());
+        let key = (summary.node, summary.kind.clone(), distinct_message);
         if let Some(line) = lines.get_mut(&key) {
             line.partition_count = line.partition_count.saturating_add(summary.partition_count);
             line.partitions.extend(summary.partitions);
@@ -247,10 +269,10 @@ pub(crate) fn merge(summaries: impl IntoIterator<Item = Summary>) -> Vec<Summary
     let mut lines: Vec<Summary> = lines.into_values().collect();
     for line in &mut lines {
         let partitions = &mut line.partitions;
-        partitions.cold_sort_by(|one, other| rank(&one.0, one.1).cmp(&rank(&other.0, other.1)));
+        partitions.cold_sort_by(|left, right| rank(&left.0, left.1).cmp(&rank(&right.0, right.1)));
         partitions.truncate(NAMED_MAX);
     }
-    lines.cold_sort_by_key(|line| (line.severity, first(line).map(|(is_own, ..)| is_own)));
+    lines.cold_sort_by_key(|line| (line.severity, first(line).map(|(is_internal_topic, ..)| is_internal_topic)));
     lines.truncate(SUMMARIES_MAX);
     lines
 }
@@ -275,9 +297,9 @@ mod tests {
 
     #[test]
     fn partitions_of_all_cores_share_a_line_and_users_topics_come_first() {
-        let own = (0..150).map(|index| summary(FULL, 2, partition("__consumer_offsets", index)));
+        let internal = (0..150).map(|index| summary(FULL, 2, partition("__consumer_offsets", index)));
         let users = [7, 3].map(|index| summary(FULL, 2, partition("orders", index)));
-        let lines = merge([merge(own), merge(users)].concat());
+        let lines = merge([merge(internal), merge(users)].concat());
         let [line] = &lines[..] else {
             panic!("{lines:?}")
         };

@@ -1,7 +1,8 @@
-//! The leader of each group in the cluster, as far as one core has heard.
+//! One core's cache of the leader of each Raft group in the cluster.
 //!
-//! A replica on this core learns its leader from consensus. All others are announced by their leaders' nodes. News may
-//! arrive late or out of order, so an older epoch replaces no newer one, except that of an only replica.
+//! For a replica on this core, consensus reports the leader. For other groups, the leader's node
+//! announces it. Announcements may arrive late or out of order, so an older epoch never replaces a
+//! newer one. The exception is a partition with a single replica.
 
 use std::sync::Arc;
 
@@ -14,52 +15,59 @@ use crate::status::witness::Witnessed;
 
 /// A node's announcement that it leads a Raft group, or that it knows no leader of the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct LeaderNews {
+pub(crate) struct LeaderNews/*>LeaderAnnouncement*/ {
     pub(crate) group: GroupId,
     pub(crate) leadership: Leadership,
 }
 
+/// One core's cache of the leader and epoch of each Raft group in the cluster.
 #[derive(Default)]
-pub(crate) struct Leaders {
-    known: IdMap<GroupId, Leadership>,
-    /// Since when clients have waited for a group's leader, and who led at that time. A group without a leader may
-    /// go through epochs that nobody wins, so these count as one change.
-    awaited: IdMap<GroupId, (Option<NodeId>, Monotonic)>,
-    /// Only for answers to clients: see `view/routing.rs`.
+pub(crate) struct Leaders/*>LeaderCache*/ {
+    known/*>by_group*/: IdMap<GroupId, Leadership>,
+    /// For each group whose leader clients wait for: the leader when the wait started, and that
+    /// time. The epoch is omitted, so that a series of failed elections counts as one change.
+    awaited/*>client_waits*/: IdMap<GroupId, (Option<NodeId>, Monotonic)>,
+    /// The reports of other nodes about unreachable leaders. They are used only to route clients:
+    /// see `view/routing.rs`.
     witnessed: Arc<Witnessed>,
-    changes: RouteChanges,
+    changes/*>route_changes*/: RouteChanges,
 }
 
 impl Leaders {
-    pub(crate) fn of(&self, group: GroupId) -> Leadership {
+    /// Returns a group's cached leadership, or [`Leadership::UNKNOWN`].
+    pub(crate) fn of/*>get*/(&self, group: GroupId) -> Leadership {
         self.known
             .get(&group)
             .copied()
             .unwrap_or(Leadership::UNKNOWN)
     }
 
-    /// The groups that one of these nodes leads.
-    pub(crate) fn led_by(&self, nodes: &[NodeId]) -> impl Iterator<Item = (GroupId, Leadership)> {
-        // A roll call names no node, and must not cost a pass over all groups.
-        let all = (!nodes.is_empty()).then_some(&self.known).into_iter();
-        let all = all.flatten().map(|(group, known)| (*group, *known));
-        all.filter(|(_, known)| known.leader.is_some_and(|leader| nodes.contains(&leader)))
+    /// Returns the groups whose leader is one of `nodes`.
+    pub(crate) fn led_by/*>groups_led_by*/(&self, nodes: &[NodeId]) -> impl Iterator<Item = (GroupId, Leadership)> {
+        // A witness request without nodes is only a roll call, and must not scan all groups.
+        let groups = (!nodes.is_empty()).then_some(&self.known).into_iter();
+        let groups = groups.flatten().map(|(group, cached)| (*group, *cached));
+        groups.filter(|(_, cached)| cached.leader.is_some_and(|leader| nodes.contains(&leader)))
     }
 
-    pub(crate) fn changes(&self) -> &RouteChanges {
+    /// Returns the notifier of events that may change the routes for clients.
+    pub(crate) fn changes/*>route_changes*/(&self) -> &RouteChanges {
         &self.changes
     }
 
+    /// Returns the latest reports of other nodes about the nodes that this one can't reach.
     pub(crate) fn witnessed(&self) -> &Witnessed {
         &self.witnessed
     }
 
-    pub(crate) fn hear_witnesses(&mut self, witnessed: Arc<Witnessed>) {
+    /// Replaces the witnesses' reports with those of a new round, and signals a route change.
+    pub(crate) fn hear_witnesses/*>set_witness_reports*/(&mut self, witnessed: Arc<Witnessed>) {
         self.witnessed = witnessed;
         self.changes.note();
     }
 
-    /// For a group with a replica on this core.
+    /// Stores a group's leadership without comparing epochs, as is right for a replica on this
+    /// core. Signals a route change if it differs.
     pub(crate) fn set(&mut self, group: GroupId, leadership: Leadership) {
         if leadership.leader.is_some() && leadership != self.of(group) {
             self.awaited.remove(&group);
@@ -75,7 +83,8 @@ impl Leaders {
         self.changes.note();
     }
 
-    /// When a client first waited for this group since its leader last changed.
+    /// Returns when a client first waited for this group since its leader last changed. The first
+    /// such call records `now`.
     pub(crate) fn awaited_since(&mut self, group: GroupId, now: Monotonic) -> Monotonic {
         let leader = self.of(group).leader;
         let awaited = self.awaited.entry(group).or_insert((leader, now));
@@ -85,31 +94,34 @@ impl Leaders {
         awaited.1
     }
 
-    /// Another node says which partitions it leads. Gives what the other cores may not know.
-    pub(crate) fn hear_node(
+    /// Stores the leaders that another node has announced, unless their epochs are stale. Returns
+    /// the accepted ones, to be forwarded to the other cores.
+    pub(crate) fn hear_node/*>apply_node_announcements*/(
         &mut self,
         image: &Image,
-        news: &[LeaderNews],
+        announcements: &[LeaderNews],
     ) -> Vec<(GroupId, Leadership)> {
-        self.forget_lost_epochs(image, news.iter().map(|news| (news.group, news.leadership)));
-        let mut heard = Vec::new();
-        for LeaderNews { group, leadership } in news {
+        self.forget_lost_epochs(image, announcements.iter().map(|entry| (entry.group, entry.leadership)));
+        let mut accepted = Vec::new();
+        for LeaderNews { group, leadership } in announcements {
             if leadership.leader.is_some() && leadership.epoch >= self.of(*group).epoch {
                 self.set(*group, *leadership);
-                heard.push((*group, *leadership));
+                accepted.push((*group, *leadership));
             }
         }
-        heard
+        accepted
     }
 
-    /// Another core of this node may have heard less than this one. Within an epoch, "no leader" replaces no leader's
-    /// name: it may come from a follower that is cut off.
-    pub(crate) fn hear_core(&mut self, image: &Image, news: Vec<(GroupId, Leadership)>) {
-        self.forget_lost_epochs(image, news.iter().copied());
-        for (group, leadership) in news {
-            let known = self.of(group);
-            let is_named = leadership.epoch == known.epoch && leadership.leader.is_some();
-            if leadership.epoch > known.epoch || is_named {
+    /// Stores the leaders that another core of this node has forwarded, unless they are stale.
+    ///
+    /// Within one epoch, "no leader" never replaces a leader, because it may come from a follower
+    /// that is cut off.
+    pub(crate) fn hear_core/*>apply_core_updates*/(&mut self, image: &Image, updates: Vec<(GroupId, Leadership)>) {
+        self.forget_lost_epochs(image, updates.iter().copied());
+        for (group, leadership) in updates {
+            let cached = self.of(group);
+            let names_leader = leadership.epoch == cached.epoch && leadership.leader.is_some();
+            if leadership.epoch > cached.epoch || names_leader {
                 self.set(group, leadership);
             }
         }
@@ -122,12 +134,12 @@ impl Leaders {
     fn forget_lost_epochs(
         &mut self,
         image: &Image,
-        news: impl Iterator<Item = (GroupId, Leadership)>,
+        announcements: impl Iterator<Item = (GroupId, Leadership)>,
     ) {
         let mut lowered: IdMap<GroupId, NodeId> = IdMap::default();
-        for (group, announced) in news {
-            let known = self.of(group);
-            if known.leader.is_none() && announced.epoch < known.epoch {
+        for (group, announced) in announcements {
+            let cached = self.of(group);
+            if cached.leader.is_none() && announced.epoch < cached.epoch {
                 lowered.extend(announced.leader.map(|leader| (group, leader)));
             }
         }
@@ -143,30 +155,33 @@ impl Leaders {
         }
     }
 
-    /// Only the leader itself can say that a group has none, because other nodes may be cut off.
-    pub(crate) fn hear_resigned(&mut self, from: NodeId, groups: &[GroupId]) {
+    /// Clears the leader of those `groups` that the node `from` led. Only the leader itself is
+    /// trusted with this, because other nodes may merely be cut off.
+    pub(crate) fn hear_resigned/*>apply_resignations*/(&mut self, from: NodeId, groups: &[GroupId]) {
         for group in groups {
-            let known = self.known.get_mut(group);
-            if let Some(known) = known.filter(|known| known.leader == Some(from)) {
-                known.leader = None;
+            let cached = self.known.get_mut(group);
+            if let Some(cached) = cached.filter(|cached| cached.leader == Some(from)) {
+                cached.leader = None;
                 self.changes.note();
             }
         }
     }
 
-    /// A node cannot be reached, and may come back as a follower. Its groups have no leader until one is announced,
-    /// unless consensus on this core follows that leadership, and so will report its end.
+    /// Clears the leader of the groups that an unreachable node led, since it may return as a
+    /// follower. Groups for which `is_followed` is true are skipped: consensus on this core follows
+    /// that leader, and will report the end of its leadership.
     ///
-    /// A replica on this core is not enough. It may have heard of the leader only by an announcement. If that leader
-    /// then restarts and nobody is elected, consensus has no change to report.
-    pub(crate) fn lose_node(
+    /// Having a replica on this core is not enough to skip a group. The leader may be cached from
+    /// an announcement only. If that leader then restarts and no other is elected, consensus has no
+    /// change to report.
+    pub(crate) fn lose_node/*>clear_unreachable_leader*/(
         &mut self,
         node: NodeId,
         is_followed: impl Fn(GroupId, Leadership) -> bool,
     ) {
-        for (group, known) in &mut self.known {
-            if known.leader == Some(node) && !is_followed(*group, *known) {
-                known.leader = None;
+        for (group, cached) in &mut self.known {
+            if cached.leader == Some(node) && !is_followed(*group, *cached) {
+                cached.leader = None;
                 self.changes.note();
             }
         }

@@ -1,4 +1,4 @@
-//! What a core or a node says about itself: for the cluster's health, and for the planner.
+//! The reports of a core or node about itself, for health checks and for the planner.
 
 use corelog_base::{CoreId, GroupId, LeaderEpoch, NodeId};
 use corelog_cluster::ReplicaSize;
@@ -6,52 +6,53 @@ use corelog_cluster::ReplicaSize;
 use crate::status::cluster::Behind;
 use crate::status::findings::Summary;
 
-/// The state of a core at the moment of the question, or of all cores of a node.
+/// The health of one core, or of all cores of a node, at the time of the request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Report {
+pub(crate) struct Report/*>HealthReport*/ {
     pub(crate) findings: Vec<Summary>,
-    /// The groups that are led here.
-    pub(crate) led: Vec<Led>,
-    /// The groups whose replicas here can't vote or take records.
-    pub(crate) unfit: Vec<GroupId>,
-    /// None of the replicas here can be counted on: the node is starting or its disk is full, or a core is silent.
-    pub(crate) is_unfit: bool,
-    /// The links that a probe has found broken.
-    pub(crate) broken: Vec<Link>,
+    /// The status of each Raft group that the reporter leads.
+    pub(crate) led/*>led_groups*/: Vec<Led>,
+    /// The groups whose local replica can't vote or accept records.
+    pub(crate) unfit/*>unusable_replicas*/: Vec<GroupId>,
+    /// Whether no local replica can be relied on, because the node is starting, its disk is full,
+    /// or a core did not respond.
+    pub(crate) is_unfit/*>is_node_unusable*/: bool,
+    /// The links to other nodes on which a probe has failed.
+    pub(crate) broken/*>broken_links*/: Vec<Link>,
 }
 
-/// A group as its leader sees it.
+/// The replication status of a Raft group, as reported by its leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Led {
+pub(crate) struct Led/*>LeaderReport*/ {
     pub(crate) group: GroupId,
     pub(crate) epoch: LeaderEpoch,
-    /// By `replica.lag.time.max.ms`.
+    /// The replicas that are out of sync according to `replica.lag.time.max.ms`.
     pub(crate) out_of_sync: Vec<Behind>,
     /// The voters that haven't kept up in the last seconds. Producers would wait for them if a quorum needed them.
     pub(crate) lagging: Vec<NodeId>,
-    /// Its voters are not yet those that the metadata names.
-    pub(crate) is_changing: bool,
+    /// Whether the group is in joint consensus, or its voters differ from those in the metadata.
+    pub(crate) is_changing/*>is_reconfiguring*/: bool,
 }
 
-/// The way from a core of the reporting node to a core of another node.
+/// The connection from a core of the reporting node to a core of another node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Link {
-    pub(crate) from: CoreId,
-    pub(crate) node: NodeId,
-    pub(crate) core: CoreId,
+pub(crate) struct Link/*>CoreLink*/ {
+    pub(crate) from/*>local_core*/: CoreId,
+    pub(crate) node/*>peer_node*/: NodeId,
+    pub(crate) core/*>peer_core*/: CoreId,
 }
 
-/// A node's disk, for the controller.
+/// A node's free disk space and replica sizes, as reported to the controller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct DiskReport {
-    /// Without the reserve.
+    /// The free disk space, excluding the reserve.
     pub(crate) free_bytes: u64,
     pub(crate) replicas: Vec<ReplicaSize>,
 }
 
 impl Report {
-    /// Adds what another core of the same node says.
-    pub(crate) fn absorb(&mut self, other: Self) {
+    /// Adds the report of another core of the same node.
+    pub(crate) fn absorb/*>merge*/(&mut self, other: Self) {
         self.findings.extend(other.findings);
         self.led.extend(other.led);
         self.unfit.extend(other.unfit);

@@ -4,44 +4,49 @@ use std::collections::BTreeMap;
 
 use corelog_rt::{Notify, Shared};
 
-/// Counts the events after which this core may tell clients something else: news of a leader, a node that is lost or
-/// back, and new metadata. It doesn't say what has changed, and some events change nothing. Clones share it.
+/// Counts the events that may change the routes for clients, and wakes the tasks that wait for one.
+///
+/// Such events are leader updates, changes of a node's reachability, and new metadata. The counter
+/// doesn't record what has changed, and some events change nothing. Clones share their state.
 #[derive(Clone)]
 pub struct RouteChanges(Shared<State>);
 
+/// The event count and the waiting tasks that all clones of a [`RouteChanges`] share.
 #[derive(Default)]
-struct State {
+struct State/*>RouteChangesState*/ {
     count: u64,
-    /// One per task that waits. The first event takes them all, so a burst of events wakes each task once.
-    waiting: BTreeMap<u64, Notify>,
-    last_waiter: u64,
+    /// The waiting tasks by their id. An event removes them all, so a burst of events wakes each
+    /// task once.
+    waiting/*>waiters*/: BTreeMap<u64, Notify>,
+    last_waiter/*>last_waiter_id*/: u64,
 }
 
-/// A task's place among those that wait.
-struct Waiter<'a>(&'a RouteChanges, u64);
+/// Unregisters the waiting task with this id when its wait ends or is cancelled.
+struct Waiter/*>WaiterGuard*/<'a>(&'a RouteChanges, u64);
 
 impl RouteChanges {
-    /// The events so far.
+    /// Returns the number of events so far.
     pub fn count(&self) -> u64 {
         self.0.with(|state| state.count)
     }
 
-    /// Waits until the count is no longer `seen`. Cancel-safe.
-    pub async fn after(&self, seen: u64) {
+    /// Waits until the event count differs from `seen`. Cancel-safe.
+    pub async fn after/*>changed_since*/(&self, seen: u64) {
         if self.count() != seen {
             return;
         }
         let notify = Notify::new();
-        let number = self.0.with(|state| {
+        let waiter_id = self.0.with(|state| {
             state.last_waiter += 1;
             state.waiting.insert(state.last_waiter, notify.clone());
             state.last_waiter
         });
-        let _waiter = Waiter(self, number);
+        let _waiter = Waiter(self, waiter_id);
         notify.notified().await;
     }
 
-    pub(crate) fn note(&self) {
+    /// Counts an event, and wakes all waiting tasks.
+    pub(crate) fn note/*>notify*/(&self) {
         let waiting = self.0.with(|state| {
             state.count += 1;
             std::mem::take(&mut state.waiting)

@@ -1,4 +1,4 @@
-//! What a shard wants done after a step: collected while its state is borrowed, carried out after.
+//! The outputs of a shard's step.
 
 use std::sync::Arc;
 
@@ -10,35 +10,42 @@ use crate::api::Leadership;
 use crate::step::job::Job;
 use crate::step::message::{MetadataUpdate, Reply, ReplyTo};
 
+/// The actions that a shard's step requests. They are collected while the shard is borrowed, and
+/// carried out afterwards.
 #[derive(Default)]
 pub(crate) struct Effects {
     pub(crate) replies: Vec<(ReplyTo, Reply)>,
-    pub(crate) peers: Vec<(NodeId, PeerMessage)>,
-    /// These nodes have new addresses.
-    pub(crate) nodes: Vec<Node>,
-    /// These have left the cluster.
-    pub(crate) removed: Vec<NodeId>,
-    /// Groups of topics that are deleted.
-    pub(crate) deleted: Vec<GroupId>,
+    /// The Raft messages to send to other nodes.
+    pub(crate) peers/*>raft_messages*/: Vec<(NodeId, PeerMessage)>,
+    /// The nodes that are new or have new addresses.
+    pub(crate) nodes/*>updated_nodes*/: Vec<Node>,
+    /// The nodes that have left the cluster.
+    pub(crate) removed/*>removed_nodes*/: Vec<NodeId>,
+    /// The Raft groups of deleted topics.
+    pub(crate) deleted/*>deleted_groups*/: Vec<GroupId>,
+    /// The asynchronous work to spawn.
     pub(crate) jobs: Vec<Job>,
-    /// For consensus, which takes them before anything else happens on this core.
-    pub(crate) inputs: Vec<In>,
-    /// To every other core.
-    pub(crate) leaders: Vec<(GroupId, Leadership)>,
-    /// Groups that this node led until now, and nobody leads.
-    pub(crate) resigned: Vec<GroupId>,
-    /// To every other core, in order. Only the metadata's core makes them.
-    pub(crate) metadata: Vec<Arc<MetadataUpdate>>,
-    /// To the metadata's core: this core is done with these updates.
-    pub(crate) applied: Vec<(CoreId, u64)>,
-    /// Proposals wait in the groups: run the flush task.
-    pub(crate) flush: bool,
-    /// Why this process must not go on.
-    pub(crate) fatal: Option<String>,
+    /// The inputs for consensus, which processes them before anything else runs on this core.
+    pub(crate) inputs/*>consensus_inputs*/: Vec<In>,
+    /// The changes of leadership to broadcast to the other cores.
+    pub(crate) leaders/*>leader_changes*/: Vec<(GroupId, Leadership)>,
+    /// The groups that this node has stopped leading, and that have no new leader.
+    pub(crate) resigned/*>resigned_groups*/: Vec<GroupId>,
+    /// The metadata updates to broadcast to the other cores, in order. Only the metadata core emits
+    /// them.
+    pub(crate) metadata/*>metadata_updates*/: Vec<Arc<MetadataUpdate>>,
+    /// The versions of the metadata updates that this core has applied, each with the core to
+    /// notify.
+    pub(crate) applied/*>applied_updates*/: Vec<(CoreId, u64)>,
+    /// Whether proposals are queued in consensus, so that the flush task must run.
+    pub(crate) flush/*>needs_flush*/: bool,
+    /// The reason why the process must stop, if any.
+    pub(crate) fatal/*>fatal_error*/: Option<String>,
 }
 
 impl Effects {
-    pub(crate) fn reply(&mut self, to: ReplyTo, reply: Reply) {
-        self.replies.push((to, reply));
+    /// Queues a reply, to be sent after the step.
+    pub(crate) fn reply(&mut self, reply_to: ReplyTo, reply: Reply) {
+        self.replies.push((reply_to, reply));
     }
 }

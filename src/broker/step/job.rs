@@ -1,5 +1,6 @@
-//! Work of a shard that waits for the disk, as owned plans: `core` runs them, and the results come
-//! back by id.
+//! The work of a shard that waits for the disk or for other nodes.
+//!
+//! A job owns its data. `core` runs it, and looks the partition up again by id to apply the result.
 
 use std::ops::Range;
 
@@ -19,75 +20,94 @@ use crate::remote::SegmentPart;
 use crate::step::message::ReplyTo;
 use crate::{Outcomes, Result};
 
+/// Asynchronous work that a shard's step hands to its core, which runs it as a task.
 pub(crate) enum Job {
+    /// Completes a fetch that needs disk reads.
     Fetch(FetchJob),
-    Offsets(OffsetsJob),
-    Remove(RemoveJob),
-    /// Waits until a forked log has left the folder of a new replica.
-    AwaitFolder(RemoveJob),
+    /// Completes offset lookups that need to search the log.
+    Offsets/*>ListOffsets*/(OffsetsJob),
+    /// Disposes of the files of a removed replica.
+    Remove/*>RemoveReplica*/(RemoveJob),
+    /// Waits until a forked log has been moved out of the directory of a new replica.
+    AwaitFolder/*>AwaitDirectory*/(RemoveJob),
+    /// Reads entries from the log for a lagging follower.
     CatchUp(CatchUpJob),
-    Load(LoadJob),
-    Mark(MarkJob),
+    /// Replays a partition's log into its coordinator.
+    Load/*>LoadCoordinator*/(LoadJob),
+    /// Writes the markers that end a transaction.
+    Mark/*>WriteMarkers*/(MarkJob),
+    /// Writes records to a share group's dead-letter topic.
     DeadLetters(DeadLettersJob),
-    Aside(AsideJob),
-    Flush(FlushJob),
+    /// Writes or removes spill files of aborted transactions.
+    Aside/*>SpillAborted*/(AsideJob),
+    /// Flushes the log, and then sends a reply.
+    Flush/*>FlushAndReply*/(FlushJob),
+    /// Copies the intact records of a corrupt coordinator partition into a new log.
     Rescue(RescueJob),
     SendSnapshot(SendSnapshotJob),
     InstallSnapshot(InstallSnapshotJob),
     ServeSegment(ServeSegmentJob),
-    Ids(IdsJob),
-    /// Corrupt records of a partition that other nodes have too.
+    /// Catches up with the allocated producer ids, for a batch with an unknown id.
+    Ids/*>SyncProducerIds*/(IdsJob),
+    /// Replaces corrupt blocks of a replica's segments with data from other replicas.
     RepairBlocks(GroupId),
+    /// Replaces large batches that were found corrupt at startup.
     RepairBatches(Box<RepairBatchesJob>),
-    /// All segments of a replica are read and verified.
+    /// Reads and verifies all segments of a replica.
     Scrub(GroupId),
-    Confirm(ConfirmJob),
-    /// The core probes its links to other nodes, and says how it is.
-    Report(ReplyTo),
+    /// Confirms to another node that this replica has a log's records on disk.
+    Confirm/*>ConfirmLog*/(ConfirmJob),
+    /// Probes the core's links to other nodes, and replies with its health report.
+    Report/*>ReportHealth*/(ReplyTo),
 }
 
-/// Another node will delete a log that ends there, if this replica has the same records on its disk.
-pub(crate) struct ConfirmJob {
+/// Checks that this replica has on disk all records of a log that ends at `end`. The requester
+/// deletes that log once a quorum has confirmed it.
+pub(crate) struct ConfirmJob/*>ConfirmLogJob*/ {
     pub(crate) reply_to: ReplyTo,
     pub(crate) group: GroupId,
     pub(crate) end: LogEnd,
 }
 
-/// A batch waits until this node knows all producer ids that were given out.
-pub(crate) struct IdsJob {
+/// Brings this node up to date with all allocated producer ids, and then resumes a waiting batch.
+pub(crate) struct IdsJob/*>SyncProducerIdsJob*/ {
     pub(crate) group: GroupId,
-    /// The leadership in which it began to wait.
+    /// The leader epoch in which the batch started to wait.
     pub(crate) epoch: LeaderEpoch,
-    pub(crate) number: u64,
+    /// The number that identifies the waiting batch within its replica.
+    pub(crate) number/*>wait_id*/: u64,
 }
 
-/// The leader sends a snapshot to a follower whose log cannot be continued.
+/// Sends a snapshot to a follower whose log can't be continued.
 pub(crate) struct SendSnapshotJob {
     pub(crate) group: GroupId,
-    /// The member's replica id.
-    pub(crate) to: u64,
+    /// The follower's replica id.
+    pub(crate) to/*>follower_id*/: u64,
 }
 
-/// This replica is rebuilt from its leader's snapshot.
+/// Rebuilds the local replica from its leader's snapshot.
 pub(crate) struct InstallSnapshotJob {
     pub(crate) group: GroupId,
-    /// As consensus knows it.
-    pub(crate) number: u64,
-    /// The leader whose log begins there.
+    /// The number by which consensus identifies this snapshot.
+    pub(crate) number/*>snapshot_number*/: u64,
+    /// The leader that sent the snapshot.
     pub(crate) leader: NodeId,
     pub(crate) hard_state: HardState,
-    pub(crate) forgot: StateLoss,
-    pub(crate) beginning: LogSnapshot,
-    /// Consensus has let go of the group, and the new log is about to take its place.
+    /// The kind of state that the replica has lost, if any.
+    pub(crate) forgot/*>state_loss*/: StateLoss,
+    pub(crate) beginning/*>snapshot*/: LogSnapshot,
+    /// Whether the group has been removed from consensus, so that the new log can replace the old
+    /// one.
     pub(crate) is_detached: bool,
-    pub(crate) began: Monotonic,
-    /// The leader's segments that are here already.
-    pub(crate) copied: Vec<SegmentFile>,
+    pub(crate) began/*>started_at*/: Monotonic,
+    /// The leader's segments that have already been copied to this node.
+    pub(crate) copied/*>copied_segments*/: Vec<SegmentFile>,
 }
 
 impl InstallSnapshotJob {
-    /// The end of what the new log's entries follow.
-    pub(crate) fn settled(&self) -> Position {
+    /// Returns the position of the last entry that the snapshot covers. The new log continues after
+    /// it.
+    pub(crate) fn settled/*>last_included*/(&self) -> Position {
         let LogSnapshot {
             start, next_offset, ..
         } = &self.beginning;
@@ -99,43 +119,51 @@ impl InstallSnapshotJob {
     }
 }
 
-/// Another node fetches a part of a segment, for a snapshot or a repair.
+/// Reads a part of a replica's files for another node that installs a snapshot or repairs its
+/// replica.
 pub(crate) struct ServeSegmentJob {
     pub(crate) reply_to: ReplyTo,
     pub(crate) group: GroupId,
-    pub(crate) part: SegmentPart,
+    pub(crate) part/*>request*/: SegmentPart,
 }
 
-/// A fetch of which some parts are on disk.
+/// Completes a fetch for which some partitions need disk reads.
 pub(crate) struct FetchJob {
     pub(crate) source: Source,
     pub(crate) reply_to: ReplyTo,
     pub(crate) isolation: Isolation,
     pub(crate) bytes_max: u64,
-    /// As the parts.
+    /// The request for each partition, in the same order as `parts`.
     pub(crate) items: Vec<FetchItem>,
+    /// The state of each partition's read.
     pub(crate) parts: Vec<Part>,
-    pub(crate) armed: bool,
+    /// Whether the shard has registered a watch for more data, which the reply reports.
+    pub(crate) armed/*>has_watch*/: bool,
 }
 
-pub(crate) enum Part {
+/// The state of the read from one partition during a fetch.
+pub(crate) enum Part/*>PartitionRead*/ {
+    /// The read is complete or has failed.
     Done(Result<Fetched>),
-    Disk {
+    /// The batches must still be read from disk, following `plan`.
+    Disk/*>NeedsDisk*/ {
         fetched: Fetched,
         plan: ReadPlan,
     },
-    /// It is read, but some of its aborted transactions were put aside.
-    Unnamed {
+    /// The batches are read, but some of their aborted transactions must be loaded from spill
+    /// files.
+    Unnamed/*>NeedsAborted*/ {
         fetched: Fetched,
-        /// The log was compacted up to here when the batches were read.
-        compacted: Offset,
-        /// Reads them again, if compaction goes on before their aborted transactions are known.
+        /// The offset up to which the log was compacted when the batches were read.
+        compacted/*>compacted_end*/: Offset,
+        /// The plan for reading the batches again, in case compaction advances before their aborted
+        /// transactions are loaded.
         plan: ReadPlan,
     },
 }
 
 impl Part {
-    /// What it brings from memory.
+    /// Returns the size of the batches that are already in memory.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
             Part::Done(Ok(fetched)) => fetched.bytes(),
@@ -144,7 +172,8 @@ impl Part {
         }
     }
 
-    /// What it may bring: how much is on disk, only a read can say.
+    /// Returns the size that the read may yield. For a pending disk read this is its limit, because
+    /// the actual size is not known yet.
     pub(crate) fn bytes_max(&self) -> u64 {
         match self {
             Part::Done(_) | Part::Unnamed { .. } => self.bytes(),
@@ -156,40 +185,47 @@ impl Part {
         matches!(self, Part::Done(Err(_)))
     }
 
-    /// Whether it has left out what did not fit.
-    pub(crate) fn is_cut(&self) -> bool {
+    /// Returns whether the read has left out available records that did not fit.
+    pub(crate) fn is_cut/*>has_more*/(&self) -> bool {
         matches!(self, Part::Done(Ok(fetched)) | Part::Unnamed { fetched, .. } if fetched.is_cut)
     }
 
+    /// Returns the result of a completed read.
+    ///
     /// # Panics
-    /// If it is on disk.
-    pub(crate) fn done(self) -> Result<Fetched> {
+    /// If the read still needs the disk.
+    pub(crate) fn done/*>into_result*/(self) -> Result<Fetched> {
         match self {
             Part::Done(outcome) => outcome,
-            Part::Disk { .. } | Part::Unnamed { .. } => unreachable!("parts on disk go to a job"),
+            Part::Disk { .. } | Part::Unnamed { .. } => unreachable!("a job completes reads from disk"),
         }
     }
 }
 
-pub(crate) struct OffsetsJob {
+/// Completes a ListOffsets request for which some lookups must search the log.
+pub(crate) struct OffsetsJob/*>ListOffsetsJob*/ {
     pub(crate) reply_to: ReplyTo,
-    pub(crate) sought: Vec<Sought>,
+    pub(crate) sought/*>lookups*/: Vec<Sought>,
 }
 
-/// Entries that a follower needs and that the replica no longer holds.
+/// Reads entries from the log that a follower needs and that are no longer in memory.
 pub(crate) struct CatchUpJob {
     pub(crate) group: GroupId,
     pub(crate) from: LogIndex,
     pub(crate) bytes_max: u32,
 }
 
-pub(crate) enum Sought {
-    Known(Result<OffsetFound>),
+/// The state of one partition's lookup in a ListOffsets request.
+pub(crate) enum Sought/*>OffsetLookup*/ {
+    /// The result is available without searching the log.
+    Known/*>Done*/(Result<OffsetFound>),
+    /// The range `offsets` must be searched for the first record at or after `time`.
     AtTime {
         group: GroupId,
         time: TimestampMs,
         offsets: Range<Offset>,
     },
+    /// The range `offsets` must be searched for the record with the largest timestamp.
     MaxTimestamp {
         group: GroupId,
         offsets: Range<Offset>,
@@ -197,97 +233,111 @@ pub(crate) enum Sought {
 }
 
 impl Sought {
+    /// Returns the result of a completed lookup.
+    ///
     /// # Panics
-    /// If it is still to be looked up.
-    pub(crate) fn known(self) -> Result<OffsetFound> {
+    /// If the log must still be searched.
+    pub(crate) fn known/*>into_result*/(self) -> Result<OffsetFound> {
         match self {
             Sought::Known(outcome) => outcome,
-            _ => unreachable!("lookups go to a job"),
+            _ => unreachable!("a job completes lookups that search the log"),
         }
     }
 }
 
-/// A removed group's files.
-pub(crate) struct RemoveJob {
+/// Identifies a removed replica whose files must leave the partition's directory.
+pub(crate) struct RemoveJob/*>RemoveReplicaJob*/ {
     pub(crate) group: GroupId,
     pub(crate) key: PartitionKey,
 }
 
-/// Work on the files of one partition's aborted transactions.
-pub(crate) struct AsideJob {
+/// Writes or removes the spill files that hold one partition's aborted transactions.
+pub(crate) struct AsideJob/*>SpillAbortedJob*/ {
     pub(crate) group: GroupId,
-    /// To be written.
-    pub(crate) put: Option<(Aside, Vec<u8>)>,
-    /// Files up to this name are to be removed.
-    pub(crate) dropped: Option<Offset>,
+    /// The spill file to write, with its content.
+    pub(crate) put/*>to_write*/: Option<(Aside, Vec<u8>)>,
+    /// The offset that names the last of the spill files to remove.
+    pub(crate) dropped/*>remove_through*/: Option<Offset>,
 }
 
-/// An answer that must outlive a crash, whatever the durability of its partitions.
-pub(crate) struct FlushJob {
-    pub(crate) to: ReplyTo,
-    pub(crate) flushed: Flushed,
+/// Flushes the log before sending a reply whose effect must survive a crash, regardless of the
+/// topic's durability.
+pub(crate) struct FlushJob/*>FlushAndReplyJob*/ {
+    pub(crate) to/*>reply_to*/: ReplyTo,
+    pub(crate) flushed/*>reply*/: Flushed,
 }
 
-pub(crate) enum Flushed {
-    /// Markers that are committed. The coordinator forgets a transaction once its markers are there. If
-    /// a crash took one, the transaction would stay open for ever, and hold up every reader of committed
-    /// records.
+/// A reply that may be sent only after the log has been flushed.
+pub(crate) enum Flushed/*>DurableReply*/ {
+    /// The results of committed transaction markers. The coordinator forgets a transaction after
+    /// this reply. If a crash then lost a marker, the transaction would stay open forever and block
+    /// all `read_committed` consumers.
     Markers(Outcomes<Produced>),
-    /// New log starts. A client that was told that records are gone must not find them again.
-    Starts(Outcomes<Offset>),
+    /// The new log starts after DeleteRecords. Records must not reappear once their deletion is
+    /// acknowledged.
+    Starts/*>LogStarts*/(Outcomes<Offset>),
 }
 
-/// The state of one coordinator, from an offset on.
+/// Replays a partition's log into one instance of its coordinator.
 #[derive(Clone, Copy)]
-pub(crate) struct LoadJob {
+pub(crate) struct LoadJob/*>LoadCoordinatorJob*/ {
     pub(crate) group: GroupId,
+    /// The number of the coordinator instance to load.
     pub(crate) instance: u64,
+    /// The next offset to replay.
     pub(crate) from: Offset,
-    /// The end of the log when it began: an earlier instance may have left records that are still
-    /// on their way to their commit.
+    /// The log end at the start of loading. An earlier instance may have appended records below it
+    /// that have yet to commit.
     pub(crate) until: Offset,
-    /// The instance before this one could not store what it had to while it loaded: there is no hurry.
-    pub(crate) is_again: bool,
+    /// Whether to pause first, because the previous instance failed to append while it was loading.
+    pub(crate) is_again/*>is_retry*/: bool,
 }
 
-/// The markers of one transaction, for one instance of its coordinator.
-pub(crate) struct MarkJob {
+/// Writes the markers of one transaction on behalf of a coordinator instance.
+pub(crate) struct MarkJob/*>WriteMarkersJob*/ {
+    /// The Raft group of the coordinator's partition.
     pub(crate) group: GroupId,
+    /// The number of the coordinator instance that requested the markers.
     pub(crate) instance: u64,
-    /// The coordinator's: a partition takes no marker of an older one.
-    pub(crate) epoch: i32,
+    /// The leader epoch of the coordinator's partition. Partitions refuse markers from an older
+    /// epoch.
+    pub(crate) epoch/*>coordinator_epoch*/: i32,
+    /// The transaction's producer, outcome and partitions.
     pub(crate) mark: Mark,
 }
 
-/// A corrupt partition of a coordinator, whose sound records go into a new log.
+/// Copies the intact records of a corrupt coordinator partition into a new log.
 pub(crate) struct RescueJob {
     pub(crate) group: GroupId,
-    /// What the scan found to be lost; reads may find more.
-    pub(crate) corruption: Vec<Range<Offset>>,
-    /// None if no coordinator had loaded.
-    pub(crate) known: Option<Known>,
+    /// The offset ranges that the scan found corrupt. Reading the log may reveal more.
+    pub(crate) corruption/*>corrupt_ranges*/: Vec<Range<Offset>>,
+    /// The coordinator's in-memory state, or `None` if no coordinator had loaded.
+    pub(crate) known/*>snapshot*/: Option<Known>,
 }
 
-/// What a coordinator knew when corruption was found in its partition.
-pub(crate) struct Known {
+/// A coordinator's in-memory state as batches, taken when corruption was found in its partition.
+pub(crate) struct Known/*>CoordinatorSnapshot*/ {
     pub(crate) batches: Vec<BytesMut>,
-    /// It had heard of all that is committed below.
-    pub(crate) upto: Offset,
+    /// The offset below which all committed records are reflected in the snapshot.
+    pub(crate) upto/*>high_watermark*/: Offset,
 }
 
-/// A coordinator of share groups has records for a dead-letter topic.
+/// Writes records to a dead-letter topic on behalf of a share coordinator.
 pub(crate) struct DeadLettersJob {
-    /// The coordinator's partition, and its instance there.
+    /// The Raft group of the coordinator's partition.
     pub(crate) group: GroupId,
+    /// The number of the coordinator instance that requested the write.
     pub(crate) instance: u64,
     pub(crate) letters: DeadLetters,
 }
 
-/// Large batches that a start has found corrupt, in a log that lacks nothing else.
+/// Repairs large batches that were found corrupt at startup, in a log that is otherwise complete.
 pub(crate) struct RepairBatchesJob {
-    pub(crate) found: RestoredGroup,
-    /// Ascending, at least one.
+    /// The group's log as recovered at startup.
+    pub(crate) found/*>restored*/: RestoredGroup,
+    /// The corrupt batches in log order. There is at least one.
     pub(crate) corrupt: Vec<CorruptBatch>,
-    pub(crate) others: Vec<NodeId>,
+    /// The nodes with the partition's other replicas.
+    pub(crate) others/*>peer_nodes*/: Vec<NodeId>,
     pub(crate) is_only_voter: bool,
 }

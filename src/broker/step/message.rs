@@ -1,11 +1,12 @@
-//! What one core says to another: one closed enum, all of it owned.
+//! The messages between the cores of a node.
 //!
-//! A request takes a credit of its lane before it is posted, which bounds the requests that the other core has not taken
-//! yet. The credit comes back with the reply. Replies may wait for long, for a partition that can't commit or for the
-//! controller. So a core that has used its last credit probes, and gets back the credits of all that was taken.
+//! A request takes a credit of its mesh channel before it is sent. This bounds the requests that
+//! the other core has not received yet. The reply returns the credit. But a reply can take long, if
+//! it waits for the controller or for a partition that can't commit. So a core that has used its
+//! last credit sends a probe, which returns the credits of all requests that were received.
 //!
-//! No handler of a request waits for another core. What is lost if a message is dropped is said at each variant; lanes
-//! drop nothing before shutdown.
+//! No request handler waits for another core. Channels drop messages only at shutdown. The variants
+//! describe the consequence of a dropped message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,125 +36,154 @@ pub(crate) const METADATA_CORE: CoreId = CoreId(0);
 
 /// How long a partition's leader may take for a forwarded read or append.
 pub(crate) const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Of a forwarded read, unless its first batch is larger.
+/// The size limit of a forwarded read. Its first batch is returned even if it is larger.
 const FORWARDED_BYTES_MAX: u64 = 256 << 10;
 
-/// Where a reply goes: a slot of a core's table of pending requests.
+/// The number of low bits that hold the slot in a wait id. The core's number is above them.
+const WAIT_ID_SLOT_BITS: u32 = 48;
+
+/// The address of a reply: a slot in the table of pending requests of a local or remote core.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ReplyTo {
-    /// Another broker; none for this one.
+    /// The requester's node, or `None` for the local node.
     pub(crate) node: Option<NodeId>,
     pub(crate) core: CoreId,
     pub(crate) slot: u64,
 }
 
 impl ReplyTo {
-    /// A slot of this broker.
-    pub(crate) fn here(core: CoreId, slot: u64) -> Self {
+    /// Returns the address of a slot on a core of the local node.
+    pub(crate) fn here/*>local*/(core: CoreId, slot: u64) -> Self {
         let node = None;
         Self { node, core, slot }
     }
 
-    /// One number for core and slot, of this broker: slots stay below 2^48 for as long as a process
-    /// lives.
+    /// Packs a local address into one number that is unique on this node. Slots stay below 2^48 for
+    /// the lifetime of a process.
     pub(crate) fn wait_id(self) -> u64 {
-        debug_assert!(self.node.is_none() && self.slot < 1 << 48);
-        u64::from(self.core.0) << 48 | self.slot
+        debug_assert!(self.node.is_none() && self.slot < 1 << WAIT_ID_SLOT_BITS);
+        u64::from(self.core.0) << WAIT_ID_SLOT_BITS | self.slot
     }
 }
 
-pub(crate) enum Message {
-    /// Dropped: the asker waits until its own deadline.
+/// A message from one core to another core of the same node.
+pub(crate) enum Message/*>MeshMessage*/ {
+    /// A request to the receiver's shard. If dropped, the requester waits until its deadline.
     Request { slot: u64, request: Request },
-    /// Dropped: as above.
+    /// The reply to the request in `slot`. If dropped, the requester waits until its deadline.
     Reply { slot: u64, reply: Reply },
-    /// The lane has no credit left. The answer is `Taken`. Dropped: credits come back with their replies only.
-    Probe { slot: u64 },
-    /// The sender has taken all requests up to this slot, so their credits are free. Dropped: as above.
-    Taken { slot: u64 },
-    /// A fetch no longer waits. Dropped: the wait fires once for nobody.
-    Disarm { wait: u64 },
-    /// Committed changes of the metadata, in order. Dropped: this core would serve an old image.
+    /// Requests a [`Message::Taken`], because the channel has no credits left. If dropped, only
+    /// replies return credits.
+    Probe/*>CreditProbe*/ { slot: u64 },
+    /// Confirms the receipt of all requests up to `slot`, which frees their credits. If dropped,
+    /// only replies return credits.
+    Taken/*>CreditReturn*/ { slot: u64 },
+    /// Cancels the watch of a fetch that no longer waits. If dropped, the watch fires once without
+    /// effect.
+    Disarm/*>CancelFetchWatch*/ { wait: u64 },
+    /// Delivers committed metadata changes, in order. If dropped, the receiver serves a stale
+    /// image.
     Metadata(Arc<MetadataUpdate>),
-    /// This core has applied the metadata up to `version` and owns the groups it made.
+    /// Confirms that the sender has applied the metadata up to `version`, and has created its
+    /// groups.
     MetadataApplied { version: u64 },
-    /// Who leads now. Dropped: clients are sent to the old leader until the next change.
-    Leaders(Vec<(GroupId, Leadership)>),
-    /// Which replicas are out of sync, as this leader says. Dropped: this core reports an old state until the next
+    /// Announces new leaders. If dropped, clients are directed to the old leader until the next
     /// change.
+    Leaders(Vec<(GroupId, Leadership)>),
+    /// Forwards the out-of-sync replicas that a leader's node has announced. If dropped, the
+    /// receiver reports stale status until the next change.
     Isr(NodeId, IsrNews),
-    /// A node leads these groups no more. Dropped: as above.
+    /// Reports that a node no longer leads these groups. If dropped, the receiver's status is
+    /// stale.
     Resigned(NodeId, Vec<GroupId>),
-    /// Whether a node can be reached. Dropped: as above.
-    Reach(NodeId, Reached),
-    /// What other nodes know of those that this one can't reach. Dropped: as above.
-    Witnessed(Arc<Witnessed>),
-    /// From another broker, for a group of this core. Dropped: Raft sends it again.
-    Peer(PeerMessage),
+    /// Reports whether a node is reachable. If dropped, the receiver's status is stale.
+    Reach/*>Reachability*/(NodeId, Reached),
+    /// Delivers other nodes' reports about unreachable nodes. If dropped, the receiver's status is
+    /// stale.
+    Witnessed/*>WitnessReports*/(Arc<Witnessed>),
+    /// Forwards another node's Raft message to the core that owns its group. If dropped, Raft
+    /// resends it.
+    Peer/*>Raft*/(PeerMessage),
 }
 
-/// A step of the metadata that every core takes.
+/// A numbered metadata event that the metadata core broadcasts and every core applies.
 #[derive(Debug)]
 pub(crate) struct MetadataUpdate {
-    /// Counts the updates of this process from 1.
+    /// The update's sequence number, which starts at 1 in each process.
     pub(crate) version: u64,
-    pub(crate) step: Step,
+    pub(crate) step/*>event*/: Step,
 }
 
+/// The content of a [`MetadataUpdate`]: a new image, or a stage of the replay at startup.
 #[derive(Debug)]
-pub(crate) enum Step {
-    /// The metadata as they are now, and what of them is new.
+pub(crate) enum Step/*>MetadataEvent*/ {
+    /// The current metadata image, and its differences from the previous one.
     Image(Arc<Image>, News),
-    /// Topics that were deleted before this node's present start, with their names.
-    Deleted(Vec<(TopicId, String)>),
-    /// All that was committed before this node's present start has been applied.
-    Complete,
+    /// The ids and names of the topics that were deleted before this process started.
+    Deleted/*>DeletedBeforeStart*/(Vec<(TopicId, String)>),
+    /// All metadata that was committed before this process started has been applied.
+    Complete/*>ReplayComplete*/,
 }
 
-/// What is new in an image.
+/// The differences between a metadata image and the previous one.
 #[derive(Default, Debug)]
-pub(crate) struct News {
+pub(crate) struct News/*>MetadataDelta*/ {
     pub(crate) changes: Vec<Change>,
-    /// Topics that are gone, with their names.
-    pub(crate) deleted: Vec<(TopicId, String)>,
-    /// They have come, or are somewhere else.
-    pub(crate) nodes: Vec<Node>,
-    /// They have left.
-    pub(crate) removed: Vec<NodeId>,
+    /// The ids and names of the deleted topics.
+    pub(crate) deleted/*>deleted_topics*/: Vec<(TopicId, String)>,
+    /// The nodes that are new or have new addresses.
+    pub(crate) nodes/*>updated_nodes*/: Vec<Node>,
+    /// The nodes that have left the cluster.
+    pub(crate) removed/*>removed_nodes*/: Vec<NodeId>,
 }
 
-pub(crate) enum Request {
+/// A request to the shard of one core.
+pub(crate) enum Request/*>ShardRequest*/ {
     Produce(ProduceVisit),
     Fetch(FetchVisit),
-    Offsets(Vec<OffsetItem>),
-    Epochs(Vec<EpochItem>),
+    Offsets/*>ListOffsets*/(Vec<OffsetItem>),
+    /// Looks up the end offsets of leader epochs.
+    Epochs/*>EpochEnds*/(Vec<EpochItem>),
+    /// Advances the log start of partitions.
     Trim(Vec<TrimItem>),
-    Producers(Vec<GroupId>),
-    /// Ends of transactions; answered as a produce is.
-    Markers(Vec<MarkerItem>),
-    Standings(Vec<StandingItem>),
-    /// Answered as a produce is.
+    /// Lists the producers of each partition.
+    Producers/*>DescribeProducers*/(Vec<GroupId>),
+    /// Writes transaction markers. The reply is [`Reply::Produce`].
+    Markers/*>WriteMarkers*/(Vec<MarkerItem>),
+    /// Queries the status of producers' transactions in partitions.
+    Standings/*>TransactionStatuses*/(Vec<StandingItem>),
+    /// Appends batches from a mirror process. The reply is [`Reply::Produce`].
     Mirror(MirrorVisit),
-    Roles(Vec<GroupId>),
-    Sizes,
-    Report,
-    /// For the metadata's core.
+    /// Queries the mirror status of each partition.
+    Roles/*>MirrorStatuses*/(Vec<GroupId>),
+    /// Queries the disk usage of the shard's partitions.
+    Sizes/*>PartitionSizes*/,
+    /// Requests the core's health report.
+    Report/*>Health*/,
+    /// Queries the state of the controller quorum. Only the metadata core handles it.
     Quorum,
+    /// Requests a change of the metadata from the controller.
     Admin(AdminRequest),
-    /// Answered once every core of this node has applied the metadata up to this entry, or after this
-    /// time.
-    Follow(LogIndex, Monotonic),
+    /// Waits until every core of this node has applied the metadata through this index, or until
+    /// the deadline.
+    Follow/*>AwaitMetadata*/(LogIndex, Monotonic),
+    /// Passes a request to a coordinator that the shard hosts.
     Coordinate(CoordinateVisit),
-    Remains(GroupId),
+    /// Requests a description of the local replica of an offline partition.
+    Remains/*>RemainingReplica*/(GroupId),
+    /// Checks what the local replica holds, before records are discarded.
     Inspect(GroupId, Inspection),
-    /// For the metadata's core: what this node knows of these nodes.
+    /// Requests this node's view of nodes that the requester can't reach. Only the metadata core
+    /// handles it.
     Witness(Vec<NodeId>),
-    /// Only from another broker.
+    /// Reads a part of a replica's files. Only other brokers send this request.
     Segment(GroupId, SegmentPart),
 }
 
 impl Request {
-    pub(crate) fn forwarded(forwarded: Forwarded, now: Monotonic) -> Self {
+    /// Converts an operation that was forwarded to a partition's leader into a request to its
+    /// shard.
+    pub(crate) fn forwarded/*>from_forwarded*/(forwarded: Forwarded, now: Monotonic) -> Self {
         let bytes_max = FORWARDED_BYTES_MAX;
         match forwarded {
             Forwarded::Read(group, offset) => Request::Fetch(FetchVisit {
@@ -190,81 +220,101 @@ impl Request {
     }
 }
 
-pub(crate) enum Reply {
+/// The reply to a [`Request`], or to a request that was sent to another broker.
+pub(crate) enum Reply/*>ShardReply*/ {
     Produce(Outcomes<Produced>),
     Fetch(FetchReply),
-    /// An armed fetch has something to read.
-    Fired,
-    Offsets(Outcomes<OffsetFound>),
-    Epochs(Outcomes<EpochFound>),
-    /// The new log starts.
+    /// A fetch's watch has fired, so there is something to read.
+    Fired/*>FetchReady*/,
+    Offsets/*>ListOffsets*/(Outcomes<OffsetFound>),
+    Epochs/*>EpochEnds*/(Outcomes<EpochFound>),
+    /// The new log start of each partition.
     Trim(Outcomes<Offset>),
-    Producers(Outcomes<Vec<ProducerInfo>>),
-    Standings(Outcomes<Standing>),
-    Roles(Outcomes<MirrorStanding>),
-    Sizes(Vec<PartitionSize>),
+    Producers/*>DescribeProducers*/(Outcomes<Vec<ProducerInfo>>),
+    Standings/*>TransactionStatuses*/(Outcomes<Standing>),
+    Roles/*>MirrorStatuses*/(Outcomes<MirrorStanding>),
+    Sizes/*>PartitionSizes*/(Vec<PartitionSize>),
     /// The health report of one core.
-    Report(Box<Report>),
+    Report/*>Health*/(Box<Report>),
     Quorum(Result<Quorum>),
     Admin(Result<AdminReply>),
-    /// Whether this node has the entry that was asked for.
-    Followed(bool),
-    /// From another broker.
+    /// Whether this node applied the requested metadata entry before the deadline.
+    Followed/*>MetadataAwaited*/(bool),
+    /// A response from another broker.
     Remote(PeerResponse),
-    /// A coordinator has taken the request; its answer comes to the slot named in the visit.
-    Coordinating,
-    Coordinated(corelog_coordinator::Result<corelog_coordinator::Reply>),
-    Remains(Result<Option<RemainingReplica>>),
+    /// The coordinator has received the request. Its result goes to the separate slot that the
+    /// request named.
+    Coordinating/*>CoordinatorAccepted*/,
+    /// A coordinator's result for a request.
+    Coordinated/*>CoordinatorResult*/(corelog_coordinator::Result<corelog_coordinator::Reply>),
+    /// The local replica of an offline partition, or `None` if there is no usable one.
+    Remains/*>RemainingReplica*/(Result<Option<RemainingReplica>>),
+    /// The result of inspecting a replica, or `None` if it is not available yet.
     Inspected(Option<Inspected>),
-    Testimony(Testimony),
-    /// For another broker.
+    /// This node's view of the nodes that the requester can't reach.
+    Testimony/*>Witness*/(Testimony),
+    /// The part of a replica's files that another broker requested.
     Segment(Result<SegmentPiece>),
 }
 
-/// For the coordinator that lives in a group. Members may wait for each other for minutes, so the
-/// lane's credit goes back at once and the answer comes to a slot of its own.
-pub(crate) struct CoordinateVisit {
+/// A request to the coordinator that a partition hosts.
+///
+/// Group members may wait for each other for minutes. So the channel's credit is returned
+/// immediately, and the result goes to a separate slot.
+pub(crate) struct CoordinateVisit/*>ShardCoordinatorRequest*/ {
+    /// The Raft group of the coordinator's partition.
     pub(crate) group: GroupId,
-    pub(crate) answer: ReplyTo,
+    /// The slot that receives the coordinator's result.
+    pub(crate) answer/*>result_to*/: ReplyTo,
     pub(crate) request: corelog_coordinator::Request,
-    /// What is known of the transaction, if the request has offsets in one.
+    /// The verification of the transaction, if the request commits offsets in one.
     pub(crate) verified: Verified,
 }
 
-pub(crate) struct ProduceVisit {
-    pub(crate) timed: Option<Box<Timed>>,
+/// The batches of a produce request that go to the partitions of one shard.
+pub(crate) struct ProduceVisit/*>ShardProduceRequest*/ {
+    /// The request's timestamps, if it is sampled for latency metrics.
+    pub(crate) timed/*>timing*/: Option<Box<Timed>>,
     pub(crate) acks: Acks,
-    /// From when until when the producer waits for the answer.
+    /// The start and the deadline of the producer's wait for the reply.
     pub(crate) wait: std::ops::Range<Monotonic>,
     pub(crate) items: Few<ProduceItem>,
 }
 
-pub(crate) struct MirrorVisit {
+/// The parts of a mirror process's append that go to the partitions of one shard.
+pub(crate) struct MirrorVisit/*>ShardMirrorRequest*/ {
     pub(crate) holder: MirrorHolder,
+    /// The start and the deadline of the mirror process's wait for the reply.
     pub(crate) wait: std::ops::Range<Monotonic>,
     pub(crate) items: Vec<(GroupId, MirrorPart)>,
 }
 
-pub(crate) struct FetchVisit {
+/// The reads of a fetch request that go to the partitions of one shard.
+pub(crate) struct FetchVisit/*>ShardFetchRequest*/ {
     pub(crate) source: Source,
     pub(crate) isolation: Isolation,
     pub(crate) bytes_min: u64,
     pub(crate) bytes_max: u64,
     pub(crate) items: Few<FetchItem>,
-    /// If less than `bytes_min` is there now, and that is all that can be read.
-    pub(crate) arm: Option<Arm>,
+    /// The watch to register if the read returns all available data, and that is less than
+    /// `bytes_min`.
+    pub(crate) arm/*>watch*/: Option<Arm>,
 }
 
-/// Whom to tell once so many bytes more can be read.
+/// A request to notify a waiting fetch once more data is readable.
 #[derive(Clone, Copy)]
-pub(crate) struct Arm {
-    pub(crate) fire: ReplyTo,
+pub(crate) struct Arm/*>FetchWatch*/ {
+    /// The slot that receives [`Reply::Fired`].
+    pub(crate) fire/*>notify_to*/: ReplyTo,
+    /// The number of additional bytes that triggers the notification.
     pub(crate) bytes: u64,
 }
 
+/// One shard's results for its partitions of a fetch.
 #[derive(Default)]
-pub(crate) struct FetchReply {
+pub(crate) struct FetchReply/*>ShardFetchReply*/ {
     pub(crate) outcomes: Outcomes<Fetched>,
-    /// A wait was armed: `Fired` will come to the slot named in the visit, once at most.
-    pub(crate) armed: bool,
+    /// Whether the shard has registered the watch. Its slot then receives [`Reply::Fired`] at most
+    /// once.
+    pub(crate) armed/*>has_watch*/: bool,
 }

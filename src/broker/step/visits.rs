@@ -1,4 +1,4 @@
-//! Visits in progress: one reply once every item has its outcome.
+//! Collects the outcomes of a request's items, so that the shard sends one reply for all of them.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -9,23 +9,26 @@ use crate::step::message::ReplyTo;
 use crate::util::numbered::Numbered;
 use crate::{Outcomes, Result};
 
-/// An item of a visit.
+/// Identifies one item of a request that a shard is processing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ItemId {
-    visit: u64,
-    item: u32,
+pub(crate) struct ItemId/*>RequestItemId*/ {
+    visit/*>request_id*/: u64,
+    item/*>item_index*/: u32,
 }
 
-struct Visit<T> {
+/// A request that still waits for the outcomes of some of its items.
+struct Visit/*>OpenRequest*/<T> {
     reply_to: ReplyTo,
     outcomes: Vec<Option<Result<T>>>,
-    missing: u32,
-    /// From when until when its caller waits; None if the caller waits for as long as it takes.
+    /// The number of items without an outcome.
+    missing/*>pending_count*/: u32,
+    /// The start and the deadline of the requester's wait, or `None` if it waits indefinitely.
     wait: Option<Range<Monotonic>>,
 }
 
-/// Bounded by the requests that the listeners have in flight.
-pub(crate) struct Visits<T>(Numbered<Visit<T>>);
+/// The requests that a shard replies to once each of their items has an outcome. Their number is
+/// bounded by the requests that the listeners have in flight.
+pub(crate) struct Visits/*>OpenRequests*/<T>(Numbered<Visit<T>>);
 
 impl<T> Default for Visits<T> {
     fn default() -> Self {
@@ -34,69 +37,74 @@ impl<T> Default for Visits<T> {
 }
 
 impl ItemId {
-    pub(crate) fn new(visit: u64, item: u32) -> ItemId {
-        ItemId { visit, item }
+    pub(crate) fn new(request_id: u64, item_index: u32) -> ItemId {
+        ItemId { visit: request_id, item: item_index }
     }
 
-    pub(crate) fn visit(self) -> u64 {
+    pub(crate) fn visit/*>request_id*/(self) -> u64 {
         self.visit
     }
 }
 
 impl<T> Visits<T> {
-    /// Opens a visit of `items` items, at least one.
-    pub(crate) fn open(&mut self, reply_to: ReplyTo, items: u32) -> u64 {
-        assert!(items > 0);
+    /// Registers a request with at least one item, and returns its id.
+    pub(crate) fn open(&mut self, reply_to: ReplyTo, item_count: u32) -> u64 {
+        assert!(item_count > 0);
         self.0.insert(Visit {
             reply_to,
-            outcomes: (0..items).map(|_| None).collect(),
-            missing: items,
+            outcomes: (0..item_count).map(|_| None).collect(),
+            missing: item_count,
             wait: None,
         })
     }
 
-    /// The caller of a visit waits only during this time.
-    pub(crate) fn limit(&mut self, visit: u64, wait: Range<Monotonic>) {
-        if let Some(visit) = self.0.get_mut(visit) {
-            visit.wait = Some(wait);
+    /// Sets the start and the deadline of the requester's wait. Does nothing if the request is
+    /// complete.
+    pub(crate) fn limit/*>set_wait*/(&mut self, request_id: u64, wait: Range<Monotonic>) {
+        if let Some(request) = self.0.get_mut(request_id) {
+            request.wait = Some(wait);
         }
     }
 
-    /// The visits whose callers wait no longer.
+    /// Returns the ids of the requests whose deadline has passed.
     pub(crate) fn timed_out(&self, now: Monotonic) -> BTreeSet<u64> {
-        let is_over = |visit: &Visit<T>| visit.wait.as_ref().is_some_and(|wait| wait.end <= now);
-        let over = self.0.iter().filter(|(_, visit)| is_over(visit));
-        over.map(|(number, _)| number).collect_tree()
+        let is_expired = |request: &Visit<T>| request.wait.as_ref().is_some_and(|wait| wait.end <= now);
+        let expired = self.0.iter().filter(|(_, request)| is_expired(request));
+        expired.map(|(id, _)| id).collect_tree()
     }
 
-    /// When the oldest of the visits with a limit began.
-    pub(crate) fn oldest(&self) -> Option<Monotonic> {
-        let waits = self.0.iter().filter_map(|(_, visit)| visit.wait.as_ref());
+    /// Returns the earliest start time among the requests that have a deadline.
+    pub(crate) fn oldest/*>oldest_start*/(&self) -> Option<Monotonic> {
+        let waits = self.0.iter().filter_map(|(_, request)| request.wait.as_ref());
         waits.map(|wait| wait.start).min()
     }
 
-    /// Settles one item, once; gives the reply when it was the last.
+    /// Stores the outcome of one item. If it was the last, removes the request and returns its
+    /// reply address and all outcomes.
+    ///
+    /// # Panics
+    /// If the item already has an outcome.
     #[must_use]
-    pub(crate) fn settle(
+    pub(crate) fn settle/*>complete_item*/(
         &mut self,
         id: ItemId,
         outcome: Result<T>,
     ) -> Option<(ReplyTo, Outcomes<T>)> {
-        let visit = self.0.get_mut(id.visit).expect("an item settles once");
-        let place = &mut visit.outcomes[id.item as usize];
-        assert!(place.replace(outcome).is_none(), "an item settles once");
-        visit.missing -= 1;
-        if visit.missing > 0 {
+        let request = self.0.get_mut(id.visit).expect("an item completes only once");
+        let slot = &mut request.outcomes[id.item as usize];
+        assert!(slot.replace(outcome).is_none(), "an item completes only once");
+        request.missing -= 1;
+        if request.missing > 0 {
             return None;
         }
-        let visit = self.0.remove(id.visit)?;
-        // In place, without an allocation.
-        let outcomes = visit
+        let request = self.0.remove(id.visit)?;
+        // `collect` reuses the vector's allocation.
+        let outcomes = request
             .outcomes
             .into_iter()
-            .map(|one| one.expect("none is missing"))
+            .map(|outcome| outcome.expect("every item has an outcome"))
             .collect();
-        Some((visit.reply_to, outcomes))
+        Some((request.reply_to, outcomes))
     }
 }
 
@@ -107,17 +115,17 @@ mod tests {
     use corelog_base::CoreId;
 
     #[test]
-    fn replies_once_all_items_are_settled() {
-        let mut visits: Visits<u8> = Visits::default();
+    fn replies_once_all_items_are_settled/*>replies_once_all_items_are_complete*/() {
+        let mut requests: Visits<u8> = Visits::default();
         let reply_to = ReplyTo::here(CoreId(1), 9);
-        let visit = visits.open(reply_to, 2);
-        let second = visits.settle(ItemId::new(visit, 1), Err(Error::TimedOut));
+        let request_id = requests.open(reply_to, 2);
+        let second = requests.settle(ItemId::new(request_id, 1), Err(Error::TimedOut));
         assert!(second.is_none());
-        let (to, outcomes) = visits
-            .settle(ItemId::new(visit, 0), Err(Error::DiskFull))
+        let (to, outcomes) = requests
+            .settle(ItemId::new(request_id, 0), Err(Error::DiskFull))
             .unwrap();
         assert_eq!(to, reply_to);
         assert_eq!(outcomes, [Err(Error::DiskFull), Err(Error::TimedOut)]);
-        assert_eq!(visits.0.len(), 0);
+        assert_eq!(requests.0.len(), 0);
     }
 }

@@ -1,11 +1,17 @@
-//! Things under way, by numbers that are never given twice.
+//! A table of values in progress, keyed by ids that are never reused.
 
-/// Found without a hash: a thing stands at its number modulo the size of the table, and a number whose
-/// place is taken is left out. At least half of the places are free, so few are.
-pub(crate) struct Numbered<T> {
-    last: u64,
-    /// A power of two of them.
-    places: Vec<Option<(u64, T)>>,
+/// The number of slots that a table allocates for its first value. It must be a power of two.
+const SLOTS_MIN: usize = 16;
+
+/// A map that assigns each inserted value an increasing id, and looks it up without hashing.
+///
+/// A value is stored at its id modulo the table's size. An id whose slot is occupied is skipped.
+/// That is rare, because at least half of the slots are free.
+pub(crate) struct Numbered/*>IdTable*/<T> {
+    /// The id that was assigned last.
+    last/*>last_id*/: u64,
+    /// The values with their ids. The length is zero or a power of two.
+    places/*>slots*/: Vec<Option<(u64, T)>>,
     count: usize,
 }
 
@@ -20,16 +26,16 @@ impl<T> Default for Numbered<T> {
 }
 
 impl<T> Numbered<T> {
-    /// Gives numbers above this one.
-    pub(crate) fn above(last: u64) -> Self {
+    /// Creates an empty table whose ids are all greater than `last_id`.
+    pub(crate) fn above/*>with_ids_above*/(last_id: u64) -> Self {
         Self {
-            last,
+            last: last_id,
             ..Self::default()
         }
     }
 
-    /// Gives its number, above 0 and above all before.
-    pub(crate) fn insert(&mut self, thing: T) -> u64 {
+    /// Stores a value and returns its id, which is greater than zero and than all earlier ids.
+    pub(crate) fn insert(&mut self, value: T) -> u64 {
         if 2 * self.count >= self.places.len() {
             self.grow();
         }
@@ -37,61 +43,63 @@ impl<T> Numbered<T> {
         while self.places[self.place(self.last)].is_some() {
             self.last += 1;
         }
-        let place = self.place(self.last);
-        self.places[place] = Some((self.last, thing));
+        let index = self.place(self.last);
+        self.places[index] = Some((self.last, value));
         self.count += 1;
         self.last
     }
 
-    /// No two things meet: they did not in the smaller table.
+    /// Doubles the number of slots. Ids that had distinct slots before can't collide afterwards.
     fn grow(&mut self) {
-        let size = (2 * self.places.len()).max(16);
-        let mut places = Vec::new();
-        places.resize_with(size, || None);
-        for taken in std::mem::replace(&mut self.places, places) {
-            if let Some((number, _)) = taken {
-                let place = self.place(number);
-                self.places[place] = taken;
+        let size = (2 * self.places.len()).max(SLOTS_MIN);
+        let mut slots = Vec::new();
+        slots.resize_with(size, || None);
+        for entry in std::mem::replace(&mut self.places, slots) {
+            if let Some((id, _)) = entry {
+                let index = self.place(id);
+                self.places[index] = entry;
             }
         }
     }
 
-    fn place(&self, number: u64) -> usize {
+    /// Returns the index of the slot for `id`. The table must have slots.
+    fn place/*>slot_index*/(&self, id: u64) -> usize {
         let mask = self.places.len() as u64 - 1;
-        (number & mask) as usize
+        (id & mask) as usize
     }
 
-    pub(crate) fn get(&self, number: u64) -> Option<&T> {
-        let taken = self.places.get(self.checked(number)?)?.as_ref();
-        taken
-            .filter(|(known, _)| *known == number)
-            .map(|(_, thing)| thing)
+    pub(crate) fn get(&self, id: u64) -> Option<&T> {
+        let entry = self.places.get(self.checked(id)?)?.as_ref();
+        entry
+            .filter(|(stored_id, _)| *stored_id == id)
+            .map(|(_, value)| value)
     }
 
-    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut T> {
-        let place = self.checked(number)?;
-        let taken = self.places.get_mut(place)?.as_mut();
-        taken
-            .filter(|(known, _)| *known == number)
-            .map(|(_, thing)| thing)
+    pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut T> {
+        let index = self.checked(id)?;
+        let entry = self.places.get_mut(index)?.as_mut();
+        entry
+            .filter(|(stored_id, _)| *stored_id == id)
+            .map(|(_, value)| value)
     }
 
-    pub(crate) fn remove(&mut self, number: u64) -> Option<T> {
-        let place = self.checked(number)?;
-        let taken = self.places[place].take_if(|(known, _)| *known == number);
-        let (_, thing) = taken?;
+    pub(crate) fn remove(&mut self, id: u64) -> Option<T> {
+        let index = self.checked(id)?;
+        let entry = self.places[index].take_if(|(stored_id, _)| *stored_id == id);
+        let (_, value) = entry?;
         self.count -= 1;
-        Some(thing)
+        Some(value)
     }
 
-    /// None before the first insertion.
-    fn checked(&self, number: u64) -> Option<usize> {
-        (!self.places.is_empty()).then(|| self.place(number))
+    /// Returns the index of the slot for `id`, or `None` before the first insertion.
+    fn checked/*>checked_slot_index*/(&self, id: u64) -> Option<usize> {
+        (!self.places.is_empty()).then(|| self.place(id))
     }
 
+    /// Returns all ids and values, in no particular order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
-        let taken = self.places.iter().flatten();
-        taken.map(|(number, thing)| (*number, thing))
+        let entries = self.places.iter().flatten();
+        entries.map(|(id, value)| (*id, value))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -107,27 +115,27 @@ mod tests {
     use corelog_base::Random;
 
     #[test]
-    fn each_number_finds_its_own_thing() {
+    fn each_number_finds_its_own_thing/*>each_id_finds_its_own_value*/() {
         let mut random = Random::new(3);
-        let mut numbered = Numbered::default();
+        let mut table = Numbered::default();
         let mut model = BTreeMap::new();
         let mut last = 0;
         for step in 0..10_000u32 {
             if random.chance(520) {
-                let number = numbered.insert(step);
-                assert!(number > last);
-                last = number;
-                model.insert(number, step);
+                let id = table.insert(step);
+                assert!(id > last);
+                last = id;
+                model.insert(id, step);
             } else {
-                let number = random.below(last + 2);
-                assert_eq!(numbered.remove(number), model.remove(&number));
+                let id = random.below(last + 2);
+                assert_eq!(table.remove(id), model.remove(&id));
             }
-            let number = random.below(last + 2);
-            assert_eq!(numbered.get(number), model.get(&number));
+            let id = random.below(last + 2);
+            assert_eq!(table.get(id), model.get(&id));
         }
-        assert_eq!(numbered.len(), model.len());
-        let mut all: Vec<(u64, u32)> = numbered.iter().map(|(n, thing)| (n, *thing)).collect();
-        all.sort_unstable();
-        assert!(all.into_iter().eq(model));
+        assert_eq!(table.len(), model.len());
+        let mut entries: Vec<(u64, u32)> = table.iter().map(|(n, value)| (n, *value)).collect();
+        entries.sort_unstable();
+        assert!(entries.into_iter().eq(model));
     }
 }

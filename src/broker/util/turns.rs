@@ -1,66 +1,78 @@
-//! Turns at the disk, of which no owner can take all.
+//! Limits concurrent disk reads so that no owner can take all permits.
 
 use std::collections::BTreeMap;
 
 use corelog_rt::{Credit, Credits, Shared};
 
-/// An owner has half of the turns at most. So an owner whose reads hang leaves the other half to the rest, and the
-/// backlog of an owner waits in that owner's own queue.
-pub(crate) struct Turns<K> {
-    all: Credits,
-    /// The owners that have a turn or wait for one.
+/// A semaphore that gives each owner `K` at most half of its permits.
+///
+/// An owner whose reads hang leaves the other half to the rest, and each owner's backlog waits in a
+/// separate queue.
+pub(crate) struct Turns/*>FairSemaphore*/<K> {
+    /// The permits that all owners share.
+    all/*>permits*/: Credits,
+    /// The owners that hold a permit or wait for one.
     owners: Shared<BTreeMap<K, Share>>,
 }
 
-struct Share {
-    turns: Credits,
-    users: usize,
+/// One owner's limit within a [`Turns`].
+struct Share/*>OwnerQuota*/ {
+    /// The permits that this owner may hold: half of the total.
+    turns/*>permits*/: Credits,
+    /// The number of the owner's tasks that hold a permit or wait for one.
+    users/*>user_count*/: usize,
 }
 
-/// A turn ends when this is dropped.
-pub(crate) struct Turn<'a, K: Ord> {
-    home: &'a Turns<K>,
+/// A permit of a [`Turns`], which is released when dropped.
+pub(crate) struct Turn/*>FairPermit*/<'a, K: Ord> {
+    home/*>semaphore*/: &'a Turns<K>,
     owner: K,
+    /// The credits from the owner's quota and from the shared pool, or `None` while waiting for
+    /// them.
     credits: Option<[Credit; 2]>,
 }
 
 impl<K: Ord + Copy> Turns<K> {
+    /// Creates a semaphore with `permit_count` permits.
+    ///
     /// # Panics
-    /// If there are fewer than two.
-    pub(crate) fn new(count: u64) -> Self {
-        assert!(count >= 2);
+    /// If there are fewer than two, because an owner's half would be zero.
+    pub(crate) fn new(permit_count: u64) -> Self {
+        assert!(permit_count >= 2);
         Self {
-            all: Credits::new(count),
+            all: Credits::new(permit_count),
             owners: Shared::new(BTreeMap::new()),
         }
     }
 
-    /// Waits for a turn. Cancel-safe.
-    pub(crate) async fn take(&self, owner: K) -> Turn<'_, K> {
-        let share = self.owners.with(|owners| {
-            let share = owners.entry(owner).or_insert_with(|| Share {
+    /// Waits for a permit on behalf of `owner`. Cancel-safe.
+    pub(crate) async fn take/*>acquire*/(&self, owner: K) -> Turn<'_, K> {
+        let quota = self.owners.with(|owners| {
+            let quota = owners.entry(owner).or_insert_with(|| Share {
                 turns: Credits::new(self.all.total() / 2),
                 users: 0,
             });
-            share.users += 1;
-            share.turns.clone()
+            quota.users += 1;
+            quota.turns.clone()
         });
-        let mut turn = Turn {
+        // Create the guard before waiting, so that a cancelled wait also decrements the user count.
+        let mut permit = Turn {
             home: self,
             owner,
             credits: None,
         };
-        turn.credits = Some([share.take(1).await, self.all.take(1).await]);
-        turn
+        // The owner's quota comes first, which keeps its backlog out of the shared queue.
+        permit.credits = Some([quota.take(1).await, self.all.take(1).await]);
+        permit
     }
 }
 
 impl<K: Ord> Drop for Turn<'_, K> {
     fn drop(&mut self) {
         self.home.owners.with(|owners| {
-            let share = owners.get_mut(&self.owner).expect("it has this user");
-            share.users -= 1;
-            if share.users == 0 {
+            let quota = owners.get_mut(&self.owner).expect("an owner is listed while it has a permit");
+            quota.users -= 1;
+            if quota.users == 0 {
                 owners.remove(&self.owner);
             }
         });
@@ -85,21 +97,21 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_with_a_backlog_leaves_half_of_the_turns_to_others() {
-        let turns = Turns::new(4);
-        let mut backlog: Vec<_> = (0..100).map(|_| Box::pin(turns.take('a'))).collect();
-        let mut held: Vec<_> = backlog.iter_mut().filter_map(poll).collect();
-        assert_eq!(held.len(), 2);
-        let mut others = ['b', 'c', 'd'].map(|owner| Box::pin(turns.take(owner)));
-        held.extend(others.iter_mut().filter_map(poll));
-        assert_eq!(held.len(), 4);
-        // The next free turn goes to the third of the others, although the backlog came first.
-        drop(held.remove(0));
+    fn an_owner_with_a_backlog_leaves_half_of_the_turns_to_others/*>an_owner_with_a_backlog_leaves_half_of_the_permits_to_others*/() {
+        let semaphore = Turns::new(4);
+        let mut backlog: Vec<_> = (0..100).map(|_| Box::pin(semaphore.take('a'))).collect();
+        let mut permits: Vec<_> = backlog.iter_mut().filter_map(poll).collect();
+        assert_eq!(permits.len(), 2);
+        let mut others = ['b', 'c', 'd'].map(|owner| Box::pin(semaphore.take(owner)));
+        permits.extend(others.iter_mut().filter_map(poll));
+        assert_eq!(permits.len(), 4);
+        // The next free permit goes to the third of the others, although the backlog came first.
+        drop(permits.remove(0));
         assert!(poll(&mut backlog[2]).is_none());
         assert!(poll(&mut others[2]).is_some());
-        drop((backlog, others, held));
+        drop((backlog, others, permits));
         assert_eq!(
-            (turns.all.free(), turns.owners.with(|owners| owners.len())),
+            (semaphore.all.free(), semaphore.owners.with(|owners| owners.len())),
             (4, 0)
         );
     }

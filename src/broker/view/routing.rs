@@ -1,9 +1,9 @@
-//! Where clients are sent: a partition's leader and ISR as this node tells them.
+//! Determines the leader and ISR that this node reports to clients.
 //!
-//! A node that can't reach another one doesn't know that it is down, because only the link between the two may be cut.
-//! Clients may still reach both. So the node asks the others, its *witnesses*, and repeats what they know. Nothing but
-//! answers to clients rests on that: elections, health and plans go by what a node sees itself. The one exception is
-//! `replication/controller_move.rs`.
+//! An unreachable node is not necessarily down. Only the link to it may have failed, while clients
+//! still reach both nodes. So this node queries the other nodes, its *witnesses*, and passes their
+//! view on to clients. Elections, health checks and plans rely only on a node's own observations.
+//! The one exception is `replication/controller_move.rs`.
 
 use corelog_base::{GroupId, NodeId};
 
@@ -11,51 +11,55 @@ use crate::api::{Leadership, PartitionKey, Route};
 use crate::status::witness::{LedThere, Testimony};
 use crate::view::View;
 
-/// This node's answer as a witness. It tells only what it has heard itself, so no rumour goes in a circle.
-pub(crate) fn testify(view: &View<'_>, lost: &[NodeId]) -> Testimony {
-    let reached = lost.iter().copied().filter(|node| view.can_reach(*node));
-    let reached: Vec<NodeId> = reached.collect();
-    let led = view.leaders.led_by(&reached).map(|(group, leadership)| {
-        let behind = view.status.behind(group).iter();
+/// Returns this node's view of `nodes`, which the requester can't reach. It excludes other
+/// witnesses' reports, so that stale information can't circulate.
+pub(crate) fn testify/*>build_witness_report*/(view: &View<'_>, nodes: &[NodeId]) -> Testimony {
+    let reachable = nodes.iter().copied().filter(|node| view.can_reach(*node));
+    let reachable: Vec<NodeId> = reachable.collect();
+    let led_groups = view.leaders.led_by(&reachable).map(|(group, leadership)| {
+        let out_of_sync = view.status.behind(group).iter();
         LedThere {
             group,
             leadership,
-            out_of_sync: behind.map(|behind| behind.node).collect(),
+            out_of_sync: out_of_sync.map(|replica| replica.node).collect(),
         }
     });
     let last = view.consensus.last(GroupId::METADATA);
     Testimony {
-        led: led.collect(),
-        reached,
+        led: led_groups.collect(),
+        reached: reachable,
         metadata_end: last.map_or(-1, |(_, index)| i64::try_from(index.0 + 1).unwrap_or(-1)),
     }
 }
 
-/// Whether this node or a witness reaches a node.
+/// Returns whether this node or a witness can reach `node`.
 pub(crate) fn is_up(view: &View<'_>, node: NodeId) -> bool {
     view.can_reach(node) || view.leaders.witnessed().reaches(node)
 }
 
-/// What the witnesses say of a group, if that is more than this node knows.
-fn witnessed<'v>(view: &View<'v>, group: GroupId) -> Option<&'v LedThere> {
-    let led = view.leaders.witnessed().led(group)?;
-    let own = view.leadership(group);
-    let knows_leader = own.leader.is_some_and(|node| view.can_reach(node));
-    let epoch = led.leadership.epoch;
-    (epoch > own.epoch || epoch == own.epoch && !knows_leader).then_some(led)
+/// Returns the witnesses' report about a group if it has a newer epoch, or has the same epoch while
+/// this node has no reachable leader.
+fn witnessed/*>newer_witness_report*/<'v>(view: &View<'v>, group: GroupId) -> Option<&'v LedThere> {
+    let report = view.leaders.witnessed().led(group)?;
+    let local = view.leadership(group);
+    let has_reachable_leader = local.leader.is_some_and(|node| view.can_reach(node));
+    let epoch = report.leadership.epoch;
+    (epoch > local.epoch || epoch == local.epoch && !has_reachable_leader).then_some(report)
 }
 
-/// The leader to which clients are sent.
-pub(crate) fn leadership(view: &View<'_>, group: GroupId) -> Leadership {
-    if let Some(led) = witnessed(view, group) {
-        return led.leadership;
+/// Returns the leader to which clients are directed, taking the witnesses' reports into account.
+pub(crate) fn leadership/*>advertised_leadership*/(view: &View<'_>, group: GroupId) -> Leadership {
+    if let Some(report) = witnessed(view, group) {
+        return report.leadership;
     }
-    let own = view.leadership(group);
-    let leader = own.leader.filter(|node| view.can_reach(*node));
-    Leadership { leader, ..own }
+    let local = view.leadership(group);
+    let leader = local.leader.filter(|node| view.can_reach(*node));
+    Leadership { leader, ..local }
 }
 
-pub(crate) fn route(view: &View<'_>, key: PartitionKey) -> Route {
+/// Returns the leader, out-of-sync replicas and offline replicas of a partition, as reported to
+/// clients.
+pub(crate) fn route/*>partition_route*/(view: &View<'_>, key: PartitionKey) -> Route {
     let mut route = Route {
         leadership: Leadership::UNKNOWN,
         out_of_sync: Vec::new(),
@@ -64,21 +68,22 @@ pub(crate) fn route(view: &View<'_>, key: PartitionKey) -> Route {
     let Ok(group) = view.group_of(key) else {
         return route;
     };
-    let missing = view.missing(key).into_iter().map(|behind| behind.node);
+    let missing = view.missing(key).into_iter().map(|replica| replica.node);
     (route.offline, route.out_of_sync) = missing.partition(|node| !is_up(view, *node));
     route.leadership = leadership(view, group);
     match witnessed(view, group) {
-        Some(led) => {
-            route.out_of_sync.clone_from(&led.out_of_sync);
-            // A replica on this node gets no records from that leader.
+        Some(report) => {
+            route.out_of_sync.clone_from(&report.out_of_sync);
+            // This node can't reach that leader, so a local replica receives no records.
             route.out_of_sync.push(view.node);
         }
         None => {
             if route.leadership.leader != Some(view.node) {
-                // A replica that this node can't reach may follow its leader all the same.
-                let told = view.status.behind(group);
-                let is_told = |node: &NodeId| told.iter().any(|behind| behind.node == *node);
-                route.out_of_sync.retain(is_told);
+                // A replica that this node can't reach may still follow its leader. So only the
+                // leader's announcement counts.
+                let announced = view.status.behind(group);
+                let is_announced = |node: &NodeId| announced.iter().any(|replica| replica.node == *node);
+                route.out_of_sync.retain(is_announced);
             }
         }
     }
@@ -86,26 +91,28 @@ pub(crate) fn route(view: &View<'_>, key: PartitionKey) -> Route {
     route
 }
 
-/// The group of a partition that has several replicas, if this node reaches a quorum of them.
-pub(crate) fn electable(view: &View<'_>, key: PartitionKey) -> Option<GroupId> {
+/// Returns a partition's Raft group if it has several replicas, and this node can reach a majority
+/// of them.
+pub(crate) fn electable/*>electable_group*/(view: &View<'_>, key: PartitionKey) -> Option<GroupId> {
     let partition = view.image.topic(key.topic)?.partition(key.partition)?;
     let replicas = &partition.replicas;
-    let reached = replicas.iter().filter(|one| view.can_reach(one.node));
-    (replicas.len() > 1 && 2 * reached.count() > replicas.len()).then_some(partition.group)
+    let reachable = replicas.iter().filter(|replica| view.can_reach(replica.node));
+    (replicas.len() > 1 && 2 * reachable.count() > replicas.len()).then_some(partition.group)
 }
 
-/// The node to which admin clients send changes. Any node passes them on to the controller, if it reaches that.
-pub(crate) fn controller(view: &View<'_>) -> NodeId {
-    let led = witnessed(view, GroupId::METADATA);
-    led.and_then(|led| led.leadership.leader)
+/// Returns the node to which admin clients should send changes. This is the local node, which
+/// forwards them, unless only the witnesses can reach the controller.
+pub(crate) fn controller/*>advertised_controller*/(view: &View<'_>) -> NodeId {
+    let report = witnessed(view, GroupId::METADATA);
+    report.and_then(|report| report.leadership.leader)
         .unwrap_or(view.node)
 }
 
-/// Whether other nodes may know more than this one can learn: it reaches no quorum of the controllers, or not the active
-/// one.
+/// Returns whether this node's metadata may be stale, because it can't reach a majority of the
+/// controller quorum or the active controller.
 pub(crate) fn is_cut_off(view: &View<'_>) -> bool {
     let voters = view.image.voters();
-    let lost = voters.iter().filter(|voter| !view.can_reach(voter.node));
-    let lost = lost.count();
-    lost > 0 && 2 * lost >= voters.len() || controller(view) != view.node
+    let unreachable = voters.iter().filter(|voter| !view.can_reach(voter.node));
+    let unreachable = unreachable.count();
+    unreachable > 0 && 2 * unreachable >= voters.len() || controller(view) != view.node
 }

@@ -1,4 +1,4 @@
-//! A read-only view of one core's shard, for the parts that decide by its state and must not change it.
+//! A read-only view of one core's shard, for components that read its state but must not change it.
 
 use corelog_base::{CoreId, GroupId, Monotonic, NodeId};
 use corelog_cluster::{Image, core_of};
@@ -13,22 +13,28 @@ use crate::status::cluster::{Behind, ClusterHealth, ClusterStatus};
 use crate::status::leaders::Leaders;
 use crate::{Error, Result};
 
-/// It lives for one step, and names no runtime.
+/// A read-only view of a shard's state, valid for one step. It doesn't depend on a runtime.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
+    /// The id of the local node.
     pub(crate) node: NodeId,
+    /// The core that owns the shard.
     pub(crate) core: CoreId,
-    /// How many cores this node has.
+    /// The number of cores of the local node.
     pub(crate) cores: u16,
+    /// The shard's environment, such as its clock.
     pub(crate) outside: &'a dyn Outside,
     pub(crate) image: &'a Image,
+    /// The progress of the shard's startup.
     pub(crate) boot: &'a Boot,
     pub(crate) consensus: &'a Consensus,
     pub(crate) replicas: &'a Replicas,
+    /// The condition of the local replicas, such as corrupt or failed.
     pub(crate) conditions: &'a Conditions,
     pub(crate) leaders: &'a Leaders,
+    /// The cluster's out-of-sync replicas and unreachable nodes.
     pub(crate) status: &'a ClusterStatus,
-    /// This core has the node's replica of the metadata.
+    /// Whether this core has the node's replica of the metadata.
     pub(crate) has_controller: bool,
 }
 
@@ -37,49 +43,53 @@ impl View<'_> {
         self.outside.now()
     }
 
-    /// Whether a group belongs to this core, if it is on this node.
+    /// Returns whether a local replica of `group` would belong to this core.
     pub(crate) fn owns(&self, group: GroupId) -> bool {
         core_of(group, self.cores) == self.core
     }
 
+    /// Returns a group's leader and epoch from this core's cache.
     pub(crate) fn leadership(&self, group: GroupId) -> Leadership {
         self.leaders.of(group)
     }
 
-    /// Whether this node leads a group.
+    /// Returns whether this node is the leader of `group`.
     pub(crate) fn leads(&self, group: GroupId) -> bool {
         self.leadership(group).leader == Some(self.node)
     }
 
-    /// Whether this core runs the active controller.
+    /// Returns whether this core runs the active controller.
     pub(crate) fn leads_metadata(&self) -> bool {
         self.has_controller && self.leads(GroupId::METADATA)
     }
 
-    /// Other nodes have the metadata too: since the start of this one, or since they have joined.
+    /// Returns whether other nodes have a replica of the metadata, either at this node's start or
+    /// now.
     pub(crate) fn has_peers(&self) -> bool {
-        let known = self.image.voters().len() + self.image.learners().len();
-        self.boot.has_peers() || known > 1
+        let member_count = self.image.voters().len() + self.image.learners().len();
+        self.boot.has_peers() || member_count > 1
     }
 
-    /// The registered nodes without this one.
+    /// Returns all registered nodes except the local one.
     pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
         let nodes = self.image.nodes().map(|node| node.id);
         nodes.filter(|node| *node != self.node).collect()
     }
 
-    /// A node that was never heard of counts as reachable.
+    /// Returns whether `node` is reachable. A node without a status yet counts as reachable.
     pub(crate) fn can_reach(&self, node: NodeId) -> bool {
         self.status.lost_since(node).is_none()
     }
 
+    /// Returns a partition's Raft group. Fails if the topic or the partition is not in the
+    /// metadata.
     pub(crate) fn group_of(&self, key: PartitionKey) -> Result<GroupId> {
         let topic = self.image.topic(key.topic).ok_or(Error::UnknownTopicId)?;
         let partition = topic.partition(key.partition);
-        partition.map(|p| p.group).ok_or(Error::UnknownPartition)
+        partition.map(|partition| partition.group).ok_or(Error::UnknownPartition)
     }
 
-    /// The name of a partition of this core, for log lines.
+    /// Returns the name of a group's partition as `topic-index`, for log lines.
     pub(crate) fn label(&self, group: GroupId) -> String {
         let key = self
             .replicas
@@ -94,7 +104,8 @@ impl View<'_> {
         }
     }
 
-    /// Slow, and rare: the replica has left this core.
+    /// Finds a group's partition by scanning all topics. This is slow, and meant for the rare case
+    /// that the replica has left this core.
     pub(crate) fn key_in_image(&self, group: GroupId) -> Option<PartitionKey> {
         self.image.topics().find_map(|topic| {
             let partition = topic.partitions().iter().find(|p| p.group == group)?.index;
@@ -105,28 +116,30 @@ impl View<'_> {
         })
     }
 
+    /// Computes the health of all nodes and partitions from this core's cached status.
     pub(crate) fn cluster_health(&self) -> ClusterHealth {
         self.status
             .report(self.image, |group| self.leadership(group))
     }
 
-    /// A partition's leader, if it and a quorum of the replicas can be reached.
-    pub(crate) fn led_by(&self, key: PartitionKey) -> Option<NodeId> {
+    /// Returns a partition's leader if both it and a majority of the replicas are reachable.
+    pub(crate) fn led_by/*>effective_leader*/(&self, key: PartitionKey) -> Option<NodeId> {
         let (group, nodes) = self.replica_nodes(key)?;
         self.status.led_by(self.leadership(group), &nodes)
     }
 
-    /// The replicas of a partition that are out of sync or cannot be reached.
-    pub(crate) fn missing(&self, key: PartitionKey) -> Vec<Behind> {
+    /// Returns the replicas of a partition that are out of sync or unreachable.
+    pub(crate) fn missing/*>missing_replicas*/(&self, key: PartitionKey) -> Vec<Behind> {
         if self.status.misses_nothing() {
             return Vec::new();
         }
-        let found = self.replica_nodes(key);
-        found.map_or_else(Vec::new, |(group, nodes)| {
+        let placement = self.replica_nodes(key);
+        placement.map_or_else(Vec::new, |(group, nodes)| {
             self.status.missing(group, &nodes)
         })
     }
 
+    /// Returns a partition's Raft group and the nodes of its replicas.
     fn replica_nodes(&self, key: PartitionKey) -> Option<(GroupId, Vec<NodeId>)> {
         let partition = self.image.topic(key.topic)?.partition(key.partition)?;
         let nodes = partition.replicas.iter().map(|replica| replica.node);

@@ -47,6 +47,7 @@ where
 
 /// A type that is sent to other brokers as an rkyv archive.
 pub(in crate::remote) trait WireType: Sized {
+    /// Serializes the value as an rkyv archive.
     fn to_archive(&self) -> Bytes;
 
     /// Validates and deserializes the archive that ends where `bytes` end.

@@ -9,11 +9,12 @@ use super::traits::wrong_codec;
 use crate::api::admin::AdminRequest;
 use crate::remote::frame::PeerRequest;
 
+/// The wire form of a node's report of the settings in its configuration file.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct FileReportV1 {
     node: i32,
     incarnation: u64,
-    /// Names and values.
+    /// The name and value of each setting.
     values: Vec<(String, String)>,
 }
 

@@ -11,6 +11,14 @@ use crate::Error;
 use crate::api::OffsetQuery;
 use crate::remote::frame::{Forwarded, FrameError, PeerRequest, PeerResponse};
 
+// The special timestamps of an offset lookup, as in Kafka's ListOffsets.
+const LATEST_TIMESTAMP: i64 = -1;
+const EARLIEST_TIMESTAMP: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
+const LATEST_TIERED_TIMESTAMP: i64 = -5;
+
+/// The wire form of an operation that is forwarded to a partition's leader.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum ForwardedV1 {
     Read {
@@ -21,13 +29,15 @@ pub(in crate::remote) enum ForwardedV1 {
         group: u64,
         batch: Vec<u8>,
     },
-    /// `at` is as in ListOffsets: a time, or -1 latest, -2 earliest, -3 largest timestamp, -4 earliest local, -5 latest tiered.
-    Offset {
+    /// Looks up the offset for a time, or for one of the negative special timestamps of
+    /// ListOffsets.
+    Offset/*>ListOffset*/ {
         group: u64,
-        at: i64,
+        at/*>timestamp*/: i64,
     },
 }
 
+/// The wire form of the response to a forwarded read: complete batches, or an error.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct RecordsV1(Result<Vec<u8>, ErrorV1>);
 
@@ -49,11 +59,11 @@ impl From<&PeerRequest> for ForwardedV1 {
                 group: *group,
                 at: match query {
                     OffsetQuery::AtTime(time) => time.0.max(0),
-                    OffsetQuery::Latest => -1,
-                    OffsetQuery::Earliest => -2,
-                    OffsetQuery::MaxTimestamp => -3,
-                    OffsetQuery::EarliestLocal => -4,
-                    OffsetQuery::LatestTiered => -5,
+                    OffsetQuery::Latest => LATEST_TIMESTAMP,
+                    OffsetQuery::Earliest => EARLIEST_TIMESTAMP,
+                    OffsetQuery::MaxTimestamp => MAX_TIMESTAMP,
+                    OffsetQuery::EarliestLocal => EARLIEST_LOCAL_TIMESTAMP,
+                    OffsetQuery::LatestTiered => LATEST_TIERED_TIMESTAMP,
                 },
             },
         }
@@ -70,14 +80,14 @@ impl TryFrom<ForwardedV1> for PeerRequest {
                 let header = corelog_record::verify(&batch).map_err(|_| FrameError)?;
                 Forwarded::Append(GroupId(group), header, Bytes::from(batch).into())
             }
-            ForwardedV1::Offset { group, at } => {
-                let query = match at {
-                    0.. => OffsetQuery::AtTime(TimestampMs(at)),
-                    -1 => OffsetQuery::Latest,
-                    -2 => OffsetQuery::Earliest,
-                    -3 => OffsetQuery::MaxTimestamp,
-                    -4 => OffsetQuery::EarliestLocal,
-                    -5 => OffsetQuery::LatestTiered,
+            ForwardedV1::Offset { group, at: timestamp } => {
+                let query = match timestamp {
+                    0.. => OffsetQuery::AtTime(TimestampMs(timestamp)),
+                    LATEST_TIMESTAMP => OffsetQuery::Latest,
+                    EARLIEST_TIMESTAMP => OffsetQuery::Earliest,
+                    MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
+                    EARLIEST_LOCAL_TIMESTAMP => OffsetQuery::EarliestLocal,
+                    LATEST_TIERED_TIMESTAMP => OffsetQuery::LatestTiered,
                     _ => return Err(FrameError),
                 };
                 Forwarded::Offset(GroupId(group), query)
@@ -88,11 +98,11 @@ impl TryFrom<ForwardedV1> for PeerRequest {
 
 impl From<&PeerResponse> for RecordsV1 {
     fn from(response: &PeerResponse) -> Self {
-        let PeerResponse::Records(read) = response else {
+        let PeerResponse::Records(result) = response else {
             wrong_codec()
         };
         Self(
-            read.as_ref()
+            result.as_ref()
                 .map(|batches| batches.to_vec())
                 .map_err(ErrorV1::from),
         )
@@ -102,8 +112,8 @@ impl From<&PeerResponse> for RecordsV1 {
 impl TryFrom<RecordsV1> for PeerResponse {
     type Error = FrameError;
 
-    fn try_from(RecordsV1(read): RecordsV1) -> Result<Self, FrameError> {
-        Ok(Self::Records(match read {
+    fn try_from(RecordsV1(result): RecordsV1) -> Result<Self, FrameError> {
+        Ok(Self::Records(match result {
             Ok(batches) => Ok(batches.into()),
             Err(error) => Err(Error::try_from(error)?),
         }))

@@ -9,23 +9,26 @@ use super::traits::wrong_codec;
 use crate::api::{Inspected, Inspection};
 use crate::remote::frame::{PeerRequest, PeerResponse};
 
+/// The wire form of a request to run an [`Inspection`] on the replica of a group.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum InspectV1 {
     State { group: u64 },
-    Read { group: u64 },
-    Holds { group: u64, offset: i64, term: u64 },
+    Read/*>Scrub*/ { group: u64 },
+    Holds/*>HoldsLog*/ { group: u64, offset: i64, term: u64 },
 }
 
-/// None if the node can't say it yet.
+/// The wire form of the response to a replica inspection. It holds `None` if the result is not
+/// available yet.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct InspectedV1(Option<FactsV1>);
 
+/// The wire form of [`Inspected`].
 #[derive(Archive, Serialize, Deserialize)]
-struct FactsV1 {
+struct FactsV1/*>InspectionResultV1*/ {
     has_state: bool,
     is_corrupt: bool,
-    is_read: bool,
-    holds: bool,
+    is_read/*>is_scrubbed*/: bool,
+    holds/*>holds_log*/: bool,
 }
 
 impl From<&PeerRequest> for InspectV1 {
@@ -66,25 +69,25 @@ impl From<InspectV1> for PeerRequest {
 
 impl From<&PeerResponse> for InspectedV1 {
     fn from(response: &PeerResponse) -> Self {
-        let PeerResponse::Inspected(facts) = response else {
+        let PeerResponse::Inspected(result) = response else {
             wrong_codec()
         };
-        Self(facts.map(|facts| FactsV1 {
-            has_state: facts.has_state,
-            is_corrupt: facts.is_corrupt,
-            is_read: facts.is_read,
-            holds: facts.holds,
+        Self(result.map(|result| FactsV1 {
+            has_state: result.has_state,
+            is_corrupt: result.is_corrupt,
+            is_read: result.is_read,
+            holds: result.holds,
         }))
     }
 }
 
 impl From<InspectedV1> for PeerResponse {
-    fn from(InspectedV1(facts): InspectedV1) -> Self {
-        Self::Inspected(facts.map(|facts| Inspected {
-            has_state: facts.has_state,
-            is_corrupt: facts.is_corrupt,
-            is_read: facts.is_read,
-            holds: facts.holds,
+    fn from(InspectedV1(result): InspectedV1) -> Self {
+        Self::Inspected(result.map(|result| Inspected {
+            has_state: result.has_state,
+            is_corrupt: result.is_corrupt,
+            is_read: result.is_read,
+            holds: result.holds,
         }))
     }
 }

@@ -33,18 +33,19 @@ impl RequestCodec for MirrorCodec {
     }
 }
 
+/// The wire form of one [`MirrorRequest`].
 #[derive(Archive, Serialize, Deserialize)]
 struct MirrorRequestV1 {
-    /// None if the topic exists.
-    new: Option<TopicSpecV1>,
-    /// The wanted target as a record of the metadata. The id of a new topic is zero.
-    /// From level 7 on, it may be the change of a pair of clusters instead.
+    /// The topic to create, or `None` if the request creates no topic.
+    new/*>new_topic*/: Option<TopicSpecV1>,
+    /// The requested mirror target, encoded as a metadata record. A new topic has the id zero. From
+    /// feature level 7 on, the record may change a pair of clusters instead.
     record: Vec<u8>,
 }
 
 impl MirrorRequestV1 {
     fn new(request: &MirrorRequest) -> Self {
-        let (new, record) = match request.clone() {
+        let (new_topic, record) = match request.clone() {
             MirrorRequest::Create(spec, target) => {
                 (Some((&spec).into()), Record::Mirror(TopicId::ZERO, target))
             }
@@ -52,10 +53,10 @@ impl MirrorRequestV1 {
             MirrorRequest::Pair(change) => (None, Record::Pair(change)),
         };
         let record = encode(&[record]).to_vec();
-        Self { new, record }
+        Self { new: new_topic, record }
     }
 
-    /// None if the record is of another kind.
+    /// Decodes the request. Returns `None` if its record is malformed or of an unexpected kind.
     fn into_request(self) -> Option<MirrorRequest> {
         Some(match (self.new, decode(&self.record).ok()?.pop()?) {
             (Some(spec), Record::Mirror(_, target)) => MirrorRequest::Create(spec.into(), target),

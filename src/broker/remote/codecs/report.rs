@@ -56,66 +56,73 @@ impl NotificationCodec for DiskCodec {
     }
 }
 
+/// The wire form of a node's health [`Report`].
 #[derive(Archive, Serialize, Deserialize)]
-struct ReportV1 {
+struct ReportV1/*>HealthReportV1*/ {
     findings: Vec<SummaryV1>,
-    /// Group and epoch of those that are led here and lack nothing, which are nearly all.
-    led_well: Vec<(u64, i32)>,
-    led_lacking: Vec<LedV1>,
-    unfit: Vec<u64>,
-    is_unfit: bool,
-    /// The own core, the other node, and its core.
-    broken: Vec<(u16, i32, u16)>,
+    /// The id and epoch of each healthy group that the node leads. Nearly all groups use this
+    /// compact form.
+    led_well/*>healthy_led_groups*/: Vec<(u64, i32)>,
+    /// The groups that the node leads and that have lagging replicas or changing voters.
+    led_lacking/*>degraded_led_groups*/: Vec<LedV1>,
+    /// The groups whose replica on the node can't vote or accept records.
+    unfit/*>unusable_replicas*/: Vec<u64>,
+    is_unfit/*>is_node_unusable*/: bool,
+    /// Each broken link as local core, remote node and remote core.
+    broken/*>broken_links*/: Vec<(u16, i32, u16)>,
 }
 
+/// The wire form of [`Led`], a leader's report about its group.
 #[derive(Archive, Serialize, Deserialize)]
-struct LedV1 {
+struct LedV1/*>LeaderReportV1*/ {
     group: u64,
     epoch: i32,
-    /// The node, since when in ms, and whether it has lost its state.
+    /// For each out-of-sync replica: its node, since when in ms, and whether it has lost its state.
     out_of_sync: Vec<(i32, i64, bool)>,
     lagging: Vec<i32>,
-    is_changing: bool,
+    is_changing/*>is_reconfiguring*/: bool,
 }
 
+/// The wire form of a [`DiskReport`].
 #[derive(Archive, Serialize, Deserialize)]
-struct DiskV1 {
+struct DiskV1/*>DiskReportV1*/ {
     free_bytes: u64,
-    /// The group, its bytes, and whether it is complete.
+    /// For each replica: its group, its size in bytes, and whether it is complete.
     replicas: Vec<(u64, u64, bool)>,
 }
 
+/// The wire form of a [`Summary`] of health findings.
 #[derive(Archive, Serialize, Deserialize)]
-struct SummaryV1 {
+struct SummaryV1/*>FindingSummaryV1*/ {
     node: Option<i32>,
     kind: String,
     is_problem: bool,
     partitions: Vec<(String, i32)>,
     partition_count: u32,
-    why: String,
+    why/*>message*/: String,
     command: Option<String>,
 }
 
 impl ReportV1 {
     fn new(report: &Report) -> Self {
-        let (well, lacking): (Vec<&Led>, Vec<&Led>) = report.led.iter().partition(|led| {
+        let (healthy, degraded): (Vec<&Led>, Vec<&Led>) = report.led.iter().partition(|led| {
             led.out_of_sync.is_empty() && led.lagging.is_empty() && !led.is_changing
         });
         let broken = report.broken.iter();
         Self {
             findings: report.findings.iter().cloned().map(Into::into).collect(),
-            led_well: well.iter().map(|led| (led.group.0, led.epoch.0)).collect(),
-            led_lacking: lacking.into_iter().map(LedV1::from).collect(),
+            led_well: healthy.iter().map(|led| (led.group.0, led.epoch.0)).collect(),
+            led_lacking: degraded.into_iter().map(LedV1::from).collect(),
             unfit: report.unfit.iter().map(|group| group.0).collect(),
             is_unfit: report.is_unfit,
-            broken: broken.map(|l| (l.from.0, l.node.0, l.core.0)).collect(),
+            broken: broken.map(|link| (link.from.0, link.node.0, link.core.0)).collect(),
         }
     }
 }
 
 impl From<ReportV1> for Report {
     fn from(report: ReportV1) -> Self {
-        let well = report.led_well.into_iter().map(|(group, epoch)| LedV1 {
+        let healthy = report.led_well.into_iter().map(|(group, epoch)| LedV1 {
             group,
             epoch,
             out_of_sync: Vec::new(),
@@ -129,7 +136,7 @@ impl From<ReportV1> for Report {
         });
         Self {
             findings: report.findings.into_iter().map(Into::into).collect(),
-            led: well.chain(report.led_lacking).map(Into::into).collect(),
+            led: healthy.chain(report.led_lacking).map(Into::into).collect(),
             unfit: report.unfit.into_iter().map(GroupId).collect(),
             is_unfit: report.is_unfit,
             broken: broken.collect(),
@@ -138,31 +145,31 @@ impl From<ReportV1> for Report {
 }
 
 impl From<&Led> for LedV1 {
-    fn from(led: &Led) -> Self {
+    fn from(report: &Led) -> Self {
         let replica = |replica: &Behind| (replica.node.0, replica.since.0, replica.has_forgotten);
         Self {
-            group: led.group.0,
-            epoch: led.epoch.0,
-            out_of_sync: led.out_of_sync.iter().map(replica).collect(),
-            lagging: led.lagging.iter().map(|node| node.0).collect(),
-            is_changing: led.is_changing,
+            group: report.group.0,
+            epoch: report.epoch.0,
+            out_of_sync: report.out_of_sync.iter().map(replica).collect(),
+            lagging: report.lagging.iter().map(|node| node.0).collect(),
+            is_changing: report.is_changing,
         }
     }
 }
 
 impl From<LedV1> for Led {
-    fn from(led: LedV1) -> Self {
-        let replica = |(node, since, has_forgotten)| Behind {
+    fn from(report: LedV1) -> Self {
+        let replica = |(node, since, has_lost_state)| Behind {
             node: NodeId(node),
             since: TimestampMs(since),
-            has_forgotten,
+            has_forgotten: has_lost_state,
         };
         Self {
-            group: GroupId(led.group),
-            epoch: LeaderEpoch(led.epoch),
-            out_of_sync: led.out_of_sync.into_iter().map(replica).collect(),
-            lagging: led.lagging.into_iter().map(NodeId).collect(),
-            is_changing: led.is_changing,
+            group: GroupId(report.group),
+            epoch: LeaderEpoch(report.epoch),
+            out_of_sync: report.out_of_sync.into_iter().map(replica).collect(),
+            lagging: report.lagging.into_iter().map(NodeId).collect(),
+            is_changing: report.is_changing,
         }
     }
 }

@@ -10,54 +10,60 @@ use super::v1::{nodes_in, nodes_out};
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::remote::frame::{FrameError, PeerRequest, PeerResponse};
 
+/// The wire form of a Raft group's member: its node and its replica id.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct MemberV2 {
     node: i32,
     id: u64,
 }
 
+/// The wire form of the [`AdminRequest`]s that feature level 3 added.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum RequestV2 {
     Reassign {
         partitions: Vec<ReassignmentV2>,
-        keeps_count: bool,
+        keeps_count/*>keeps_replication_factor*/: bool,
     },
-    SetCopies(Vec<(String, u16)>),
-    /// `state` 1: active; 2: drained; 3: leaves.
+    SetCopies/*>SetReplicationFactor*/(Vec<(String, u16)>),
     SetNodeState {
         node: i32,
+        /// The new state's code: 1 active, 2 draining, 3 leaving.
         state: u8,
     },
-    Moved {
+    Moved/*>CompleteReassignment*/ {
         topic: [u8; 16],
         partition: i32,
         replicas: Vec<MemberV2>,
         epoch: u32,
     },
-    Admit {
+    Admit/*>AdmitNode*/ {
         name: String,
         incarnation: u64,
         node: Option<i32>,
     },
 }
 
+/// The wire form of a request to reassign one partition.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct ReassignmentV2 {
     topic: String,
     partition: i32,
+    /// The target nodes, or `None` to cancel the reassignment.
     nodes: Option<Vec<i32>>,
 }
 
+/// The wire form of a [`MetadataReplica`].
 #[derive(Archive, Serialize, Deserialize)]
-struct KeeperV2 {
+struct KeeperV2/*>MetadataReplicaV2*/ {
     replica: MemberV2,
     name: String,
     incarnation: u64,
 }
 
-/// A node may join.
+/// The wire form of the controller's response that admits a node to the cluster.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct AdmittedV2 {
+    /// The index of the last metadata entry that the controller has applied.
     applied: u64,
     replica: MemberV2,
     cluster: [u8; 16],
@@ -97,10 +103,10 @@ impl From<&PeerRequest> for RequestV2 {
                 replicas: replicas.iter().map(MemberV2::from).collect(),
                 epoch: *epoch,
             },
-            AdminRequest::Admit(asked) => Self::Admit {
-                name: asked.name.clone(),
-                incarnation: asked.incarnation,
-                node: asked.node.map(|node| node.0),
+            AdminRequest::Admit(admission) => Self::Admit {
+                name: admission.name.clone(),
+                incarnation: admission.incarnation,
+                node: admission.node.map(|node| node.0),
             },
             _ => wrong_codec(),
         }
@@ -166,54 +172,54 @@ impl From<&PeerResponse> for AdmittedV2 {
         else {
             wrong_codec()
         };
-        let keeper = |keeper: &MetadataReplica| KeeperV2 {
-            replica: MemberV2::from(&keeper.replica),
-            name: keeper.name.clone(),
-            incarnation: keeper.incarnation,
+        let member = |member: &MetadataReplica| KeeperV2 {
+            replica: MemberV2::from(&member.replica),
+            name: member.name.clone(),
+            incarnation: member.incarnation,
         };
         Self {
             applied: applied.0,
             replica: MemberV2::from(replica),
             cluster: cluster.0,
-            members: members.iter().map(keeper).collect(),
+            members: members.iter().map(member).collect(),
         }
     }
 }
 
 impl From<AdmittedV2> for PeerResponse {
     fn from(admitted: AdmittedV2) -> Self {
-        let keeper = |keeper: KeeperV2| MetadataReplica {
-            replica: keeper.replica.into(),
-            name: keeper.name,
-            incarnation: keeper.incarnation,
+        let member = |member: KeeperV2| MetadataReplica {
+            replica: member.replica.into(),
+            name: member.name,
+            incarnation: member.incarnation,
         };
         Self::Admin {
             applied: LogIndex(admitted.applied),
             reply: Ok(AdminReply::Admitted {
                 replica: admitted.replica.into(),
                 cluster: ClusterId(admitted.cluster),
-                members: admitted.members.into_iter().map(keeper).collect(),
+                members: admitted.members.into_iter().map(member).collect(),
             }),
         }
     }
 }
 
 impl From<&Reassignment> for ReassignmentV2 {
-    fn from(asked: &Reassignment) -> Self {
+    fn from(reassignment: &Reassignment) -> Self {
         Self {
-            topic: asked.topic.clone(),
-            partition: asked.partition.0,
-            nodes: asked.nodes.as_deref().map(nodes_out),
+            topic: reassignment.topic.clone(),
+            partition: reassignment.partition.0,
+            nodes: reassignment.nodes.as_deref().map(nodes_out),
         }
     }
 }
 
 impl From<ReassignmentV2> for Reassignment {
-    fn from(asked: ReassignmentV2) -> Self {
+    fn from(reassignment: ReassignmentV2) -> Self {
         Self {
-            topic: asked.topic,
-            partition: PartitionIndex(asked.partition),
-            nodes: asked.nodes.map(nodes_in),
+            topic: reassignment.topic,
+            partition: PartitionIndex(reassignment.partition),
+            nodes: reassignment.nodes.map(nodes_in),
         }
     }
 }

@@ -18,16 +18,20 @@ use crate::api::RemainingReplica;
 use crate::api::admin::AdminRequest;
 use crate::remote::frame::{FrameError, PeerRequest, PeerResponse};
 
+/// The wire form of the [`PeerRequest`]s that feature level 4 added.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum RequestV3 {
-    Finalize {
+    Finalize/*>FinalizeFeatureLevel*/ {
         level: u16,
         validate_only: bool,
     },
     Share(ShareV3),
-    End(u64),
-    Remains(u64),
-    Force {
+    /// Requests the end offset of the partition with this group id.
+    End/*>EndOffset*/(u64),
+    /// Requests a description of the receiver's replica of this offline group.
+    Remains/*>RemainingReplica*/(u64),
+    /// Makes a partition continue with only this replica.
+    Force/*>ForceReconfigure*/ {
         topic: [u8; 16],
         partition: i32,
         node: i32,
@@ -35,78 +39,95 @@ pub(in crate::remote) enum RequestV3 {
     },
 }
 
+/// The wire form of the [`PeerResponse`]s that feature level 4 added.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum ResponseV3 {
     Share(SharedV3),
-    End(Result<i64, ErrorV1>),
-    /// None if there is no replica that is of use; an error if the node can't say that yet.
-    Remains(Result<Option<RemainsV3>, ErrorV1>),
+    /// A partition's end offset, or the result of a forwarded offset lookup.
+    End/*>Offset*/(Result<i64, ErrorV1>),
+    /// The sender's replica of an offline partition. `None` if it has no usable replica, and an
+    /// error if it can't determine that yet.
+    Remains/*>RemainingReplica*/(Result<Option<RemainsV3>, ErrorV1>),
 }
 
+/// The wire form of a [`RemainingReplica`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct RemainsV3 {
+pub(in crate::remote) struct RemainsV3/*>RemainingReplicaV3*/ {
     node: i32,
     replica: u64,
-    term: u64,
-    index: u64,
-    start: i64,
-    end: i64,
-    is_whole: bool,
-    /// As an entry of the log has it.
+    term/*>last_term*/: u64,
+    index/*>last_index*/: u64,
+    start/*>log_start*/: i64,
+    end/*>log_end*/: i64,
+    is_whole/*>is_complete*/: bool,
+    /// The Raft configuration, encoded as in a log entry.
     configuration: Vec<u8>,
 }
 
-/// For the coordinator of a share group's place in a partition.
+/// The wire form of a request to the coordinator of a share group's state in one partition.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct ShareV3 {
-    /// Of the coordinator's partition.
+pub(in crate::remote) struct ShareV3/*>ShareRequestV3*/ {
+    /// The Raft group of the coordinator's partition.
     coordinator: u64,
+    /// The share group's id.
     group: String,
     topic: [u8; 16],
     partition: i32,
-    asked: AskedV3,
+    asked/*>operation*/: AskedV3,
 }
 
+/// The wire form of an operation on a share group's state in one partition.
 #[derive(Archive, Serialize, Deserialize)]
-enum AskedV3 {
+enum AskedV3/*>ShareOperationV3*/ {
+    /// Initializes the group's start offset, unless it has one.
     Begin(i64),
-    /// Where the log starts.
+    /// Requests the next offset that can be acquired. The value is the log start.
     Next(i64),
-    Cut {
+    /// Reports that a read at the offset `read` failed because the log ends at `end`.
+    Cut/*>LogTruncated*/ {
         read: i64,
         end: i64,
     },
+    /// Locks records for a member, among the batches that were read starting at `from`.
     Acquire {
         member: String,
         connection: u64,
         from: i64,
-        /// First and last offsets, and whether nobody gets them.
+        /// For each batch: its first and last offset, and whether it must not be delivered.
         batches: Vec<(i64, i64, bool)>,
         records_max: u32,
-        /// Or up to the end of a batch.
-        only_records: bool,
+        /// Whether `records_max` is exact. Otherwise it may be exceeded up to the end of a batch.
+        only_records/*>is_limit_strict*/: bool,
     },
     Acknowledge {
         member: String,
-        /// First and last offsets.
+        /// For each range: its first and last offset, and the acknowledgement types.
         batches: Vec<(i64, i64, Vec<i8>)>,
     },
+    /// Releases the records that a member, or one of its connections, has acquired.
     Release {
         member: String,
         connection: Option<u64>,
     },
+    /// Reads the group's position in the partition.
     Read,
+    /// Resets the group's start offset, and drops all locks.
     Set(i64),
+    /// Deletes the group's state in the partition.
     Delete,
 }
 
+/// The wire form of a share coordinator's successful [`Reply`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum SharedV3 {
+pub(in crate::remote) enum SharedV3/*>ShareResponseV3*/ {
     Done,
+    /// The group has no state in the partition, or the member may have lost its lock in a failover.
     Unknown,
+    /// The next offset that can be acquired, if any.
     Next(Option<i64>),
-    /// First and last offsets, and how often they were delivered.
+    /// For each acquired range: its first and last offset, and its delivery count.
     Acquired(Vec<(i64, i64, i16)>),
+    /// The group's start offset, and the number of completed records from there on.
     Position {
         start: i64,
         done: i64,
@@ -124,11 +145,11 @@ impl From<&PeerRequest> for RequestV3 {
                 validate_only: *validate_only,
             },
             PeerRequest::Share(group, request) => Self::Share(ShareV3::new(*group, request)),
-            PeerRequest::Admin(AdminRequest::Force(asked)) => Self::Force {
-                topic: asked.topic.0,
-                partition: asked.partition.0,
-                node: asked.replica.node.0,
-                replica: asked.replica.id,
+            PeerRequest::Admin(AdminRequest::Force(survivor)) => Self::Force {
+                topic: survivor.topic.0,
+                partition: survivor.partition.0,
+                node: survivor.replica.node.0,
+                replica: survivor.replica.id,
             },
             PeerRequest::EndOffset(group) => Self::End(group.0),
             PeerRequest::RemainingReplica(group) => Self::Remains(group.0),
@@ -175,9 +196,9 @@ impl From<&PeerResponse> for ResponseV3 {
                 let end = end.as_ref().map(|end| end.0);
                 Self::End(end.map_err(ErrorV1::from))
             }
-            PeerResponse::RemainingReplica(told) => {
-                let told = told.as_ref().map(|copy| copy.as_ref().map(RemainsV3::from));
-                Self::Remains(told.map_err(ErrorV1::from))
+            PeerResponse::RemainingReplica(result) => {
+                let result = result.as_ref().map(|remaining| remaining.as_ref().map(RemainsV3::from));
+                Self::Remains(result.map_err(ErrorV1::from))
             }
             _ => wrong_codec(),
         }
@@ -192,8 +213,8 @@ impl TryFrom<ResponseV3> for PeerResponse {
             ResponseV3::Share(reply) => Self::Share(reply.into()),
             ResponseV3::End(Ok(end)) => Self::Offset(Ok(Offset(end))),
             ResponseV3::End(Err(error)) => Self::Offset(Err(Error::try_from(error)?)),
-            ResponseV3::Remains(Ok(copy)) => {
-                Self::RemainingReplica(Ok(copy.map(RemainingReplica::try_from).transpose()?))
+            ResponseV3::Remains(Ok(remaining)) => {
+                Self::RemainingReplica(Ok(remaining.map(RemainingReplica::try_from).transpose()?))
             }
             ResponseV3::Remains(Err(error)) => Self::RemainingReplica(Err(Error::try_from(error)?)),
         })
@@ -201,16 +222,16 @@ impl TryFrom<ResponseV3> for PeerResponse {
 }
 
 impl From<&RemainingReplica> for RemainsV3 {
-    fn from(copy: &RemainingReplica) -> Self {
+    fn from(remaining: &RemainingReplica) -> Self {
         Self {
-            node: copy.replica.node.0,
-            replica: copy.replica.id,
-            term: copy.last.0.0,
-            index: copy.last.1.0,
-            start: copy.offsets.start.0,
-            end: copy.offsets.end.0,
-            is_whole: copy.is_whole,
-            configuration: copy.configuration.encode().to_vec(),
+            node: remaining.replica.node.0,
+            replica: remaining.replica.id,
+            term: remaining.last.0.0,
+            index: remaining.last.1.0,
+            start: remaining.offsets.start.0,
+            end: remaining.offsets.end.0,
+            is_whole: remaining.is_whole,
+            configuration: remaining.configuration.encode().to_vec(),
         }
     }
 }
@@ -218,23 +239,23 @@ impl From<&RemainingReplica> for RemainsV3 {
 impl TryFrom<RemainsV3> for RemainingReplica {
     type Error = FrameError;
 
-    fn try_from(copy: RemainsV3) -> Result<Self, FrameError> {
+    fn try_from(remaining: RemainsV3) -> Result<Self, FrameError> {
         Ok(Self {
             replica: Member {
-                node: NodeId(copy.node),
-                id: copy.replica,
+                node: NodeId(remaining.node),
+                id: remaining.replica,
             },
-            last: (Term(copy.term), LogIndex(copy.index)),
-            offsets: Offset(copy.start)..Offset(copy.end),
-            is_whole: copy.is_whole,
-            configuration: Configuration::read(&copy.configuration).ok_or(FrameError)?,
+            last: (Term(remaining.term), LogIndex(remaining.index)),
+            offsets: Offset(remaining.start)..Offset(remaining.end),
+            is_whole: remaining.is_whole,
+            configuration: Configuration::read(&remaining.configuration).ok_or(FrameError)?,
         })
     }
 }
 
 impl ShareV3 {
     fn new(coordinator: GroupId, request: &Request) -> Self {
-        let (key, asked) = match request {
+        let (key, operation) = match request {
             Request::Begin { key, start } => (key, AskedV3::Begin(start.0)),
             Request::Next(Next { key, log_start }) => (key, AskedV3::Next(log_start.0)),
             Request::Cut { key, read, end } => (
@@ -251,23 +272,23 @@ impl ShareV3 {
                 batches,
             }) => {
                 let batches = batches.iter();
-                let batches = batches.map(|b| (b.first.0, b.last.0, b.types.clone()));
-                let asked = AskedV3::Acknowledge {
+                let batches = batches.map(|batch| (batch.first.0, batch.last.0, batch.types.clone()));
+                let operation = AskedV3::Acknowledge {
                     member: member.clone(),
                     batches: batches.collect(),
                 };
-                (key, asked)
+                (key, operation)
             }
             Request::Release {
                 key,
                 member,
                 connection,
             } => {
-                let asked = AskedV3::Release {
+                let operation = AskedV3::Release {
                     member: member.clone(),
                     connection: connection.map(|connection| connection.0),
                 };
-                (key, asked)
+                (key, operation)
             }
             Request::Read(key) => (key, AskedV3::Read),
             Request::Set { key, start } => (key, AskedV3::Set(start.0)),
@@ -278,23 +299,23 @@ impl ShareV3 {
             group: key.group.clone(),
             topic: key.topic.0,
             partition: key.partition,
-            asked,
+            asked: operation,
         }
     }
 }
 
 impl From<&Acquire> for AskedV3 {
-    fn from(asked: &Acquire) -> Self {
-        let batches = asked.batches.iter();
+    fn from(acquire: &Acquire) -> Self {
+        let batches = acquire.batches.iter();
         Self::Acquire {
-            member: asked.member.clone(),
-            connection: asked.connection.0,
-            from: asked.from.0,
+            member: acquire.member.clone(),
+            connection: acquire.connection.0,
+            from: acquire.from.0,
             batches: batches
                 .map(|batch| (batch.first.0, batch.last.0, batch.control))
                 .collect(),
-            records_max: asked.records_max,
-            only_records: asked.mode == Mode::Records,
+            records_max: acquire.records_max,
+            only_records: acquire.mode == Mode::Records,
         }
     }
 }
@@ -367,7 +388,8 @@ impl From<ShareV3> for Request {
     }
 }
 
-fn verdicts((first, last, types): (i64, i64, Vec<i8>)) -> Verdicts {
+/// Decodes the acknowledgements for one range of offsets.
+fn verdicts/*>decode_acknowledgements*/((first, last, types): (i64, i64, Vec<i8>)) -> Verdicts {
     Verdicts {
         first: Offset(first),
         last: Offset(last),
@@ -383,7 +405,7 @@ impl From<&Reply> for SharedV3 {
             Reply::Next(offset) => Self::Next(offset.map(|offset| offset.0)),
             Reply::Acquired(acquired) => {
                 let acquired = acquired.iter();
-                Self::Acquired(acquired.map(|a| (a.first.0, a.last.0, a.count)).collect())
+                Self::Acquired(acquired.map(|range| (range.first.0, range.last.0, range.count)).collect())
             }
             Reply::Position(position) => Self::Position {
                 start: position.start.0,
@@ -394,18 +416,18 @@ impl From<&Reply> for SharedV3 {
 }
 
 impl From<SharedV3> for Reply {
-    fn from(shared: SharedV3) -> Self {
-        match shared {
+    fn from(response: SharedV3) -> Self {
+        match response {
             SharedV3::Done => Self::Done,
             SharedV3::Unknown => Self::Unknown,
             SharedV3::Next(offset) => Self::Next(offset.map(Offset)),
             SharedV3::Acquired(acquired) => {
-                let one = |(first, last, count)| Acquired {
+                let decode_range = |(first, last, count)| Acquired {
                     first: Offset(first),
                     last: Offset(last),
                     count,
                 };
-                Self::Acquired(acquired.into_iter().map(one).collect())
+                Self::Acquired(acquired.into_iter().map(decode_range).collect())
             }
             SharedV3::Position { start, done } => Self::Position(Position {
                 start: Offset(start),

@@ -49,56 +49,59 @@ impl ResponseCodec for WitnessCodec {
     }
 }
 
+/// The wire form of a request for the receiver's view of the nodes that the sender can't reach.
 #[derive(Archive, Serialize, Deserialize)]
 struct WitnessRequestV1 {
-    /// The asker's, to which the answer goes.
-    core: u16,
-    /// The nodes that the asker can't reach.
-    lost: Vec<i32>,
+    /// The requester's core that waits for the response.
+    core/*>reply_core*/: u16,
+    /// The nodes that the requester can't reach.
+    lost/*>unreachable_nodes*/: Vec<i32>,
 }
 
+/// The wire form of a [`Testimony`].
 #[derive(Archive, Serialize, Deserialize)]
 struct WitnessResponseV1 {
-    reached: Vec<i32>,
-    led: Vec<LedThereV1>,
+    reached/*>reachable_nodes*/: Vec<i32>,
+    led/*>led_groups*/: Vec<LedThereV1>,
     metadata_end: i64,
 }
 
+/// The wire form of a [`LedThere`].
 #[derive(Archive, Serialize, Deserialize)]
-struct LedThereV1 {
+struct LedThereV1/*>WitnessedGroupV1*/ {
     group: u64,
     leader: Option<i32>,
     epoch: i32,
     out_of_sync: Vec<i32>,
 }
 
-fn numbers(nodes: &[NodeId]) -> Vec<i32> {
+fn numbers/*>encode_node_ids*/(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
 }
 
-fn nodes(numbers: Vec<i32>) -> Vec<NodeId> {
+fn nodes/*>decode_node_ids*/(numbers: Vec<i32>) -> Vec<NodeId> {
     numbers.into_iter().map(NodeId).collect()
 }
 
 impl From<&Testimony> for WitnessResponseV1 {
-    fn from(testimony: &Testimony) -> Self {
-        let led = testimony.led.iter().map(|led| LedThereV1 {
+    fn from(report: &Testimony) -> Self {
+        let led = report.led.iter().map(|led| LedThereV1 {
             group: led.group.0,
             leader: led.leadership.leader.map(|node| node.0),
             epoch: led.leadership.epoch.0,
             out_of_sync: numbers(&led.out_of_sync),
         });
         Self {
-            reached: numbers(&testimony.reached),
+            reached: numbers(&report.reached),
             led: led.collect(),
-            metadata_end: testimony.metadata_end,
+            metadata_end: report.metadata_end,
         }
     }
 }
 
 impl From<WitnessResponseV1> for Testimony {
-    fn from(testimony: WitnessResponseV1) -> Self {
-        let led = testimony.led.into_iter().map(|led| LedThere {
+    fn from(report: WitnessResponseV1) -> Self {
+        let led = report.led.into_iter().map(|led| LedThere {
             group: GroupId(led.group),
             leadership: Leadership {
                 leader: led.leader.map(NodeId),
@@ -107,9 +110,9 @@ impl From<WitnessResponseV1> for Testimony {
             out_of_sync: nodes(led.out_of_sync),
         });
         Self {
-            reached: nodes(testimony.reached),
+            reached: nodes(report.reached),
             led: led.collect(),
-            metadata_end: testimony.metadata_end,
+            metadata_end: report.metadata_end,
         }
     }
 }

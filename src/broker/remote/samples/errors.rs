@@ -7,6 +7,7 @@ use super::parts::{Named, answer, framed, reply};
 use crate::Error;
 use crate::remote::{Frame, PeerResponse};
 
+/// Returns one response frame per error of feature level 4.
 pub(in crate::remote) fn frames() -> Named<Frame> {
     let mut frames = framed(without_content(), |error| reply(Err(error)));
     frames.extend(framed(with_content(), |error| reply(Err(error))));
@@ -17,8 +18,8 @@ pub(in crate::remote) fn frames() -> Named<Frame> {
     frames
 }
 
-/// The controller's answer to a change that it refuses.
-pub(super) fn refusal(kind: Kind) -> Frame {
+/// Returns the frame with which the controller refuses a change.
+pub(super) fn refusal/*>refusal_frame*/(kind: Kind) -> Frame {
     let message = "the reason".into();
     reply(Err(Error::Cluster(corelog_cluster::Error {
         kind,
@@ -26,7 +27,7 @@ pub(super) fn refusal(kind: Kind) -> Frame {
     })))
 }
 
-fn without_content() -> Named<Error> {
+fn without_content/*>errors_without_payload*/() -> Named<Error> {
     vec![
         ("error/unknown-partition", Error::UnknownPartition),
         ("error/unknown-topic-id", Error::UnknownTopicId),
@@ -53,7 +54,7 @@ fn without_content() -> Named<Error> {
     ]
 }
 
-fn with_content() -> Named<Error> {
+fn with_content/*>errors_with_payload*/() -> Named<Error> {
     let leader = Some(NodeId(1));
     let epoch = LeaderEpoch(2);
     let start = Offset(3);
@@ -80,7 +81,7 @@ fn with_content() -> Named<Error> {
     ]
 }
 
-fn refused_changes() -> Named<Kind> {
+fn refused_changes/*>controller_error_kinds*/() -> Named<Kind> {
     vec![
         ("refusal/invalid-topic", Kind::InvalidTopic),
         ("refusal/topic-exists", Kind::TopicExists),
@@ -104,7 +105,7 @@ fn refused_changes() -> Named<Kind> {
     ]
 }
 
-fn of_coordinators() -> Named<corelog_coordinator::Error> {
+fn of_coordinators/*>coordinator_errors*/() -> Named<corelog_coordinator::Error> {
     use corelog_coordinator::Error::*;
     vec![
         ("coordinator/loading", Loading),

@@ -1,4 +1,4 @@
-//! Samples of the questions and the news that nodes of feature level 4 send.
+//! Samples of the requests and notifications that nodes of feature level 4 send.
 
 use bytes::{BufMut, BytesMut};
 use corelog_base::{
@@ -23,6 +23,7 @@ use crate::api::{EndMarker, Leadership, MarkerEpoch};
 use crate::remote::{Frame, PeerRequest, SegmentPart};
 use crate::status::leaders::LeaderNews;
 
+/// Returns the sample requests and notifications of feature level 4.
 pub(in crate::remote) fn frames() -> Named<Frame> {
     let mut frames = vec![
         ("raft", Frame::Raft(heartbeat())),
@@ -50,7 +51,8 @@ pub(in crate::remote) fn frames() -> Named<Frame> {
     frames
 }
 
-/// Only `corelog-consensus` can build a message from its fields. It has the samples of all kinds.
+/// Returns a Raft heartbeat, decoded from bytes. Only `corelog-consensus` can build a message from
+/// its fields, and that crate has samples of all kinds.
 fn heartbeat() -> PeerMessage {
     // Version 2, kind 6, no flags and no entries.
     let mut bytes = BytesMut::from(&[2, 6, 0, 0, 0, 0, 0, 0][..]);
@@ -60,28 +62,28 @@ fn heartbeat() -> PeerMessage {
     PeerMessage::decode(bytes.freeze()).unwrap()
 }
 
-fn leaders() -> Frame {
-    let news = |group, leader, epoch| LeaderNews {
+fn leaders/*>leaders_frame*/() -> Frame {
+    let announcement = |group, leader, epoch| LeaderNews {
         group: GroupId(group),
         leadership: Leadership {
             leader,
             epoch: LeaderEpoch(epoch),
         },
     };
-    Frame::Leaders(vec![news(1, Some(NodeId(2)), 3), news(4, None, 5)])
+    Frame::Leaders(vec![announcement(1, Some(NodeId(2)), 3), announcement(4, None, 5)])
 }
 
-fn isr() -> Frame {
-    let behind = |node, since, has_forgotten| Behind {
+fn isr/*>isr_frame*/() -> Frame {
+    let replica = |node, since, has_lost_state| Behind {
         node: NodeId(node),
         since: TimestampMs(since),
-        has_forgotten,
+        has_forgotten: has_lost_state,
     };
-    let out_of_sync = vec![behind(2, 3, true), behind(4, 5, false)];
+    let out_of_sync = vec![replica(2, 3, true), replica(4, 5, false)];
     Frame::Isr(vec![(GroupId(1), out_of_sync), (GroupId(6), Vec::new())])
 }
 
-fn markers() -> PeerRequest {
+fn markers/*>markers_request*/() -> PeerRequest {
     let marker = |committed, rule| MarkerItem {
         group: GROUP,
         producer: ProducerId(2),
@@ -98,7 +100,7 @@ fn markers() -> PeerRequest {
     ])
 }
 
-fn topics() -> Named<AdminRequest> {
+fn topics/*>topic_requests*/() -> Named<AdminRequest> {
     let create = |validate_only| AdminRequest::CreateTopics {
         topics: vec![topic_spec()],
         validate_only,
@@ -122,7 +124,7 @@ fn topics() -> Named<AdminRequest> {
     ]
 }
 
-fn configs() -> Named<AdminRequest> {
+fn configs/*>config_requests*/() -> Named<AdminRequest> {
     let change = |name: &str, operation, value: Option<&str>| ConfigChange {
         name: name.into(),
         operation,
@@ -160,6 +162,7 @@ fn configs() -> Named<AdminRequest> {
     ]
 }
 
+/// Returns a node with all optional fields set.
 fn node() -> Node {
     let endpoint = |host: &str, port| Endpoint {
         host: host.into(),
@@ -184,7 +187,7 @@ fn node() -> Node {
     }
 }
 
-fn nodes() -> Named<AdminRequest> {
+fn nodes/*>node_requests*/() -> Named<AdminRequest> {
     let register = |node| AdminRequest::RegisterNode {
         cluster: CLUSTER,
         node,
@@ -223,7 +226,7 @@ fn nodes() -> Named<AdminRequest> {
     ]
 }
 
-fn replicas() -> Named<AdminRequest> {
+fn replicas/*>placement_requests*/() -> Named<AdminRequest> {
     let partition = PartitionIndex(3);
     let reassign = |nodes, keeps_count| AdminRequest::Reassign {
         partitions: vec![Reassignment {
@@ -255,7 +258,7 @@ fn replicas() -> Named<AdminRequest> {
     ]
 }
 
-fn transactions() -> Named<transactions::Request> {
+fn transactions/*>transaction_requests*/() -> Named<transactions::Request> {
     let producer = Producer {
         id: ProducerId(2),
         epoch: ProducerEpoch(3),
@@ -288,7 +291,7 @@ fn share_key() -> shares::Key {
     }
 }
 
-fn share_positions() -> Named<shares::Request> {
+fn share_positions/*>share_position_requests*/() -> Named<shares::Request> {
     use shares::Request::{Begin, Cut, Delete, Next, Read, Set};
     let key = share_key;
     let start = Offset(4);
@@ -311,7 +314,7 @@ fn share_positions() -> Named<shares::Request> {
     ]
 }
 
-fn share_deliveries() -> Named<shares::Request> {
+fn share_deliveries/*>share_delivery_requests*/() -> Named<shares::Request> {
     let connection = shares::ConnectionId(4);
     let batch = |first, last, control| shares::Batch {
         first: Offset(first),
@@ -352,7 +355,7 @@ fn share_deliveries() -> Named<shares::Request> {
     ]
 }
 
-fn segment_parts() -> Named<SegmentPart> {
+fn segment_parts/*>segment_requests*/() -> Named<SegmentPart> {
     let records = SegmentPart::Records {
         from: Offset(1),
         skip: 2,

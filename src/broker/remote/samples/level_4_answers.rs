@@ -1,4 +1,4 @@
-//! Samples of the answers that nodes of feature level 4 send.
+//! Samples of the responses that nodes of feature level 4 send.
 
 use bytes::Bytes;
 use corelog_base::{LogIndex, Offset, PartitionIndex, Term, TimestampMs};
@@ -12,22 +12,23 @@ use crate::api::admin::{AdminReply, CreatedTopic};
 use crate::api::{Produced, RemainingReplica};
 use crate::remote::{Frame, PeerResponse, SegmentPiece};
 
-const FAILED: Error = Error::TimedOut;
+const FAILED/*>SAMPLE_ERROR*/: Error = Error::TimedOut;
 
+/// Returns the sample responses of feature level 4.
 pub(in crate::remote) fn frames() -> Named<Frame> {
-    let mut frames = framed(of_the_controller(), |done| reply(Ok(done)));
+    let mut frames = framed(of_the_controller(), |result| reply(Ok(result)));
     frames.extend(framed(of_leaders(), answer));
     frames.extend(framed(of_replicas(), answer));
-    frames.extend(framed(of_transactions(), |done| {
-        answer(PeerResponse::Transaction(Ok(done)))
+    frames.extend(framed(of_transactions(), |result| {
+        answer(PeerResponse::Transaction(Ok(result)))
     }));
-    frames.extend(framed(of_share_groups(), |done| {
-        answer(PeerResponse::Share(done))
+    frames.extend(framed(of_share_groups(), |result| {
+        answer(PeerResponse::Share(result))
     }));
     frames
 }
 
-fn of_the_controller() -> Named<AdminReply> {
+fn of_the_controller/*>controller_replies*/() -> Named<AdminReply> {
     let topic = CreatedTopic {
         id: TOPIC,
         partitions: PartitionIndex(12),
@@ -54,7 +55,7 @@ fn of_the_controller() -> Named<AdminReply> {
     ]
 }
 
-fn of_leaders() -> Named<PeerResponse> {
+fn of_leaders/*>leader_responses*/() -> Named<PeerResponse> {
     let produced = Produced {
         base: Offset(3),
         log_start: Offset(1),
@@ -75,19 +76,19 @@ fn of_leaders() -> Named<PeerResponse> {
     ]
 }
 
-fn of_replicas() -> Named<PeerResponse> {
-    let remains = |is_whole: bool| {
+fn of_replicas/*>replica_responses*/() -> Named<PeerResponse> {
+    let remaining_replica = |is_complete: bool| {
         PeerResponse::RemainingReplica(Ok(Some(RemainingReplica {
             replica: member(1),
             last: (Term(7), LogIndex(8)),
             offsets: Offset(9)..Offset(10),
-            is_whole,
+            is_whole: is_complete,
             configuration: Configuration {
                 voters: vec![member(2), member(1), member(3)],
                 before: vec![member(4), member(5)],
                 learners: vec![member(6)],
                 epoch: 11,
-                is_final: !is_whole,
+                is_final: !is_complete,
             },
         })))
     };
@@ -97,8 +98,8 @@ fn of_replicas() -> Named<PeerResponse> {
     };
     let data = SegmentPiece::Data(Bytes::from_static(b"records"));
     vec![
-        ("answer/remains", remains(true)),
-        ("answer/remains/incomplete", remains(false)),
+        ("answer/remains", remaining_replica(true)),
+        ("answer/remains/incomplete", remaining_replica(false)),
         (
             "answer/remains/none",
             PeerResponse::RemainingReplica(Ok(None)),
@@ -113,18 +114,18 @@ fn of_replicas() -> Named<PeerResponse> {
     ]
 }
 
-fn of_transactions() -> Named<transactions::Reply> {
-    let each = vec![Ok(()), Err(corelog_coordinator::Error::NotInTransaction)];
+fn of_transactions/*>transaction_replies*/() -> Named<transactions::Reply> {
+    let results = vec![Ok(()), Err(corelog_coordinator::Error::NotInTransaction)];
     vec![
         ("answer/transaction/done", transactions::Reply::Done),
         (
             "answer/transaction/each",
-            transactions::Reply::Partitions(each),
+            transactions::Reply::Partitions(results),
         ),
     ]
 }
 
-fn of_share_groups() -> Named<shares::Reply> {
+fn of_share_groups/*>share_replies*/() -> Named<shares::Reply> {
     use shares::Reply::{Acquired, Done, Next, Position, Unknown};
     let acquired = shares::Acquired {
         first: Offset(3),

@@ -22,36 +22,37 @@ use crate::status::report::{DiskReport, Led, Link, Report};
 use crate::status::witness::{LedThere, Testimony};
 use crate::{Behind, Error};
 
+/// Returns the sample frames that feature level 5 added.
 pub(in crate::remote) fn frames() -> Named<Frame> {
     let report = |report| answer(PeerResponse::Health(Box::new(report)));
-    let lost = vec![NodeId(2), NodeId(1)];
-    let figures = PeerResponse::Status(Bytes::from_static(b"figures"));
+    let unreachable_nodes = vec![NodeId(2), NodeId(1)];
+    let metrics = PeerResponse::Status(Bytes::from_static(b"figures"));
     let mut frames = vec![
         ("health/ask", ask(PeerRequest::Health)),
         ("health/report", report(health())),
         ("health/report/empty", report(Report::default())),
         ("disk", disk()),
-        ("witness/ask", ask(PeerRequest::Witness(lost))),
+        ("witness/ask", ask(PeerRequest::Witness(unreachable_nodes))),
         ("witness/testimony", testimony()),
         ("bulletin/ask", ask(PeerRequest::Status)),
-        ("bulletin/tell", answer(figures)),
+        ("bulletin/tell", answer(metrics)),
         ("admin/report-file", ask_controller(file_report())),
     ];
     frames.extend(framed(policy(), |request| {
         ask_controller(AdminRequest::Policy(request))
     }));
-    frames.extend(framed(inspections(), |what| {
-        ask(PeerRequest::Inspect(GROUP, what))
+    frames.extend(framed(inspections(), |request| {
+        ask(PeerRequest::Inspect(GROUP, request))
     }));
-    frames.extend(framed(forwarded(), |what| {
-        ask(PeerRequest::Forwarded(what))
+    frames.extend(framed(forwarded(), |request| {
+        ask(PeerRequest::Forwarded(request))
     }));
     frames.extend(framed(answers(), answer));
     frames.extend(framed(refused_changes(), refusal));
     frames
 }
 
-fn health() -> Report {
+fn health/*>health_report*/() -> Report {
     let problem = Summary {
         node: Some(NodeId(2)),
         kind: "kind".into(),
@@ -74,7 +75,7 @@ fn health() -> Report {
         lagging: Vec::new(),
         is_changing: false,
     };
-    let lacking = Led {
+    let degraded = Led {
         out_of_sync: vec![Behind {
             node: NodeId(9),
             since: TimestampMs(10),
@@ -89,7 +90,7 @@ fn health() -> Report {
     };
     Report {
         findings: vec![problem, warning],
-        led: vec![led(5, 6), lacking, changing],
+        led: vec![led(5, 6), degraded, changing],
         unfit: vec![GroupId(14)],
         is_unfit: true,
         broken: vec![Link {
@@ -100,7 +101,7 @@ fn health() -> Report {
     }
 }
 
-fn disk() -> Frame {
+fn disk/*>disk_frame*/() -> Frame {
     let replica = |group, bytes, is_complete| ReplicaSize {
         group: GroupId(group),
         bytes,
@@ -112,7 +113,7 @@ fn disk() -> Frame {
     })
 }
 
-fn testimony() -> Frame {
+fn testimony/*>witness_frame*/() -> Frame {
     let led = |group, leader, epoch, out_of_sync| LedThere {
         group: GroupId(group),
         leadership: Leadership {
@@ -121,7 +122,7 @@ fn testimony() -> Frame {
         },
         out_of_sync,
     };
-    let testimony = Testimony {
+    let report = Testimony {
         reached: vec![NodeId(2), NodeId(1)],
         led: vec![
             led(3, Some(NodeId(4)), 5, vec![NodeId(6)]),
@@ -129,7 +130,7 @@ fn testimony() -> Frame {
         ],
         metadata_end: 9,
     };
-    answer(PeerResponse::Witness(testimony))
+    answer(PeerResponse::Witness(report))
 }
 
 fn file_report() -> AdminRequest {
@@ -144,7 +145,7 @@ pub(super) fn credential(mechanism: ScramMechanism) -> Credential {
     Credential::new(mechanism, 4096, b"salt", b"stored key", b"server key")
 }
 
-/// Each operation once, and each resource type, pattern type and permission at least once.
+/// Returns ACLs that cover each operation, resource type, pattern type and permission.
 fn acls() -> Vec<Acl> {
     use AclOperation::*;
     use PatternType::{Literal, Prefixed};
@@ -178,7 +179,7 @@ fn acls() -> Vec<Acl> {
     rows.map(acl).to_vec()
 }
 
-fn policy() -> Named<PolicyRequest> {
+fn policy/*>policy_requests*/() -> Named<PolicyRequest> {
     let change = UserChange {
         name: "ann".into(),
         set: vec![credential(ScramMechanism::Sha256)],
@@ -244,7 +245,7 @@ fn inspections() -> Named<Inspection> {
     ]
 }
 
-fn forwarded() -> Named<Forwarded> {
+fn forwarded/*>forwarded_requests*/() -> Named<Forwarded> {
     let mut batch = BatchBuilder::new(Codec::None);
     batch.push(TimestampMs(1), None, Some(b"v"), &[]).unwrap();
     let batch = batch.finish();
@@ -265,13 +266,13 @@ fn forwarded() -> Named<Forwarded> {
     ]
 }
 
-fn answers() -> Named<PeerResponse> {
-    let only = |fact: u8| {
+fn answers/*>responses*/() -> Named<PeerResponse> {
+    let with_only_flag = |flag: u8| {
         PeerResponse::Inspected(Some(Inspected {
-            has_state: fact == 0,
-            is_corrupt: fact == 1,
-            is_read: fact == 2,
-            holds: fact == 3,
+            has_state: flag == 0,
+            is_corrupt: flag == 1,
+            is_read: flag == 2,
+            holds: flag == 3,
         }))
     };
     // Release 23bcccd sends one clock, which stands for both.
@@ -282,10 +283,10 @@ fn answers() -> Named<PeerResponse> {
     };
     let batches = Bytes::from_static(b"batches");
     vec![
-        ("answer/inspected/has-state", only(0)),
-        ("answer/inspected/is-corrupt", only(1)),
-        ("answer/inspected/is-read", only(2)),
-        ("answer/inspected/holds", only(3)),
+        ("answer/inspected/has-state", with_only_flag(0)),
+        ("answer/inspected/is-corrupt", with_only_flag(1)),
+        ("answer/inspected/is-read", with_only_flag(2)),
+        ("answer/inspected/holds", with_only_flag(3)),
         ("answer/inspected/not-yet", PeerResponse::Inspected(None)),
         ("answer/records", PeerResponse::Records(Ok(batches))),
         (
@@ -299,7 +300,7 @@ fn answers() -> Named<PeerResponse> {
     ]
 }
 
-fn refused_changes() -> Named<Kind> {
+fn refused_changes/*>controller_error_kinds*/() -> Named<Kind> {
     vec![
         ("refusal/level-too-low", Kind::LevelTooLow),
         ("refusal/bad-credential", Kind::UnacceptableCredential),

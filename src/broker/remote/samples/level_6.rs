@@ -14,6 +14,7 @@ use crate::api::Told;
 use crate::api::admin::AdminRequest;
 use crate::remote::{Frame, PeerRequest, PeerResponse};
 
+/// Returns the sample frames that feature level 6 added.
 pub(in crate::remote) fn frames() -> Named<Frame> {
     let lookup = PeerRequest::StatusLookup(Bytes::from_static(b"lookup"));
     let clocks = Told {
@@ -32,10 +33,11 @@ pub(in crate::remote) fn frames() -> Named<Frame> {
         ("refusal/forbidden/group", ResourceType::Group),
         ("refusal/forbidden/cluster", ResourceType::Cluster),
     ];
-    frames.extend(framed(forbidden, |on| refusal(Kind::Forbidden(on))));
+    frames.extend(framed(forbidden, |resource_type| refusal(Kind::Forbidden(resource_type))));
     frames
 }
 
+/// Returns a request that sets the connection quota of an IP address.
 fn address_quota(address: QuotaName) -> AdminRequest {
     AdminRequest::Policy(PolicyRequest::AlterQuotas {
         changes: vec![QuotaChange {
@@ -49,6 +51,7 @@ fn address_quota(address: QuotaName) -> AdminRequest {
     })
 }
 
+/// Returns sample requests about mirrored topics and connection quotas.
 fn requests() -> Named<AdminRequest> {
     let target = |role| MirrorTarget {
         revision: 5,
@@ -74,6 +77,7 @@ fn requests() -> Named<AdminRequest> {
     ]
 }
 
+/// Returns one sample envelope per kind of caller.
 fn envelopes() -> Named<AdminRequest> {
     let super_user = Caller {
         principal: Principal::user("ann"),

@@ -9,6 +9,7 @@ use super::parts::{Named, TOPIC, ask_controller};
 use crate::api::admin::AdminRequest;
 use crate::remote::Frame;
 
+/// Returns the sample frames that feature level 7 added.
 pub(in crate::remote) fn frames() -> Named<Frame> {
     let changes = pair_changes().map(MirrorRequest::Pair).to_vec();
     vec![(

@@ -1,4 +1,4 @@
-//! Values that several samples contain, and the frames around questions and answers.
+//! Values that several samples share, and helpers that wrap requests and responses in frames.
 
 use corelog_base::{
     CoreId, GroupId, LeaderEpoch, LogIndex, Member, NodeId, Offset, PartitionIndex, Term,
@@ -11,8 +11,8 @@ use crate::api::Quorum;
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::remote::{Frame, PeerRequest, PeerResponse};
 
-/// Values with their names in the recorded file.
-pub(in crate::remote) type Named<T> = Vec<(&'static str, T)>;
+/// Sample values, each with its name in the recorded file.
+pub(in crate::remote) type Named/*>NamedSamples*/<T> = Vec<(&'static str, T)>;
 
 pub(super) const CORE: CoreId = CoreId(0x0a09);
 pub(super) const SLOT: u64 = 0x0807_0605_0403_0201;
@@ -20,7 +20,7 @@ pub(super) const GROUP: GroupId = GroupId(0x51);
 pub(super) const TOPIC: TopicId = TopicId(*b"id of the topic.");
 pub(super) const CLUSTER: ClusterId = ClusterId(*b"id of a cluster.");
 
-pub(super) fn ask(request: PeerRequest) -> Frame {
+pub(super) fn ask/*>request_frame*/(request: PeerRequest) -> Frame {
     Frame::Request {
         reply_core: CORE,
         slot: SLOT,
@@ -28,29 +28,29 @@ pub(super) fn ask(request: PeerRequest) -> Frame {
     }
 }
 
-pub(super) fn ask_controller(request: AdminRequest) -> Frame {
+pub(super) fn ask_controller/*>admin_request_frame*/(request: AdminRequest) -> Frame {
     ask(PeerRequest::Admin(request))
 }
 
-pub(super) fn answer(response: PeerResponse) -> Frame {
+pub(super) fn answer/*>response_frame*/(response: PeerResponse) -> Frame {
     Frame::Response {
         slot: SLOT,
         response,
     }
 }
 
-pub(super) fn reply(reply: crate::Result<AdminReply>) -> Frame {
+pub(super) fn reply/*>admin_reply_frame*/(reply: crate::Result<AdminReply>) -> Frame {
     let applied = LogIndex(0x52);
     answer(PeerResponse::Admin { applied, reply })
 }
 
-/// Puts each value into a frame.
+/// Wraps each sample in a frame, keeping its name.
 pub(super) fn framed<T>(values: Named<T>, frame: impl Fn(T) -> Frame) -> Named<Frame> {
     let values = values.into_iter();
     values.map(|(name, value)| (name, frame(value))).collect()
 }
 
-/// The replica on a node. Its id is 0x60 more than the node's.
+/// Returns a Raft member on `node`, whose replica id is the node's id plus 0x60.
 pub(super) fn member(node: u8) -> Member {
     Member {
         node: NodeId(node.into()),

@@ -1,4 +1,4 @@
-//! Why a broker did not do what another asked.
+//! The encoding of the errors that one broker returns to another.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -8,18 +8,23 @@ use corelog_cluster::{Kind, ResourceType};
 use crate::Error;
 use crate::remote::frame::FrameError;
 
-/// `kind` is the place in the list of `refusal`; what a kind does not use is zero or empty.
+/// The wire form of a broker [`Error`]. Fields that an error doesn't use are zero or empty.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct ErrorV1 {
-    kind: u8,
+    /// An index into [`PLAIN`], or the code of an error with a payload.
+    kind/*>code*/: u8,
+    /// The leader or controller to which the error redirects.
     node: Option<i32>,
-    first: i64,
-    second: i64,
-    text: String,
+    /// The leader epoch, the log start, or an index into [`KINDS`], depending on the code.
+    first/*>first_number*/: i64,
+    /// The log end, for an offset that is out of range.
+    second/*>second_number*/: i64,
+    text/*>message*/: String,
 }
 
-/// The kinds of refused changes by their number: frozen, new ones follow at the end.
-const KINDS: [Kind; 20] = [
+/// The kinds of the controller's errors, indexed by their number on the wire. The order is frozen:
+/// add new kinds at the end.
+const KINDS/*>CLUSTER_ERROR_KINDS*/: [Kind; 20] = [
     Kind::InvalidTopic,
     Kind::TopicExists,
     Kind::UnknownTopic,
@@ -42,9 +47,9 @@ const KINDS: [Kind; 20] = [
     Kind::Forbidden(ResourceType::Cluster),
 ];
 
-/// Errors without content, by their number: frozen, new ones follow at the end. Those with content
-/// have the numbers from [`FIRST_WITH_CONTENT`] on.
-const PLAIN: [Error; 19] = [
+/// The errors that carry no data, indexed by their code on the wire. The order is frozen: add new
+/// errors at the end.
+const PLAIN/*>ERRORS_WITHOUT_PAYLOAD*/: [Error; 19] = [
     Error::UnknownPartition,
     Error::UnknownTopicId,
     Error::EpochFenced,
@@ -65,57 +70,65 @@ const PLAIN: [Error; 19] = [
     Error::Stalled,
     Error::Stopping,
 ];
-const FIRST_WITH_CONTENT: u8 = 200;
+
+// The wire codes of the errors that carry data. The codes below 200 are for errors without data.
+const CODE_NOT_LEADER: u8 = 200;
+const CODE_OFFSET_OUT_OF_RANGE: u8 = 201;
+const CODE_INVALID_BATCH: u8 = 202;
+const CODE_STORAGE: u8 = 203;
+const CODE_READ_ONLY: u8 = 204;
+const CODE_NOT_CONTROLLER: u8 = 205;
+const CODE_CLUSTER_ERROR: u8 = 206;
 
 impl From<&Error> for ErrorV1 {
     fn from(error: &Error) -> Self {
-        let mut out = Self {
+        let mut encoded = Self {
             kind: 0,
             node: None,
             first: 0,
             second: 0,
             text: String::new(),
         };
-        let with_content = match error {
+        encoded.kind = match error {
             Error::NotLeader { leader, epoch } => {
-                (out.node, out.first) = (leader.map(|node| node.0), i64::from(epoch.0));
-                0
+                                encoded.node = leader.map(|node| node.0);
+                                encoded.first = i64::from(epoch.0);
+                                CODE_NOT_LEADER
             }
             Error::OffsetOutOfRange { start, end } => {
-                (out.first, out.second) = (start.0, end.0);
-                1
+                                encoded.first = start.0;
+                                encoded.second = end.0;
+                                CODE_OFFSET_OUT_OF_RANGE
             }
-            Error::InvalidBatch(why) => {
-                out.text.clone_from(why);
-                2
+            Error::InvalidBatch(reason) => {
+                encoded.text.clone_from(reason);
+                CODE_INVALID_BATCH
             }
-            Error::Storage(why) => {
-                out.text.clone_from(why);
-                3
+            Error::Storage(reason) => {
+                encoded.text.clone_from(reason);
+                CODE_STORAGE
             }
-            Error::ReadOnly(why) => {
-                out.text.clone_from(why);
-                4
+            Error::ReadOnly(reason) => {
+                encoded.text.clone_from(reason);
+                CODE_READ_ONLY
             }
             Error::NotController { leader } => {
-                out.node = leader.map(|node| node.0);
-                5
+                encoded.node = leader.map(|node| node.0);
+                CODE_NOT_CONTROLLER
             }
             Error::Cluster(error) => {
                 let kind = KINDS.iter().position(|kind| *kind == error.kind);
-                out.first = kind.map_or(-1, |kind| kind as i64);
-                out.text.clone_from(&error.message);
-                6
+                encoded.first = kind.map_or(-1, |kind| kind as i64);
+                encoded.text.clone_from(&error.message);
+                CODE_CLUSTER_ERROR
             }
             plain => {
-                let kind = PLAIN.iter().position(|known| known == plain);
-                let kind = kind.expect("every error without content has a number");
-                out.kind = u8::try_from(kind).expect("they are few");
-                return out;
-            }
-        };
-        out.kind = FIRST_WITH_CONTENT + with_content;
-        out
+                                let index = PLAIN.iter().position(|listed| listed == plain);
+                                let index = index.expect("every error that is sent between nodes has a code");
+                                u8::try_from(index).expect("the table has fewer than 256 errors")
+                            }
+                        };
+        encoded
     }
 }
 
@@ -123,25 +136,21 @@ impl TryFrom<ErrorV1> for Error {
     type Error = FrameError;
 
     fn try_from(error: ErrorV1) -> Result<Self, FrameError> {
-        if error.kind < FIRST_WITH_CONTENT {
-            let plain = PLAIN.get(usize::from(error.kind));
-            return plain.cloned().ok_or(FrameError);
-        }
-        let node = error.node.map(NodeId);
-        Ok(match error.kind - FIRST_WITH_CONTENT {
-            0 => Error::NotLeader {
+                let node = error.node.map(NodeId);
+                Ok(match error.kind {
+                    CODE_NOT_LEADER => Error::NotLeader {
                 leader: node,
                 epoch: LeaderEpoch(i32::try_from(error.first).map_err(|_| FrameError)?),
             },
-            1 => Error::OffsetOutOfRange {
+            CODE_OFFSET_OUT_OF_RANGE => Error::OffsetOutOfRange {
                 start: Offset(error.first),
                 end: Offset(error.second),
             },
-            2 => Error::InvalidBatch(error.text),
-            3 => Error::Storage(error.text),
-            4 => Error::ReadOnly(error.text),
-            5 => Error::NotController { leader: node },
-            6 => {
+            CODE_INVALID_BATCH => Error::InvalidBatch(error.text),
+            CODE_STORAGE => Error::Storage(error.text),
+            CODE_READ_ONLY => Error::ReadOnly(error.text),
+            CODE_NOT_CONTROLLER => Error::NotController { leader: node },
+            CODE_CLUSTER_ERROR => {
                 let kind = usize::try_from(error.first).ok();
                 let kind = kind.and_then(|kind| KINDS.get(kind)).ok_or(FrameError)?;
                 Error::Cluster(corelog_cluster::Error {
@@ -149,7 +158,7 @@ impl TryFrom<ErrorV1> for Error {
                     message: error.text,
                 })
             }
-            _ => return Err(FrameError),
+                        code => PLAIN.get(usize::from(code)).cloned().ok_or(FrameError)?,
         })
     }
 }

@@ -15,6 +15,7 @@ use crate::api::{EndMarker, MarkerEpoch};
 use crate::remote::codecs::traits::wrong_codec;
 use crate::remote::frame::{FrameError, PeerRequest};
 
+/// The wire form of the [`PeerRequest`]s of feature level 2.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum RequestV1 {
     CreateTopics {
@@ -31,53 +32,65 @@ pub(in crate::remote) enum RequestV1 {
         replace: bool,
         validate_only: bool,
     },
-    /// The node as a record of the metadata, in its own versions.
+    /// Registers a node. `node` is encoded as a metadata record, which is versioned separately.
     RegisterNode {
         cluster: [u8; 16],
         node: Vec<u8>,
     },
     ReserveProducerIds,
+    /// Requests the state of the controller quorum.
     Quorum,
+    /// Writes transaction markers.
     Markers(Vec<MarkerV1>),
+    /// Adds partitions to a transaction, or verifies that they are in it.
     Transaction(TransactionV1),
+    /// Requests a part of a replica's files.
     Segment(Box<SegmentPartV1>),
 }
 
-/// Older brokers find an archive by its size.
+// The size is frozen, because older brokers use it to locate the root of the archive.
 const _: () = assert!(size_of::<ArchivedRequestV1>() == 48);
 
+/// The wire form of a [`TopicSpec`], which describes a topic to create.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct TopicSpecV1 {
     name: String,
     partitions: i32,
     replication: i16,
+    /// The index and replica nodes of each manually assigned partition.
     assignments: Vec<(i32, Vec<i32>)>,
     configs: Vec<(String, Option<String>)>,
 }
 
+/// The wire form of a request to add partitions to a topic.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct NewPartitionsV1 {
     topic: String,
+    /// The topic's partition count after the change.
     total: i32,
+    /// The replica nodes of each new partition, if they are assigned manually.
     assignments: Vec<Vec<i32>>,
 }
 
+/// The wire form of a [`ConfigResource`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum ResourceV1 {
+pub(in crate::remote) enum ResourceV1/*>ConfigResourceV1*/ {
     Topic(String),
     Brokers,
     Broker(i32),
     Group(String),
 }
 
-/// `operation`: 0 set, 1 delete, 2 append, 3 subtract.
+/// The wire form of a change to one configuration setting.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct ConfigChangeV1 {
     name: String,
+    /// The operation's code: 0 set, 1 delete, 2 append, 3 subtract.
     operation: u8,
     value: Option<String>,
 }
 
+/// The wire form of a transaction marker for one partition.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct MarkerV1 {
     group: u64,
@@ -85,15 +98,15 @@ pub(in crate::remote) struct MarkerV1 {
     epoch: i16,
     committed: bool,
     coordinator_epoch: i32,
-    /// The marker's epoch is above the transaction's.
-    above: bool,
+    /// Whether the marker's producer epoch is higher than the transaction's (KIP-890).
+    above/*>bumps_epoch*/: bool,
 }
 
-pub(in crate::remote) fn nodes_out(nodes: &[NodeId]) -> Vec<i32> {
+pub(in crate::remote) fn nodes_out/*>encode_node_ids*/(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
 }
 
-pub(in crate::remote) fn nodes_in(nodes: Vec<i32>) -> Vec<NodeId> {
+pub(in crate::remote) fn nodes_in/*>decode_node_ids*/(nodes: Vec<i32>) -> Vec<NodeId> {
     nodes.into_iter().map(NodeId).collect()
 }
 
@@ -191,8 +204,8 @@ impl From<&PeerRequest> for RequestV1 {
                 Self::Markers(items.iter().map(MarkerV1::from).collect())
             }
             PeerRequest::Transaction(group, request) => {
-                let asked = TransactionV1::new(*group, request);
-                Self::Transaction(asked.expect("the asker has made sure of it"))
+                let encoded = TransactionV1::new(*group, request);
+                Self::Transaction(encoded.expect("only Add and Verify are sent between nodes"))
             }
             PeerRequest::Segment(group, part) => {
                 Self::Segment(Box::new(SegmentPartV1::new(*group, part)))
@@ -222,7 +235,7 @@ impl From<&AdminRequest> for RequestV1 {
                 let topic = |topic: &NewPartitions| NewPartitionsV1 {
                     topic: topic.topic.clone(),
                     total: topic.total,
-                    assignments: topic.assignments.iter().map(|n| nodes_out(n)).collect(),
+                    assignments: topic.assignments.iter().map(|nodes| nodes_out(nodes)).collect(),
                 };
                 Self::AddPartitions {
                     topics: topics.iter().map(topic).collect(),
@@ -317,12 +330,12 @@ impl TryFrom<RequestV1> for PeerRequest {
                     items.into_iter().map(MarkerItem::from).collect(),
                 ));
             }
-            RequestV1::Transaction(asked) => {
-                let group = GroupId(asked.group);
-                return Ok(Self::Transaction(group, asked.into_request()));
+            RequestV1::Transaction(encoded) => {
+                let group = GroupId(encoded.group);
+                return Ok(Self::Transaction(group, encoded.into_request()));
             }
-            RequestV1::Segment(asked) => {
-                let (group, part) = asked.into_part();
+            RequestV1::Segment(encoded) => {
+                let (group, part) = encoded.into_part();
                 return Ok(Self::Segment(group, part));
             }
         }))

@@ -22,51 +22,63 @@ use crate::status::cluster::Behind;
 use crate::status::leaders::LeaderNews;
 use crate::{Error, Outcomes};
 
+/// The wire form of the announcement of one group's leader.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct LeaderV1 {
+pub(in crate::remote) struct LeaderV1/*>LeaderAnnouncementV1*/ {
     group: u64,
     leader: Option<i32>,
     epoch: i32,
 }
 
+/// The wire form of the announcement of one group's out-of-sync replicas.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct IsrV1 {
+pub(in crate::remote) struct IsrV1/*>IsrUpdateV1*/ {
     group: u64,
-    behind: Vec<BehindV1>,
+    behind/*>out_of_sync*/: Vec<BehindV1>,
 }
 
+/// The wire form of [`Behind`].
 #[derive(Archive, Serialize, Deserialize)]
-struct BehindV1 {
+struct BehindV1/*>OutOfSyncReplicaV1*/ {
     node: i32,
-    since: i64,
-    has_forgotten: bool,
+    since/*>since_ms*/: i64,
+    has_forgotten/*>has_lost_state*/: bool,
 }
 
+/// The wire form of the [`PeerResponse`]s of feature level 2.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum ResponseV1 {
+    /// The controller's applied index, and the result for each topic to be created.
     Created(u64, Vec<Result<CreatedV1, ErrorV1>>),
+    /// The controller's applied index, and the result for each part of an admin request.
     Done(u64, Vec<Result<(), ErrorV1>>),
+    /// The controller's applied index, and the start and exclusive end of the reserved producer
+    /// ids.
     ProducerIds(u64, i64, i64),
+    /// The sender's applied metadata index, and the error that failed an entire admin request.
     Refused(u64, ErrorV1),
     Quorum(Result<QuorumV1, ErrorV1>),
+    /// The result of each transaction marker, or of a forwarded append.
     Produced(Vec<Result<ProducedV1, ErrorV1>>),
     Transaction(JoinedV1),
     Segment(Box<Result<SegmentPieceV1, ErrorV1>>),
 }
 
-/// Older brokers find an archive by its size.
+// The size is frozen, because older brokers use it to locate the root of the archive.
 const _: () = assert!(size_of::<ArchivedResponseV1>() == 56);
 
+/// The wire form of a [`CreatedTopic`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct CreatedV1 {
+pub(in crate::remote) struct CreatedV1/*>CreatedTopicV1*/ {
     id: [u8; 16],
     partitions: i32,
     replication: i16,
     configs: BTreeMap<String, String>,
 }
 
+/// The wire form of the state of the controller quorum.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct QuorumV1 {
+pub(in crate::remote) struct QuorumV1/*>QuorumStatusV1*/ {
     leader: i32,
     epoch: i32,
     high_watermark: i64,
@@ -74,9 +86,10 @@ pub(in crate::remote) struct QuorumV1 {
     voters: Vec<i32>,
 }
 
+/// The wire form of the result of appending one batch.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct ProducedV1 {
-    base: i64,
+pub(in crate::remote) struct ProducedV1/*>ProducedBatchV1*/ {
+    base/*>base_offset*/: i64,
     log_start: i64,
     append_time: i64,
 }
@@ -118,22 +131,24 @@ fn decode_wall_clock(body: &[u8]) -> Option<TimestampMs> {
     Some(TimestampMs(i64::from_le_bytes(*clock)))
 }
 
-fn outcomes_out<T, V>(outcomes: &Outcomes<T>, one: impl Fn(&T) -> V) -> Vec<Result<V, ErrorV1>> {
+/// Converts a list of results to its wire form.
+fn outcomes_out/*>encode_outcomes*/<T, V>(outcomes: &Outcomes<T>, encode_value: impl Fn(&T) -> V) -> Vec<Result<V, ErrorV1>> {
     let outcomes = outcomes.iter();
     outcomes
-        .map(|outcome| outcome.as_ref().map(&one).map_err(ErrorV1::from))
+        .map(|outcome| outcome.as_ref().map(&encode_value).map_err(ErrorV1::from))
         .collect()
 }
 
-fn outcomes_in<V, T>(
+/// Converts a list of results from its wire form. Fails if one of the errors is malformed.
+fn outcomes_in/*>decode_outcomes*/<V, T>(
     outcomes: Vec<Result<V, ErrorV1>>,
-    one: impl Fn(V) -> T,
+    decode_value: impl Fn(V) -> T,
 ) -> Result<Outcomes<T>, FrameError> {
-    let outcome = |outcome: Result<V, ErrorV1>| match outcome {
-        Ok(value) => Ok(Ok(one(value))),
+    let decode_outcome = |decode_outcome: Result<V, ErrorV1>| match decode_outcome {
+        Ok(value) => Ok(Ok(decode_value(value))),
         Err(error) => Error::try_from(error).map(Err),
     };
-    outcomes.into_iter().map(outcome).collect()
+    outcomes.into_iter().map(decode_outcome).collect()
 }
 
 impl From<&PeerResponse> for ResponseV1 {
@@ -149,14 +164,14 @@ impl From<&PeerResponse> for ResponseV1 {
                         configs: topic.configs.clone(),
                     }),
                 ),
-                Ok(AdminReply::Done(done)) => Self::Done(applied.0, outcomes_out(done, |()| ())),
+                Ok(AdminReply::Done(outcomes)) => Self::Done(applied.0, outcomes_out(outcomes, |()| ())),
                 Ok(AdminReply::ProducerIds(ids)) => {
                     Self::ProducerIds(applied.0, ids.start, ids.end)
                 }
                 Ok(AdminReply::Admitted { .. }) => wrong_codec(),
                 Err(error) => Self::Refused(applied.0, ErrorV1::from(error)),
             },
-            PeerResponse::Quorum(found, _) => {
+            PeerResponse::Quorum(result, _) => {
                 let quorum = |quorum: &Quorum| QuorumV1 {
                     leader: quorum.leader.0,
                     epoch: quorum.epoch.0,
@@ -164,7 +179,7 @@ impl From<&PeerResponse> for ResponseV1 {
                     log_end: quorum.log_end,
                     voters: nodes_out(&quorum.voters),
                 };
-                Self::Quorum(found.as_ref().map(quorum).map_err(ErrorV1::from))
+                Self::Quorum(result.as_ref().map(quorum).map_err(ErrorV1::from))
             }
             PeerResponse::Produced(outcomes) => {
                 Self::Produced(outcomes_out(outcomes, |produced| ProducedV1 {
@@ -174,9 +189,9 @@ impl From<&PeerResponse> for ResponseV1 {
                 }))
             }
             PeerResponse::Transaction(response) => Self::Transaction(JoinedV1::from(response)),
-            PeerResponse::Segment(told) => {
-                let told = told.as_ref().map(SegmentPieceV1::from);
-                Self::Segment(Box::new(told.map_err(ErrorV1::from)))
+            PeerResponse::Segment(result) => {
+                let result = result.as_ref().map(SegmentPieceV1::from);
+                Self::Segment(Box::new(result.map_err(ErrorV1::from)))
             }
             _ => wrong_codec(),
         }
@@ -197,8 +212,8 @@ impl TryFrom<ResponseV1> for PeerResponse {
                 })?;
                 (applied, Ok(AdminReply::Created(topics)))
             }
-            ResponseV1::Done(applied, done) => {
-                (applied, Ok(AdminReply::Done(outcomes_in(done, |()| ())?)))
+            ResponseV1::Done(applied, outcomes) => {
+                (applied, Ok(AdminReply::Done(outcomes_in(outcomes, |()| ())?)))
             }
             ResponseV1::ProducerIds(applied, start, end) => {
                 (applied, Ok(AdminReply::ProducerIds(start..end)))
@@ -229,8 +244,8 @@ impl TryFrom<ResponseV1> for PeerResponse {
             ResponseV1::Transaction(response) => {
                 return Ok(Self::Transaction(response.into_answer()?));
             }
-            ResponseV1::Segment(told) => {
-                return Ok(Self::Segment(match *told {
+            ResponseV1::Segment(result) => {
+                return Ok(Self::Segment(match *result {
                     Ok(piece) => Ok(piece.into()),
                     Err(error) => Err(Error::try_from(error)?),
                 }));
@@ -242,22 +257,22 @@ impl TryFrom<ResponseV1> for PeerResponse {
 }
 
 impl From<&LeaderNews> for LeaderV1 {
-    fn from(news: &LeaderNews) -> Self {
+    fn from(announcement: &LeaderNews) -> Self {
         Self {
-            group: news.group.0,
-            leader: news.leadership.leader.map(|node| node.0),
-            epoch: news.leadership.epoch.0,
+            group: announcement.group.0,
+            leader: announcement.leadership.leader.map(|node| node.0),
+            epoch: announcement.leadership.epoch.0,
         }
     }
 }
 
 impl From<&LeaderV1> for LeaderNews {
-    fn from(news: &LeaderV1) -> Self {
+    fn from(announcement: &LeaderV1) -> Self {
         Self {
-            group: GroupId(news.group),
+            group: GroupId(announcement.group),
             leadership: Leadership {
-                leader: news.leader.map(NodeId),
-                epoch: LeaderEpoch(news.epoch),
+                leader: announcement.leader.map(NodeId),
+                epoch: LeaderEpoch(announcement.epoch),
             },
         }
     }
@@ -278,12 +293,12 @@ impl From<&(GroupId, Vec<Behind>)> for IsrV1 {
 }
 
 impl From<IsrV1> for (GroupId, Vec<Behind>) {
-    fn from(news: IsrV1) -> Self {
-        let behind = news.behind.into_iter().map(|behind| Behind {
+    fn from(announcement: IsrV1) -> Self {
+        let behind = announcement.behind.into_iter().map(|behind| Behind {
             node: NodeId(behind.node),
             since: TimestampMs(behind.since),
             has_forgotten: behind.has_forgotten,
         });
-        (GroupId(news.group), behind.collect())
+        (GroupId(announcement.group), behind.collect())
     }
 }

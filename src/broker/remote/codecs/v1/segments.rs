@@ -1,4 +1,4 @@
-//! Files of a partition, for a replica that is rebuilt.
+//! The encodings of the requests for a replica's files, and of their responses.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -7,41 +7,51 @@ use corelog_log::{Position, SegmentFile};
 
 use crate::remote::{SegmentPart, SegmentPiece};
 
+/// The wire form of a request for a part of the files of a group's replica.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct SegmentPartV1 {
+pub(in crate::remote) struct SegmentPartV1/*>SegmentRequestV1*/ {
     group: u64,
     part: PartV1,
 }
 
-/// No segment has so many generations. In `Bytes`, it asks for records instead: `bytes` of them, from `base_offset`
-/// on, without as many bytes as the position says. A broker that does not know of it finds no such segment, and
-/// says so.
-const RECORDS: u32 = u32::MAX;
+/// A generation that no segment reaches, which turns a `Bytes` request into a request for batches.
+///
+/// The request then reads `bytes` bytes from the batch at `base_offset` on, and the position is the
+/// number of bytes to skip. An older broker responds that there is no such segment.
+const RECORDS/*>RECORDS_REQUEST_GENERATION*/: u32 = u32::MAX;
 
+/// The wire form of a [`SegmentPart`], which selects the data to read from a replica's files.
 #[derive(Archive, Serialize, Deserialize)]
-enum PartV1 {
+enum PartV1/*>SegmentSelectorV1*/ {
+    /// Lists the segments and the spill files of aborted transactions.
     List,
+    /// Reads a segment's map.
     Map(SegmentV1),
+    /// Reads a segment from a byte position. See [`RECORDS`] for a second meaning.
     Bytes(SegmentV1, u64),
-    Aside(i64),
+    /// Reads the spill file of aborted transactions that is named by this offset.
+    Aside/*>SpillFile*/(i64),
 }
 
+/// The wire form of a [`SegmentPiece`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum SegmentPieceV1 {
+pub(in crate::remote) enum SegmentPieceV1/*>SegmentResponseV1*/ {
+    /// The replica's segments, and the offsets that name its spill files.
     List(Vec<SegmentV1>, Vec<i64>),
     Data(Vec<u8>),
 }
 
-/// `index`, `term` and `next_offset` are of its last entry.
+/// The wire form of a [`SegmentFile`], which describes one segment.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct SegmentV1 {
+pub(in crate::remote) struct SegmentV1/*>SegmentFileV1*/ {
     base_offset: i64,
-    index: u64,
-    term: u64,
+    index/*>last_index*/: u64,
+    term/*>last_term*/: u64,
+    /// The offset after the segment's last entry.
     next_offset: i64,
     bytes: u64,
     generation: u32,
-    begun: i64,
+    begun/*>created_at_ms*/: i64,
 }
 
 impl From<&SegmentFile> for SegmentV1 {
@@ -82,7 +92,7 @@ impl SegmentPartV1 {
             SegmentPart::Bytes(file, position) => PartV1::Bytes(file.into(), *position),
             SegmentPart::Aside(name) => PartV1::Aside(name.0),
             SegmentPart::Records { from, skip, bytes } => {
-                let asked = SegmentV1 {
+                let pseudo_segment = SegmentV1 {
                     base_offset: from.0,
                     index: 0,
                     term: 0,
@@ -91,21 +101,22 @@ impl SegmentPartV1 {
                     generation: RECORDS,
                     begun: 0,
                 };
-                PartV1::Bytes(asked, *skip)
+                PartV1::Bytes(pseudo_segment, *skip)
             }
         };
         let group = group.0;
         Self { group, part }
     }
 
-    pub(super) fn into_part(self) -> (GroupId, SegmentPart) {
+    /// Decodes the group and the request for its files.
+    pub(super) fn into_part/*>into_request*/(self) -> (GroupId, SegmentPart) {
         let part = match self.part {
             PartV1::List => SegmentPart::List,
             PartV1::Map(file) => SegmentPart::Map(file.into()),
-            PartV1::Bytes(asked, skip) if asked.generation == RECORDS => SegmentPart::Records {
-                from: Offset(asked.base_offset),
+            PartV1::Bytes(pseudo_segment, skip) if pseudo_segment.generation == RECORDS => SegmentPart::Records {
+                from: Offset(pseudo_segment.base_offset),
                 skip,
-                bytes: u32::try_from(asked.bytes).unwrap_or(u32::MAX),
+                bytes: u32::try_from(pseudo_segment.bytes).unwrap_or(u32::MAX),
             },
             PartV1::Bytes(file, position) => SegmentPart::Bytes(file.into(), position),
             PartV1::Aside(name) => SegmentPart::Aside(Offset(name)),

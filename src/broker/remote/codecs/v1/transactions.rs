@@ -1,4 +1,5 @@
-//! What a partition's leader asks the coordinator of a transaction, and what that answers.
+//! The encodings of a partition leader's requests to a transaction coordinator, and of the
+//! responses.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -8,38 +9,47 @@ use corelog_coordinator::{Error, Producer, Result as Coordinated};
 
 use crate::remote::frame::FrameError;
 
+/// The wire form of a request to add partitions to a transaction, or to verify that they are in it.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct TransactionV1 {
-    /// Of the coordinator's partition.
+pub(in crate::remote) struct TransactionV1/*>TransactionRequestV1*/ {
+    /// The Raft group of the coordinator's partition.
     pub(super) group: u64,
-    id: String,
+    id/*>transactional_id*/: String,
     producer: i64,
     epoch: i16,
-    /// Topics by name, and partitions.
+    /// The topic name and index of each partition.
     partitions: Vec<(String, i32)>,
-    join: JoinV1,
+    join/*>operation*/: JoinV1,
 }
 
-/// Whether the partitions join the transaction now, and under which protocol.
+/// Selects whether partitions are only verified or added to a transaction, and under which
+/// protocol.
 #[derive(Archive, Serialize, Deserialize)]
-enum JoinV1 {
+enum JoinV1/*>TransactionOperationV1*/ {
+    /// Checks that the partitions are already in the transaction.
     Verify,
-    Classic,
-    Epochs,
+    /// Adds the partitions under the protocol before KIP-890.
+    Classic/*>AddClassic*/,
+    /// Adds the partitions under KIP-890, where each transaction has its own epoch.
+    Epochs/*>AddWithEpochs*/,
 }
 
-/// Errors are places in [`Error::ALL`].
+/// The wire form of a transaction coordinator's response. Errors are indexes into [`Error::ALL`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum JoinedV1 {
-    All,
-    Each(Vec<Result<(), u16>>),
+pub(in crate::remote) enum JoinedV1/*>TransactionResponseV1*/ {
+    /// The request succeeded for all partitions.
+    All/*>Done*/,
+    /// The result for each partition.
+    Each/*>PerPartition*/(Vec<Result<(), u16>>),
+    /// The entire request failed with this error.
     Refused(u16),
 }
 
 impl TransactionV1 {
-    /// None for what leaders don't ask.
+    /// Encodes an `Add` or `Verify` request. Returns `None` for other requests, which leaders never
+    /// send.
     pub(in crate::remote) fn new(group: GroupId, request: &Request) -> Option<Self> {
-        let (id, producer, partitions, join) = match request {
+        let (id, producer, partitions, operation) = match request {
             Request::Verify(Verify {
                 id,
                 producer,
@@ -51,19 +61,19 @@ impl TransactionV1 {
                 protocol,
                 partitions,
             }) => {
-                let each = |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
+                let flatten_topic = |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
                     let indexes = indexes.iter().map(|index| (topic.clone(), *index));
                     indexes.collect::<Vec<_>>()
                 };
-                let join = match protocol {
+                let operation = match protocol {
                     Protocol::Classic => JoinV1::Classic,
                     Protocol::Epochs => JoinV1::Epochs,
                 };
                 (
                     id,
                     producer,
-                    partitions.iter().flat_map(each).collect(),
-                    join,
+                    partitions.iter().flat_map(flatten_topic).collect(),
+                    operation,
                 )
             }
             _ => return None,
@@ -74,10 +84,11 @@ impl TransactionV1 {
             producer: producer.id.0,
             epoch: producer.epoch.0,
             partitions,
-            join,
+            join: operation,
         })
     }
 
+    /// Decodes the `Add` or `Verify` request for the coordinator.
     pub(super) fn into_request(self) -> Request {
         let producer = Producer {
             id: ProducerId(self.producer),
@@ -107,24 +118,26 @@ impl TransactionV1 {
     }
 }
 
-fn number(error: &Error) -> u16 {
-    let place = Error::ALL.iter().position(|known| known == error);
-    u16::try_from(place.expect("every error is listed")).expect("they are few")
+/// Returns the wire code of a coordinator's error.
+fn number/*>encode_error*/(error: &Error) -> u16 {
+    let index = Error::ALL.iter().position(|listed| listed == error);
+    u16::try_from(index.expect("every error is listed")).expect("the number of errors fits in 16 bits")
 }
 
-fn error(number: u16) -> Result<Error, FrameError> {
-    let known = Error::ALL.get(usize::from(number));
-    known.copied().ok_or(FrameError)
+/// Returns the coordinator's error for a wire code. Fails if the code is unknown.
+fn error/*>decode_error*/(code: u16) -> Result<Error, FrameError> {
+    let listed = Error::ALL.get(usize::from(code));
+    listed.copied().ok_or(FrameError)
 }
 
 impl From<&Coordinated<Reply>> for JoinedV1 {
     fn from(response: &Coordinated<Reply>) -> Self {
         match response {
-            Ok(Reply::Partitions(each)) => {
-                let each = each.iter().map(|one| one.as_ref().copied().map_err(number));
-                Self::Each(each.collect())
+            Ok(Reply::Partitions(results)) => {
+                let results = results.iter().map(|result| result.as_ref().copied().map_err(number));
+                Self::Each(results.collect())
             }
-            // What is asked here has no other answer.
+            // `Done` is the only other reply to `Add` and `Verify`.
             Ok(_) => Self::All,
             Err(error) => Self::Refused(number(error)),
         }
@@ -132,17 +145,18 @@ impl From<&Coordinated<Reply>> for JoinedV1 {
 }
 
 impl JoinedV1 {
-    pub(super) fn into_answer(self) -> Result<Coordinated<Reply>, FrameError> {
+    /// Decodes the coordinator's result. Fails if an error code is unknown.
+    pub(super) fn into_answer/*>into_result*/(self) -> Result<Coordinated<Reply>, FrameError> {
         Ok(match self {
             JoinedV1::All => Ok(Reply::Done),
-            JoinedV1::Each(each) => {
-                let each = each.into_iter().map(|one| match one {
+            JoinedV1::Each(results) => {
+                let results = results.into_iter().map(|result| match result {
                     Ok(()) => Ok(Ok(())),
-                    Err(number) => error(number).map(Err),
+                    Err(code) => error(code).map(Err),
                 });
-                Ok(Reply::Partitions(each.collect::<Result<_, _>>()?))
+                Ok(Reply::Partitions(results.collect::<Result<_, _>>()?))
             }
-            JoinedV1::Refused(number) => Err(error(number)?),
+            JoinedV1::Refused(code) => Err(error(code)?),
         })
     }
 }
