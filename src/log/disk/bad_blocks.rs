@@ -1,4 +1,4 @@
-//! Reading a file of which the disk has lost some blocks: the others are still there.
+//! Reads a file that has unreadable blocks, so that a bad sector costs only its own block.
 
 use std::future::Future;
 use std::io;
@@ -8,23 +8,24 @@ use corelog_rt::{AlignedBuf, File};
 use crate::codec::count;
 use crate::error::is_lost;
 
-/// How often a block is asked for before it counts as lost: some errors pass.
-const TRIES: usize = 3;
-/// If more blocks of a file are lost, that is no bad sector: the disk has failed, or nobody can reach it. What is on
-/// it may come back.
-const LOST_MAX: usize = 64;
+/// The number of failed reads after which a block counts as unreadable. Some errors are transient.
+const TRIES/*>READ_ATTEMPTS_MAX*/: usize = 3;
+/// The most unreadable blocks per file that are treated as bad sectors. With more, the disk has
+/// failed or is unreachable, and its data may come back.
+const LOST_MAX/*>BAD_BLOCKS_MAX*/: usize = 64;
 
-/// Reads like [`File::read`], but with zeros for blocks that the disk has lost. Their positions are added to `lost`.
+/// Reads like [`File::read`], but fills unreadable blocks with zeros and adds their positions to
+/// `bad_blocks`.
 ///
 /// # Errors
-/// Those that say nothing of single blocks, and any if too much is lost.
-// Not an async function: the simulator knows a read by the line that asks for it.
+/// If an error does not indicate a bad block, or if the file has too many bad blocks.
+// Not an async function: the simulator identifies a read by the caller's source line.
 #[track_caller]
-pub(crate) fn read_around(
+pub(crate) fn read_around/*>read_zeroing_bad_blocks*/(
     file: &File,
     buf: AlignedBuf,
     position: u64,
-    lost: &mut Vec<u64>,
+    bad_blocks: &mut Vec<u64>,
 ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> {
     let reading = file.read(buf, position);
     async move {
@@ -32,46 +33,48 @@ pub(crate) fn read_around(
         match result {
             Err(error) if is_lost(&error) => {
                 buf.set_len(0);
-                (read_blocks(file, &mut buf, position, lost).await, buf)
+                (read_blocks(file, &mut buf, position, bad_blocks).await, buf)
             }
             result => (result.map(drop), buf),
         }
     }
 }
 
-async fn read_blocks(
+/// Fills `buf` one block at a time. Retries a failed read, and uses zeros for a block that stays
+/// unreadable.
+async fn read_blocks/*>read_block_by_block*/(
     file: &File,
     buf: &mut AlignedBuf,
     position: u64,
-    lost: &mut Vec<u64>,
+    bad_blocks: &mut Vec<u64>,
 ) -> io::Result<()> {
     let end = file.bytes().await?.min(position + count(buf.capacity()));
     let mut block = AlignedBuf::uncleared(file.alignment() as usize);
-    let mut at = position;
-    while at < end {
-        let mut tries = 0;
+    let mut block_position = position;
+    while block_position < end {
+        let mut attempts = 0;
         let read = loop {
-            let (result, back) = file.read(block, at).await;
-            block = back;
-            tries += 1;
+            let (result, returned_block) = file.read(block, block_position).await;
+            block = returned_block;
+            attempts += 1;
             match result {
-                Err(error) if is_lost(&error) && tries < TRIES => {}
+                Err(error) if is_lost(&error) && attempts < TRIES => {}
                 result => break result,
             }
         };
         match read {
-            // Somebody has cut the file meanwhile.
+            // The file was truncated after its length was read.
             Ok(0) => break,
             Ok(_) => buf.extend_from_slice(&block),
-            Err(error) if is_lost(&error) && (lost.contains(&at) || lost.len() < LOST_MAX) => {
-                if !lost.contains(&at) {
-                    lost.push(at);
+            Err(error) if is_lost(&error) && (bad_blocks.contains(&block_position) || bad_blocks.len() < LOST_MAX) => {
+                if !bad_blocks.contains(&block_position) {
+                    bad_blocks.push(block_position);
                 }
-                buf.extend_zeros(block.capacity().min((end - at) as usize));
+                buf.extend_zeros(block.capacity().min((end - block_position) as usize));
             }
             Err(error) => return Err(error),
         }
-        at += count(block.capacity());
+        block_position += count(block.capacity());
     }
     Ok(())
 }

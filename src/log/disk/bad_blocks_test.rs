@@ -1,4 +1,4 @@
-//! A file with bad sectors.
+//! Tests of reads from a file with bad sectors.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -10,13 +10,16 @@ use corelog_rt::backend::FileBackend;
 
 use super::*;
 
-const BLOCK: usize = 4096;
+const BLOCK/*>BLOCK_BYTES*/: usize = 4096;
 
-/// Each block has its number in every byte.
+/// The error of a direct read of a bad sector.
+const ENODATA: i32 = 61;
+
+/// A file whose reads fail for chosen blocks. Every byte of a block holds the block's number.
 #[derive(Clone)]
-struct Bad {
+struct Bad/*>FaultyFile*/ {
     bytes: usize,
-    /// How often the disk gives nothing for a block.
+    /// The number of reads that will still fail, by block number.
     errors: Arc<Mutex<BTreeMap<usize, usize>>>,
 }
 
@@ -29,7 +32,8 @@ impl Bad {
         }
     }
 
-    fn fails(&self, blocks: std::ops::Range<usize>) -> bool {
+    /// Returns whether a read of these blocks fails, and uses up that failure.
+    fn fails/*>take_failure*/(&self, blocks: std::ops::Range<usize>) -> bool {
         let mut errors = self.errors.lock().unwrap();
         let Some((_, left)) = errors.range_mut(blocks).find(|(_, left)| **left > 0) else {
             return false;
@@ -39,7 +43,7 @@ impl Bad {
     }
 }
 
-type Written = (io::Result<()>, AlignedBuf);
+type Written/*>WriteResult*/ = (io::Result<()>, AlignedBuf);
 
 impl FileBackend for Bad {
     fn alignment(&self) -> u32 {
@@ -58,10 +62,10 @@ impl FileBackend for Bad {
         let from = position as usize;
         let to = self.bytes.min(from + buf.capacity());
         if self.fails(from / BLOCK..to.div_ceil(BLOCK)) {
-            return ready((Err(io::Error::from_raw_os_error(61)), buf));
+            return ready((Err(io::Error::from_raw_os_error(ENODATA)), buf));
         }
         buf.set_len(0);
-        let bytes = (from..to).map(|at| (at / BLOCK) as u8);
+        let bytes = (from..to).map(|byte_position| (byte_position / BLOCK) as u8);
         buf.extend_from_slice(&bytes.collect::<Vec<u8>>());
         ready((Ok(buf.len() as u32), buf))
     }
@@ -87,26 +91,27 @@ impl FileBackend for Bad {
     }
 }
 
-/// Reads eight blocks from the second one on. None if that fails.
-fn read(file: &Bad) -> Option<(Vec<u64>, Vec<u8>)> {
-    let mut lost = Vec::new();
+/// Reads blocks 1 to 8. Returns the numbers of the bad blocks and the first byte of each block, or
+/// `None` if the read fails.
+fn read/*>read_eight_blocks*/(file: &Bad) -> Option<(Vec<u64>, Vec<u8>)> {
+    let mut bad_blocks = Vec::new();
     let buf = AlignedBuf::uncleared(8 * BLOCK);
     let file = &File::new(file.clone());
     let (result, buf) = {
-        let reading = pin!(read_around(file, buf, BLOCK as u64, &mut lost));
+        let reading = pin!(read_around(file, buf, BLOCK as u64, &mut bad_blocks));
         match reading.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(read) => read,
-            Poll::Pending => panic!("nothing waits"),
+            Poll::Pending => panic!("the test file is always ready"),
         }
     };
     result.ok()?;
-    let lost = lost.iter().map(|at| at / BLOCK as u64);
-    let firsts = buf.chunks(BLOCK).map(|block| block[0]);
+    let bad_blocks = bad_blocks.iter().map(|position| position / BLOCK as u64);
+    let first_bytes = buf.chunks(BLOCK).map(|block| block[0]);
     assert!(
         buf.chunks(BLOCK)
             .all(|b| b.iter().all(|byte| *byte == b[0]))
     );
-    Some((lost.collect(), firsts.collect()))
+    Some((bad_blocks.collect(), first_bytes.collect()))
 }
 
 #[test]
@@ -123,21 +128,21 @@ fn a_bad_sector_costs_its_own_block() {
 }
 
 #[test]
-fn an_error_that_passes_costs_nothing() {
+fn an_error_that_passes_costs_nothing/*>a_transient_error_loses_nothing*/() {
     let file = Bad::new(20 * BLOCK, &[(3, 3)]);
     assert_eq!(read(&file), Some((vec![], (1..9).collect())));
 }
 
-/// A start that went on without it would take all of it for lost.
+/// Otherwise recovery would continue, and treat all data of an unreachable disk as lost.
 #[test]
-fn a_disk_that_gives_nothing_has_no_bad_sectors() {
-    let all: Vec<(usize, usize)> = (0..100).map(|block| (block, usize::MAX)).collect();
-    let file = Bad::new(100 * BLOCK, &all);
-    // Others of this file are known already.
-    let mut lost = vec![u64::MAX; LOST_MAX - 7];
+fn a_disk_that_gives_nothing_has_no_bad_sectors/*>too_many_bad_blocks_fail_the_read*/() {
+    let errors: Vec<(usize, usize)> = (0..100).map(|block| (block, usize::MAX)).collect();
+    let file = Bad::new(100 * BLOCK, &errors);
+    // Earlier reads of this file have found other bad blocks.
+    let mut bad_blocks = vec![u64::MAX; LOST_MAX - 7];
     let buf = AlignedBuf::uncleared(8 * BLOCK);
     let file = File::new(file);
-    let mut reading = pin!(read_around(&file, buf, 0, &mut lost));
+    let mut reading = pin!(read_around(&file, buf, 0, &mut bad_blocks));
     let read = reading
         .as_mut()
         .poll(&mut Context::from_waker(Waker::noop()));

@@ -1,4 +1,4 @@
-//! Steps on single files that the journal and the segments share.
+//! File operations that the journal and the segments share.
 
 use std::io;
 use std::path::Path;
@@ -8,7 +8,8 @@ use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 use super::bad_blocks::read_around;
 use crate::codec::{count, index, round_down, round_up};
 
-/// A new segment's file may have been left by a cycle that was cut short.
+/// Opens a file for writing. If `is_new`, creates the file, or truncates one that an interrupted
+/// settle cycle has left.
 pub(crate) async fn open_or_create(rt: &Runtime, path: &Path, is_new: bool) -> io::Result<File> {
     if !is_new {
         return rt.open(path, OpenMode::ReadWrite).await;
@@ -16,15 +17,16 @@ pub(crate) async fn open_or_create(rt: &Runtime, path: &Path, is_new: bool) -> i
     create_or_empty(rt, path, async { Ok(()) }).await
 }
 
-/// `before_emptying` runs only if the file exists.
-pub(crate) async fn create_or_empty(
+/// Creates a file for writing. If it exists, awaits `before_truncating` and then truncates it to
+/// zero bytes.
+pub(crate) async fn create_or_empty/*>create_or_truncate*/(
     rt: &Runtime,
     path: &Path,
-    before_emptying: impl Future<Output = io::Result<()>>,
+    before_truncating: impl Future<Output = io::Result<()>>,
 ) -> io::Result<File> {
     match rt.open(path, OpenMode::CreateNew).await {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            before_emptying.await?;
+            before_truncating.await?;
             let file = rt.open(path, OpenMode::ReadWrite).await?;
             file.set_len(0).await?;
             Ok(file)
@@ -33,8 +35,11 @@ pub(crate) async fn create_or_empty(
     }
 }
 
-/// Opens a segment whose batches end at `end`. A failed write may have left a greater length that is not durable. Writes
-/// within it don't change it, so their flushes would not cover it either: it is set and flushed again.
+/// Opens a segment for appending. Its batches end at the position `end`.
+///
+/// A failed write may have left a greater file length that is not durable. Writes within that
+/// length don't change it, so their flushes would not cover it either. So the length is set and
+/// flushed again.
 pub(crate) async fn open_to_append(rt: &Runtime, path: &Path, end: u64) -> io::Result<File> {
     let file = rt.open(path, OpenMode::ReadWrite).await?;
     let bytes = file.bytes().await?;
@@ -45,40 +50,42 @@ pub(crate) async fn open_to_append(rt: &Runtime, path: &Path, end: u64) -> io::R
     Ok(file)
 }
 
-/// The padding of the last block goes once everything before it is durable.
-pub(crate) async fn seal(file: &File, bytes: u64) -> io::Result<()> {
+/// Flushes a segment, then durably truncates it to `bytes`. This removes the padding of its last
+/// block.
+pub(crate) async fn seal/*>seal_segment_file*/(file: &File, bytes: u64) -> io::Result<()> {
     file.sync_data().await?;
     file.set_len(bytes).await?;
     file.sync_all().await
 }
 
-/// What became of bytes that were to be written again.
+/// The outcome of writing a range of a file again to make it durable.
 #[must_use]
-pub(crate) enum Rewritten {
+pub(crate) enum Rewritten/*>RewriteOutcome*/ {
+    /// The range was written and flushed.
     Written,
-    /// The disk does not give them any more.
-    Lost,
+    /// The range has an unreadable block, so nothing was written.
+    Lost/*>Unreadable*/,
 }
 
-/// Reads `bytes` of a file and commits them again, with all of the blocks that they lie in.
+/// Reads a range of a file, extended to whole blocks, and writes and flushes it again in place.
 ///
 /// # Errors
-/// What reading and writing say; `UnexpectedEof` if the file is shorter.
-pub(crate) async fn write_again(file: &File, at: u64, bytes: u64) -> io::Result<Rewritten> {
-    let block = u64::from(file.alignment());
-    let from = round_down(at, block);
-    let buf = AlignedBuf::with_capacity(index(round_up(at + bytes, block) - from));
-    let mut lost = Vec::new();
-    let (result, mut buf) = read_around(file, buf, from, &mut lost).await;
+/// If the read or the write fails. `UnexpectedEof` if the file ends before the range does.
+pub(crate) async fn write_again/*>rewrite_range*/(file: &File, position: u64, bytes: u64) -> io::Result<Rewritten> {
+    let block_bytes = u64::from(file.alignment());
+    let aligned_start = round_down(position, block_bytes);
+    let buf = AlignedBuf::with_capacity(index(round_up(position + bytes, block_bytes) - aligned_start));
+    let mut bad_blocks = Vec::new();
+    let (result, mut buf) = read_around(file, buf, aligned_start, &mut bad_blocks).await;
     result?;
-    if !lost.is_empty() {
+    if !bad_blocks.is_empty() {
         return Ok(Rewritten::Lost);
     }
-    if from + count(buf.len()) < at + bytes {
+    if aligned_start + count(buf.len()) < position + bytes {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    buf.pad_to(index(block));
-    file.commit(buf, from).await.0.map(|()| Rewritten::Written)
+    buf.pad_to(index(block_bytes));
+    file.commit(buf, aligned_start).await.0.map(|()| Rewritten::Written)
 }
 
 /// Removes a file that nothing refers to any more. A failure is only logged, because the next

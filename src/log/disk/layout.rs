@@ -1,4 +1,5 @@
-//! The names of files and folders under the data directory. See *Disk* in the formats.
+//! The names of files and directories under the data directory. See *Disk* in
+//! `docs/internals/formats.md`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,77 +9,87 @@ use corelog_rt::DirEntry;
 
 use crate::JournalId;
 
-/// Behind the name of a partition's folder: that of a log which is to take its place.
-pub(crate) const BESIDE: &str = ".next";
+/// The number of decimal digits of the offset in a file name.
+pub(crate) const OFFSET_DIGITS: usize = 20;
 
-/// Behind the name of a partition's folder.
-pub(crate) const FORMER: &str = ".old";
+/// The number of hex digits of the generation in the name of a compacted segment.
+const GENERATION_DIGITS: usize = 8;
 
-/// The same of a log that was set aside.
-pub(crate) const KEPT: &str = ".kept";
+/// The directory suffix of a new log that is staged to replace a partition's log.
+pub(crate) const BESIDE/*>NEXT_LOG_SUFFIX*/: &str = ".next";
 
-pub(crate) fn journal_folder(dir: &Path, id: JournalId) -> PathBuf {
-    dir.join("journal").join(format!("{:016x}", id.0))
+/// The directory suffix of a partition's former log, which a snapshot has replaced.
+pub(crate) const FORMER/*>FORMER_LOG_SUFFIX*/: &str = ".old";
+
+/// The directory suffix of a log that was set aside until a quorum confirms its records.
+pub(crate) const KEPT/*>KEPT_LOG_SUFFIX*/: &str = ".kept";
+
+/// Returns the directory of a journal's files.
+pub(crate) fn journal_folder/*>journal_dir_path*/(data_dir: &Path, id: JournalId) -> PathBuf {
+    data_dir.join("journal").join(format!("{:016x}", id.0))
 }
 
-/// The folder of a group's segments.
-pub(crate) fn folder(dir: &Path, topic: TopicId, partition: PartitionIndex) -> PathBuf {
-    dir.join("topics")
+/// Returns the directory of a partition's segments.
+pub(crate) fn folder/*>partition_dir_path*/(data_dir: &Path, topic: TopicId, partition: PartitionIndex) -> PathBuf {
+    data_dir.join("topics")
         .join(topic.to_string())
         .join(partition.to_string())
 }
 
-/// The file of a segment; compacted ones have a generation above 0.
-pub(crate) fn segment_path(folder: &Path, base_offset: Offset, generation: u32) -> PathBuf {
+/// Returns the path of a segment's file. Compacted segments have a generation above 0.
+pub(crate) fn segment_path(dir: &Path, base_offset: Offset, generation: u32) -> PathBuf {
     let base_offset = base_offset.0;
-    folder.join(match generation {
+    dir.join(match generation {
         0 => format!("{base_offset:020}.log"),
         _ => format!("{base_offset:020}.{generation:08x}.log"),
     })
 }
 
-pub(crate) fn map_path(folder: &Path, base_offset: Offset) -> PathBuf {
-    folder.join(format!("{:020}.map", base_offset.0))
+/// Returns the path of a segment's map, which is the same for all generations.
+pub(crate) fn map_path(dir: &Path, base_offset: Offset) -> PathBuf {
+    dir.join(format!("{:020}.map", base_offset.0))
 }
 
-/// Where the folder of a log lies before it takes the place of another one.
-pub(crate) fn beside(folder: &Path) -> PathBuf {
-    let mut name = folder.as_os_str().to_owned();
+/// Returns the directory in which a new log is staged before it replaces the log in `dir`.
+pub(crate) fn beside/*>next_log_path*/(dir: &Path) -> PathBuf {
+    let mut name = dir.as_os_str().to_owned();
     name.push(BESIDE);
     name.into()
 }
 
-/// Where the former log of a partition's folder is.
-pub(crate) fn former(folder: &Path) -> PathBuf {
-    named(folder, FORMER)
+/// Returns the directory to which the log in `dir` is moved when a snapshot replaces it.
+pub(crate) fn former/*>former_log_path*/(dir: &Path) -> PathBuf {
+    named(dir, FORMER)
 }
 
-pub(crate) fn named(folder: &Path, ending: &str) -> PathBuf {
-    let mut name = folder.as_os_str().to_owned();
-    name.push(ending);
+/// Returns `dir` with `suffix` appended to its last component.
+pub(crate) fn named/*>path_with_suffix*/(dir: &Path, suffix: &str) -> PathBuf {
+    let mut name = dir.as_os_str().to_owned();
+    name.push(suffix);
     name.into()
 }
 
-/// Files named by an offset, ascending.
-pub(crate) fn numbers<'a>(
+/// Returns the offset and the length of each file that is named by an offset and `suffix`, in
+/// ascending order.
+pub(crate) fn numbers/*>files_by_offset*/<'a>(
     entries: &'a [DirEntry],
     suffix: &'a str,
 ) -> impl Iterator<Item = (Offset, u64)> + 'a {
     entries.iter().filter_map(move |entry| {
         let name = entry.name.to_str()?.strip_suffix(suffix)?;
-        if name.len() != 20 {
+        if name.len() != OFFSET_DIGITS {
             return None;
         }
         Some((Offset(name.parse().ok()?), entry.bytes))
     })
 }
 
-/// Files of compacted segments: base offset and generation, ascending.
-pub(crate) fn generations(entries: &[DirEntry]) -> impl Iterator<Item = (Offset, u32)> + '_ {
+/// Returns the base offset and the generation of each compacted segment file, in ascending order.
+pub(crate) fn generations/*>compacted_segment_files*/(entries: &[DirEntry]) -> impl Iterator<Item = (Offset, u32)> + '_ {
     entries.iter().filter_map(|entry| {
         let name = entry.name.to_str()?.strip_suffix(".log")?;
         let (base, generation) = name.split_once('.')?;
-        if base.len() != 20 || generation.len() != 8 {
+        if base.len() != OFFSET_DIGITS || generation.len() != GENERATION_DIGITS {
             return None;
         }
         let generation = u32::from_str_radix(generation, 16).ok()?;
@@ -86,9 +97,9 @@ pub(crate) fn generations(entries: &[DirEntry]) -> impl Iterator<Item = (Offset,
     })
 }
 
-/// Of each segment the newest file.
-pub(crate) fn newest(entries: &[DirEntry]) -> BTreeMap<Offset, u32> {
-    let plain = numbers(entries, ".log").map(|(base, _)| (base, 0));
-    // Ascending: the last one of each counts.
-    plain.chain(generations(entries)).collect_tree()
+/// Returns the highest generation among the files of each segment, by base offset.
+pub(crate) fn newest/*>newest_generations*/(entries: &[DirEntry]) -> BTreeMap<Offset, u32> {
+    let uncompacted = numbers(entries, ".log").map(|(base, _)| (base, 0));
+    // Generations ascend, and the map keeps the last value of each key.
+    uncompacted.chain(generations(entries)).collect_tree()
 }

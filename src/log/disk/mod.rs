@@ -1,8 +1,8 @@
-//! Files and folders: their names, and the steps on them that must be durable.
+//! The names of the log's files and directories, and durable operations on them.
 //!
-//! It has no state, and knows nothing of what a file holds.
+//! This module has no state, and does not interpret the contents of files.
 
 pub(crate) mod bad_blocks;
 pub(crate) mod files;
-pub(crate) mod folders;
+pub(crate) mod folders/*>dirs*/;
 pub(crate) mod layout;

@@ -1,6 +1,7 @@
-//! Names the batches that went around the journal, and that a start has found corrupt in their segment.
+//! Handles bulk batches that recovery has found corrupt in their segment.
 //!
-//! Their references say exactly what is lost. So a log that lacks nothing else can be repaired: see `repair/placed.rs`.
+//! The journal's references identify the lost bytes exactly. So a log without other corruption can
+//! be repaired: see `repair/placed.rs`.
 
 use corelog_base::Entry;
 
@@ -10,25 +11,26 @@ use crate::codec::{count, index};
 use crate::journal::reference::{Place, Stored};
 use crate::{CorruptRange, RestoredGroup};
 
-/// Moves such batches from a group's entries to its corrupt ranges.
-pub(super) fn take_corrupt_batches(group: &mut RestoredGroup, kept: &mut ScannedGroup) {
-    let is_lost = |place: &Place| place.stored == Stored::Lost;
-    if !kept
+/// Moves the bulk batches whose data is lost from a group's entries to its corrupt ranges. Those
+/// that can be repaired are also recorded in `scanned`.
+pub(super) fn take_corrupt_batches/*>extract_corrupt_batches*/(group: &mut RestoredGroup, scanned: &mut ScannedGroup) {
+    let is_lost = |location: &Place| location.stored == Stored::Lost;
+    if !scanned
         .places
         .iter()
         .filter_map(|(_, p)| p.as_ref())
         .any(is_lost)
     {
-        forget_sealed_places(kept);
+        forget_sealed_places(scanned);
         return;
     }
-    let is_repairable = group.corruption.is_empty() && follows_map(group, kept);
+    let is_repairable = group.corruption.is_empty() && follows_map(group, scanned);
     let mut corruption = std::mem::take(&mut group.corruption);
     let entries = std::mem::take(&mut group.entries).into_iter();
-    for (entry, (sequence, place)) in entries.zip(std::mem::take(&mut kept.places)) {
-        let Some(place) = place.filter(is_lost) else {
+    for (entry, (sequence, location)) in entries.zip(std::mem::take(&mut scanned.places)) {
+        let Some(location) = location.filter(is_lost) else {
             group.entries.push(entry);
-            kept.places.push((sequence, place));
+            scanned.places.push((sequence, location));
             continue;
         };
         match corruption.last_mut() {
@@ -43,46 +45,49 @@ pub(super) fn take_corrupt_batches(group: &mut RestoredGroup, kept: &mut Scanned
             }),
         }
         if is_repairable {
-            let mut data = vec![0; index(place.written - place.position)];
+            // Zeros stand for the lost bytes. The reference holds the end of the batch.
+            let mut data = vec![0; index(location.written - location.position)];
             data.extend_from_slice(&entry.data);
             let data = data.into();
-            kept.corrupt_batches
-                .push((Entry { data, ..entry }, sequence, place));
+            scanned.corrupt_batches
+                .push((Entry { data, ..entry }, sequence, location));
         }
     }
     group.corruption = join_ranges(corruption);
-    // Where entries are lost, nobody knows what a file without a map holds.
-    kept.orphans.clear();
-    kept.replaced.clear();
+    // Entries are lost, and these files may hold records that are needed. So keep the files.
+    scanned.orphans.clear();
+    scanned.replaced.clear();
 }
 
-/// A segment whose file was lost is sealed before the entries that were placed in it. Those whose data the journal has go
-/// to the next one.
-fn forget_sealed_places(kept: &mut ScannedGroup) {
-    let Some(map) = kept.newest.as_deref() else {
+/// Clears the segment location of each unsettled entry that points into a sealed segment.
+///
+/// A segment whose file was lost is sealed before the entries that were placed in it. Entries whose
+/// data is in the journal then go to the next segment.
+fn forget_sealed_places/*>clear_locations_in_sealed_segments*/(scanned: &mut ScannedGroup) {
+    let Some(map) = scanned.newest.as_deref() else {
         return;
     };
-    for (_, place) in &mut kept.places {
-        place.take_if(|at| {
-            at.base_offset < map.base_offset || at.base_offset == map.base_offset && map.sealed
+    for (_, location) in &mut scanned.places {
+        location.take_if(|placed| {
+            placed.base_offset < map.base_offset || placed.base_offset == map.base_offset && map.sealed
         });
     }
 }
 
-/// Whether all placed entries lie back to back behind the end of the newest map.
-fn follows_map(group: &RestoredGroup, kept: &ScannedGroup) -> bool {
-    let Some(map) = kept.newest.as_deref().filter(|map| !map.sealed) else {
+/// Returns whether all bulk entries lie back to back after the settled bytes of the active segment.
+fn follows_map/*>are_contiguous_after_map*/(group: &RestoredGroup, scanned: &ScannedGroup) -> bool {
+    let Some(map) = scanned.newest.as_deref().filter(|map| !map.sealed) else {
         return false;
     };
     let mut end = Some(map.whole);
-    for (entry, (_, place)) in group.entries.iter().zip(&kept.places) {
-        end = match place {
+    for (entry, (_, location)) in group.entries.iter().zip(&scanned.places) {
+        end = match location {
             None => None,
-            Some(at) if (at.base_offset, Some(at.position)) != (map.base_offset, end) => {
+            Some(placed) if (placed.base_offset, Some(placed.position)) != (map.base_offset, end) => {
                 return false;
             }
-            Some(at) if at.stored == Stored::Lost => Some(at.written + count(entry.data.len())),
-            Some(at) => Some(at.position + count(entry.data.len())),
+            Some(placed) if placed.stored == Stored::Lost => Some(placed.written + count(entry.data.len())),
+            Some(placed) => Some(placed.position + count(entry.data.len())),
         };
     }
     true

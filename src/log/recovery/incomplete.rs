@@ -1,11 +1,12 @@
-//! The folder `incomplete`, which marks a journal that was opened after an incomplete scan.
+//! The directory `incomplete`, which marks a journal that was opened after an incomplete scan.
 //!
 //! Such a scan may have missed whole groups: see [`crate::Scan::is_incomplete`]. Only the metadata
 //! lists these groups, and a start may wait long for the metadata.
 //!
-//! Meanwhile the evidence of the loss may go: a corrupt frame is released, or another number of cores
-//! replaces all journals. After a kill, the next start would take a missing replica for a new one,
-//! and let it vote. So the mark makes each scan incomplete, until the missing groups are created.
+//! Meanwhile the evidence of the loss may disappear: a corrupt frame is released, or a change in
+//! the number of cores replaces all journals. After a crash, the next start would treat a missing
+//! replica as a new one, and let it vote. So the mark makes each scan incomplete, until the missing
+//! groups are created.
 
 use std::path::Path;
 
@@ -15,15 +16,16 @@ use crate::Error;
 use crate::disk::folders::make_folder;
 use crate::space_monitor::wait_for_space;
 
-/// The name of the mark, an empty folder in the journal's folder.
-pub(crate) const MARK: &str = "incomplete";
-/// A folder takes one block.
+/// The name of the empty directory that marks a journal as opened after an incomplete scan.
+pub(crate) const MARK/*>INCOMPLETE_MARK*/: &str = "incomplete";
+/// The disk space that the mark needs: one block for its directory.
 const MARK_BYTES: u64 = 4096;
 
-/// Marks a journal durably. Waits for space while the disk is full.
-pub(super) async fn mark(rt: &Runtime, journal_folder: &Path) -> Result<(), Error> {
-    while let Err(error) = make_folder(rt, &journal_folder.join(MARK)).await {
-        wait_for_space(rt, journal_folder, MARK_BYTES, error).await?;
+/// Durably marks a journal as opened after an incomplete scan. Waits for space while the disk is
+/// full.
+pub(super) async fn mark/*>mark_incomplete*/(rt: &Runtime, journal_dir: &Path) -> Result<(), Error> {
+    while let Err(error) = make_folder(rt, &journal_dir.join(MARK)).await {
+        wait_for_space(rt, journal_dir, MARK_BYTES, error).await?;
     }
     Ok(())
 }

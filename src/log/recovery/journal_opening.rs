@@ -1,6 +1,7 @@
-//! Opens a core's journal: continues the files that the scan has found, or creates the first one.
+//! Opens a core's journal: resumes the files that the scan has found, or creates the first one.
 //!
-//! Frames that were found and may not have been flushed are written again first. See `settle/reflush.rs` for the reason.
+//! Frames that may not have been flushed are written again first. See `settle/reflush.rs` for the
+//! reason.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -23,6 +24,11 @@ use crate::scheduler::{DiskScheduler, Urgency, WorkKind};
 use crate::space_monitor::{fitting_file_bytes, wait_for_space};
 use crate::{Error, JournalId, Options, Scan, Share};
 
+/// The block size that is assumed if no journal file reports its alignment.
+const DEFAULT_BLOCK_BYTES: u32 = 4096;
+
+/// Opens or creates a core's journal. Returns the journal and its block size in bytes. Waits for
+/// space while the disk is full.
 pub(crate) async fn open_journal(
     rt: &Runtime,
     options: &Options,
@@ -40,8 +46,8 @@ pub(crate) async fn open_journal(
         rt.random(),
     );
     fit(rt, &mut journal, options, share.claims.cores()).await?;
-    if let Some(found) = &share.found {
-        continue_journal(rt, &mut journal, found, options.journal.files_max).await?;
+    if let Some(scanned) = &share.found {
+        continue_journal(rt, &mut journal, scanned, options.journal.files_max).await?;
     }
     // The log and its scheduler don't exist yet.
     let scheduler = DiskScheduler::new(rt.clone(), Arc::default());
@@ -58,19 +64,20 @@ pub(crate) async fn open_journal(
             }
         }
     }
-    let block = journal.alignment().unwrap_or(4096);
-    Ok((journal, block))
+    let block_bytes = journal.alignment().unwrap_or(DEFAULT_BLOCK_BYTES);
+    Ok((journal, block_bytes))
 }
 
-/// Files are smaller than the options say where the file system is small.
-async fn fit(
+/// Sets the journal's file size and the space that it may take. On a small file system, files are
+/// smaller than configured.
+async fn fit/*>fit_to_file_system*/(
     rt: &Runtime,
     journal: &mut Journal,
     options: &Options,
     cores: u64,
 ) -> Result<(), Error> {
     let space = rt.space(&options.dir).await;
-    let space = space.map_err(|e| Error::io("look at the free space", &options.dir, e))?;
+    let space = space.map_err(|e| Error::io("check the free space of", &options.dir, e))?;
     let bytes = fitting_file_bytes(&options.journal, space.total_bytes, cores);
     if bytes < options.journal.file_bytes {
         let dir = options.dir.display();
@@ -78,50 +85,52 @@ async fn fit(
         tracing::info!("{dir}: this file system is small: journal files take {mib} MiB each");
     }
     journal.set_file_bytes(bytes);
-    // A core that is new here must not take the reserve before anybody has looked.
-    let spare = space.free_bytes.saturating_sub(options.disk_reserve_bytes);
-    journal.set_room(spare / cores.max(1));
+    // A new journal must not grow into the disk's reserve before the space monitor has run.
+    let spare_bytes = space.free_bytes.saturating_sub(options.disk_reserve_bytes);
+    journal.set_room(spare_bytes / cores.max(1));
     Ok(())
 }
 
-async fn continue_journal(
+/// Opens the scanned files of a journal, makes their frames durable, and removes surplus files.
+async fn continue_journal/*>resume_journal*/(
     rt: &Runtime,
     journal: &mut Journal,
-    found: &ScannedJournal,
+    scanned: &ScannedJournal,
     files_max: u32,
 ) -> Result<(), Error> {
-    journal.resume(found.sequences);
-    if found.files.is_empty() {
+    journal.resume(scanned.sequences);
+    if scanned.files.is_empty() {
         let dir = journal.dir().display();
-        tracing::error!("{dir}: this journal is gone, with all that was not in segments yet");
+        tracing::error!("{dir}: this journal is gone; entries that were not in segments yet are lost");
         journal.note_files_lost();
     }
     // The name of a file that was created just before the process died may not be durable.
     rt.sync_dir(journal.dir())
         .await
-        .map_err(|e| Error::io("flush folder", journal.dir(), e))?;
-    let (files, surplus) = without_surplus(found, files_max);
+        .map_err(|e| Error::io("flush directory", journal.dir(), e))?;
+    let (files, surplus) = without_surplus(scanned, files_max);
     let mut opened = Vec::new();
     let mut corrupt_through = 0;
-    let unsure = found.unsure();
-    for f in files {
-        let (file, lost) = open_reflushed(rt, &f, &unsure).await?;
-        // Memory has all that counts in it.
-        corrupt_through = corrupt_through.max(lost);
+    let unconfirmed = scanned.unsure();
+    for scanned_file in files {
+        let (file, last_unreadable) = open_reflushed(rt, &scanned_file, &unconfirmed).await?;
+        // A frame that has become unreadable is not lost: the scan has read its entries into
+        // memory.
+        corrupt_through = corrupt_through.max(last_unreadable);
         // Frames may have been written when the file had a smaller alignment.
-        let block = u64::from(file.alignment());
-        let whole = round_down(f.bytes, block);
+        let block_bytes = u64::from(file.alignment());
+        let aligned_bytes = round_down(scanned_file.bytes, block_bytes);
         opened.push(JournalFile {
-            number: f.number,
-            prewritten: whole,
+            number: scanned_file.number,
+            prewritten: aligned_bytes,
             file,
-            used: round_up(f.end, block),
-            first_sequence: f.first_sequence,
-            last_sequence: f.last_sequence,
+            used: round_up(scanned_file.end, block_bytes),
+            first_sequence: scanned_file.first_sequence,
+            last_sequence: scanned_file.last_sequence,
         });
     }
     journal.adopt_files(opened, corrupt_through);
-    // Only now: the frame that says that nothing in them counts may have been lost until then.
+    // Remove them last. The frame that releases them may not have been durable until now.
     for surplus in surplus {
         rt.remove_file(&surplus.path)
             .await
@@ -130,15 +139,16 @@ async fn continue_journal(
     Ok(())
 }
 
-/// Opens a journal file that was found. What the scan read of it is durable then, and so is its length:
-/// `unsure` are the frames of which no other says that they were flushed. Also gives the last of these that the disk
-/// has lost since; 0 if there is none.
-async fn open_reflushed(
+/// Opens a scanned journal file, flushes its length, and rewrites the frames in `unconfirmed`,
+/// which no later frame reports as flushed.
+///
+/// Also returns the highest of these sequences that has become unreadable since the scan, or 0.
+async fn open_reflushed/*>open_and_reflush*/(
     rt: &Runtime,
-    found: &FoundFile,
-    unsure: &RangeInclusive<u64>,
+    scanned: &FoundFile,
+    unconfirmed: &RangeInclusive<u64>,
 ) -> Result<(File, u64), Error> {
-    let path = &found.path;
+    let path = &scanned.path;
     let file = rt
         .open(path, OpenMode::ReadWrite)
         .await
@@ -146,15 +156,15 @@ async fn open_reflushed(
     file.sync_all()
         .await
         .map_err(|e| Error::io("flush journal file", path, e))?;
-    let frames = found.frames.iter();
-    let mut lost = 0;
-    for (at, header) in frames.filter(|(_, header)| unsure.contains(&header.sequence)) {
+    let frames = scanned.frames.iter();
+    let mut last_unreadable = 0;
+    for (position, header) in frames.filter(|(_, header)| unconfirmed.contains(&header.sequence)) {
         let bytes = u64::from(header.bytes);
         loop {
-            let error = match write_again(&file, *at, bytes).await {
+            let error = match write_again(&file, *position, bytes).await {
                 Ok(Rewritten::Written) => break,
                 Ok(Rewritten::Lost) => {
-                    lost = lost.max(header.sequence);
+                    last_unreadable = last_unreadable.max(header.sequence);
                     break;
                 }
                 Err(error) => Error::io("write journal frame again", path, error),
@@ -162,67 +172,71 @@ async fn open_reflushed(
             wait_for_space(rt, path.parent().unwrap_or(path), bytes, error).await?;
         }
     }
-    Ok((file, lost))
+    Ok((file, last_unreadable))
 }
 
-/// Makes durable what a scan read of a journal, whichever core goes on with its groups.
+/// Makes the scanned frames of a journal durable, regardless of which core takes over its groups.
 pub(crate) async fn reflush_journal(
     rt: &Runtime,
     dir: &Path,
-    found: &ScannedJournal,
+    scanned: &ScannedJournal,
 ) -> Result<(), Error> {
     rt.sync_dir(dir)
         .await
-        .map_err(|e| Error::io("flush folder", dir, e))?;
-    let unsure = found.unsure();
-    for file in found.files.iter().filter(|f| f.last_sequence > 0) {
-        let (_, lost) = open_reflushed(rt, file, &unsure).await?;
-        if lost > 0 {
-            // The next start judges again, with all that is there now.
-            let lost = std::io::Error::other("a frame can't be read any more: start again");
-            return Err(Error::io("write journal frame again", &file.path, lost));
+        .map_err(|e| Error::io("flush directory", dir, e))?;
+    let unconfirmed = scanned.unsure();
+    for file in scanned.files.iter().filter(|f| f.last_sequence > 0) {
+        let (_, last_unreadable) = open_reflushed(rt, file, &unconfirmed).await?;
+        if last_unreadable > 0 {
+            // The next start scans again, and then treats the frame as missing.
+            let error = std::io::Error::other("a frame has become unreadable: restart the node");
+            return Err(Error::io("write journal frame again", &file.path, error));
         }
     }
     Ok(())
 }
 
-/// The files of a journal, oldest first. Of those without anything that counts, the ones beyond the
-/// maximum are apart, to be removed: a full disk may have left any number of them, more than a process
-/// may open.
-fn without_surplus(found: &ScannedJournal, files_max: u32) -> (Vec<FoundFile>, Vec<FoundFile>) {
+/// Splits a journal's files into those to keep, oldest first, and those to remove.
+///
+/// Files without live frames are removed if they exceed `files_max`. A full disk may have left more
+/// of them than a process may open.
+fn without_surplus/*>split_off_surplus_files*/(scanned: &ScannedJournal, files_max: u32) -> (Vec<FoundFile>, Vec<FoundFile>) {
     let (mut unused, used): (Vec<_>, Vec<_>) =
-        (found.files.iter().cloned()).partition(|f| f.last_sequence == 0);
+        (scanned.files.iter().cloned()).partition(|f| f.last_sequence == 0);
+    // Keep the largest unused files, and at least one.
     unused.cold_sort_by_key(|f| (std::cmp::Reverse(f.bytes), f.number));
-    let places = (files_max as usize).saturating_sub(used.len());
-    let surplus = unused.split_off(places.max(1).min(unused.len()));
+    let unused_max = (files_max as usize).saturating_sub(used.len());
+    let surplus = unused.split_off(unused_max.max(1).min(unused.len()));
     unused.extend(used);
     unused.cold_sort_by_key(|f| (f.last_sequence, f.number));
     (unused, surplus)
 }
 
 impl ScannedJournal {
-    /// The frames that count and of which no other says that they were flushed.
-    pub(crate) fn unsure(&self) -> RangeInclusive<u64> {
+    /// Returns the sequences of the live frames that no later frame reports as flushed.
+    pub(crate) fn unsure/*>unconfirmed_sequences*/(&self) -> RangeInclusive<u64> {
         let headers = self
             .files
             .iter()
             .flat_map(|f| f.frames.iter().map(|(_, h)| h));
-        let sure = headers.map(|h| h.flushed_through).max().unwrap_or(0);
-        sure + 1..=self.sequences.last
+        let flushed_through = headers.map(|h| h.flushed_through).max().unwrap_or(0);
+        flushed_through + 1..=self.sequences.last
     }
 }
 
 impl Scan {
-    /// A process may have died before the flush of a record by which a log takes another one's place. The open
-    /// removes the old one, whichever core it is on: from then on a power loss must not take that record.
-    pub(crate) async fn reflush(&self, rt: &Runtime, dir: &Path) -> Result<(), Error> {
+    /// Flushes each journal with a group record that replaces a group's log by a staged one.
+    ///
+    /// The process may have died before that record was flushed. Opening the log removes the old
+    /// one, possibly on another core. From then on, the record must survive a power loss.
+    pub(crate) async fn reflush/*>reflush_replacement_records*/(&self, rt: &Runtime, data_dir: &Path) -> Result<(), Error> {
         let groups = self.groups.iter().zip(&self.kept);
-        let replacing = groups.filter(|(_, kept)| kept.are_beside);
+        let replacing = groups.filter(|(_, details)| details.are_beside);
         let journals: BTreeSet<JournalId> =
             replacing.map(|(group, _)| group.journal).collect_tree();
         for id in journals {
-            if let Some(found) = self.journals.get(&id) {
-                reflush_journal(rt, &journal_folder(dir, id), found).await?;
+            if let Some(scanned) = self.journals.get(&id) {
+                reflush_journal(rt, &journal_folder(data_dir, id), scanned).await?;
             }
         }
         Ok(())

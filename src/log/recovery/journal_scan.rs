@@ -1,4 +1,4 @@
-//! Reads a journal's files: every good frame, and what is left of the corrupt ones.
+//! Reads a journal's files: every valid frame, and the readable parts of corrupt ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -20,46 +20,52 @@ use crate::journal::frame::{EntryHead, FLAG_CLOSING, FrameHeader, parse_header};
 use crate::journal::reader::{STEP_BYTES, Window};
 use crate::{Error, JournalId};
 
-/// Read at once while scanning.
+/// The size of one read while a journal file is scanned.
 pub(crate) const WINDOW_BYTES: u64 = 4 << 20;
 
-/// One journal file as it was found.
+/// The result of scanning one journal file.
 #[derive(Clone, Debug)]
-pub(crate) struct FoundFile {
+pub(crate) struct FoundFile/*>ScannedJournalFile*/ {
+    /// The number in the file's name.
     pub number: u32,
     pub path: PathBuf,
+    /// The file's length, rounded down to the step of the scan.
     pub bytes: u64,
-    /// Behind the frame with the highest sequence.
-    pub end: u64,
-    /// Of its good frames at or above the journal's live_from; 0 if it has none.
+    /// The position at which the file's last live frame ends.
+    pub end/*>live_end*/: u64,
+    /// The lowest sequence among the file's live frames: the valid ones at or above the journal's
+    /// `live_from`. 0 if it has none.
     pub first_sequence: u64,
+    /// The highest sequence among the file's live frames, or 0.
     pub last_sequence: u64,
-    /// Where no good frame is, as positions.
+    /// The byte ranges that hold no valid frame.
     pub gaps: Vec<Range<u64>>,
-    /// Positions of good frames.
+    /// The position and the header of each valid frame.
     pub frames: Vec<(u64, FrameHeader)>,
-    /// Positions of blocks that the disk has lost.
-    pub lost: Vec<u64>,
+    /// The positions of unreadable blocks.
+    pub lost/*>bad_blocks*/: Vec<u64>,
     /// The file's alignment.
-    pub block: u64,
+    pub block/*>block_bytes*/: u64,
 }
 
 impl FoundFile {
-    /// Finds out which of its frames count, and where the last of them ends. A disk may have written one to another
-    /// place than it was told.
-    fn look_at_live(&mut self, live_from: u64) {
-        let live = self.frames.iter().filter(|(_, h)| h.sequence >= live_from);
-        let sequences = live.clone().map(|(_, h)| h.sequence);
+    /// Sets the sequence range and the end position of the file's live frames. They may be out of
+    /// order, because a disk can misdirect a write.
+    fn look_at_live/*>locate_live_frames*/(&mut self, live_from: u64) {
+        let live = self.frames.iter().filter(|(_, header)| header.sequence >= live_from);
+        let sequences = live.clone().map(|(_, header)| header.sequence);
         self.first_sequence = sequences.clone().min().unwrap_or(0);
         self.last_sequence = sequences.max().unwrap_or(0);
-        let ends = live.map(|(at, h)| at + u64::from(h.bytes));
+        let ends = live.map(|(position, header)| position + u64::from(header.bytes));
         self.end = ends.max().unwrap_or(0);
     }
 
-    /// How many frames behind the last good one may have been flushed, and are hidden by blocks that the disk has lost.
-    /// Each of them has lost a block, and so has the frame that said that it was flushed. So a single lost block hides
-    /// none: it may be what a write has left that was cut short.
-    async fn hidden_frames(&self, rt: &Runtime) -> Result<usize, Error> {
+    /// Returns how many flushed frames may be hidden by unreadable blocks after the last valid
+    /// frame.
+    ///
+    /// Each hidden frame has an unreadable block, and so has the frame that reported it as flushed.
+    /// So a single unreadable block hides none: a torn write may have left it.
+    async fn hidden_frames/*>count_hidden_frames*/(&self, rt: &Runtime) -> Result<usize, Error> {
         let is_last = |h: &FrameHeader| h.sequence == self.last_sequence;
         let mut frames = self.frames.iter();
         let is_closed = frames.any(|(_, h)| is_last(h) && h.flags & FLAG_CLOSING != 0);
@@ -69,67 +75,72 @@ impl FoundFile {
         let mut window = Window::open(rt, &self.path, STEP_BYTES).await?.around();
         let header = parse_header(window.get(self.end, STEP_BYTES).await?);
         let from = round_down(self.end, self.block);
-        let end = match header.filter(|h| h.sequence == self.last_sequence + 1) {
+        let next_frame_end = match header.filter(|h| h.sequence == self.last_sequence + 1) {
             Some(header) => self.end + u64::from(header.bytes),
             // Without its header, the frame may have had any length.
             None if window.into_lost().contains(&from) => self.bytes,
             None => self.end + self.block,
         };
-        let behind = || self.lost.iter().filter(|at| **at >= from);
-        Ok(if behind().any(|at| *at < end) {
-            behind().count() - 1
+        let later_bad_blocks = || self.lost.iter().filter(|position| **position >= from);
+        Ok(if later_bad_blocks().any(|position| *position < next_frame_end) {
+            later_bad_blocks().count() - 1
         } else {
             0
         })
     }
 }
 
-/// One journal, scanned.
-pub(crate) struct FoundJournal {
+/// The files and frames of one journal, as read from disk and before they are replayed.
+pub(crate) struct FoundJournal/*>JournalContents*/ {
     pub id: JournalId,
+    /// The classification of the journal's sequences as live, corrupt or torn.
     pub verdict: Verdict,
     pub files: Vec<FoundFile>,
-    /// Live frames and corrupt ones, ascending by sequence.
+    /// The contents of live and corrupt frames, by sequence.
     pub contents: BTreeMap<u64, Content>,
-    /// An earlier start may have missed groups, and has not recorded which: see `incomplete.rs`.
+    /// Whether an earlier start may have missed groups, and has not yet recorded which: see
+    /// `incomplete.rs`.
     pub has_incomplete_mark: bool,
 }
 
-/// Reads one journal. `keep` says which entries are still of interest: the data of others are left
-/// empty. `read` hears of every byte once it was looked at.
+/// Reads all files of a journal, and the segment data that its references point to.
+///
+/// Entries for which `needs_data` returns false get empty data. `on_progress` is called with the
+/// length of each file that was scanned.
 pub(crate) async fn read_journal(
     rt: &Runtime,
-    dir: &Path,
+    data_dir: &Path,
     id: JournalId,
-    keep: &dyn Fn(&EntryHead) -> bool,
-    read: &dyn Fn(u64),
+    needs_data: &dyn Fn(&EntryHead) -> bool,
+    on_progress: &dyn Fn(u64),
 ) -> Result<FoundJournal, Error> {
-    let folder = journal_folder(dir, id);
-    let listed = list(rt, &folder).await?;
+    let dir = journal_folder(data_dir, id);
+    let dir_entries = list(rt, &dir).await?;
     let mut journal = FoundJournal {
         id,
         verdict: Verdict::default(),
         files: Vec::new(),
         contents: BTreeMap::new(),
-        has_incomplete_mark: listed
+        has_incomplete_mark: dir_entries
             .iter()
             .any(|entry| entry.name == Path::new(incomplete::MARK)),
     };
-    let mut good = Good::new();
-    for (number, path) in numbered_files(&folder, &listed) {
-        let file = read_file(rt, id, number, &path, keep, &mut good).await?;
-        read(file.bytes);
+    let mut valid_frames = Good::new();
+    for (number, path) in numbered_files(&dir, &dir_entries) {
+        let file = read_file(rt, id, number, &path, needs_data, &mut valid_frames).await?;
+        on_progress(file.bytes);
         journal.files.push(file);
     }
-    drop_superseded(&mut journal.files, &mut good);
+    drop_superseded(&mut journal.files, &mut valid_frames);
     let frames = journal.files.iter().flat_map(|file| &file.frames);
     journal.verdict = judge(frames.map(|(_, header)| header));
-    // Where a start has begun one again, and was killed before its first frame, there is no file 0 either.
+    // A new journal has a file 0, so one without frames and without that file was lost. The same
+    // holds if a start has recreated it, and was killed before its first frame.
     if journal.verdict.highest == 0 && journal.files.iter().all(|file| file.number > 0) {
         journal.verdict = Verdict::gone();
     }
     for sequence in &journal.verdict.live {
-        if let Some((_, entries)) = good.remove(sequence) {
+        if let Some((_, entries)) = valid_frames.remove(sequence) {
             journal.contents.insert(*sequence, Content::Good(entries));
         }
     }
@@ -144,49 +155,52 @@ pub(crate) async fn read_journal(
         }
     }
     find_corrupt(rt, &mut journal).await?;
-    resolve(rt, dir, &mut journal.contents, keep).await?;
+    resolve(rt, data_dir, &mut journal.contents, needs_data).await?;
     Ok(journal)
 }
 
-/// By sequence: where the generation of a good frame begins, and its entries.
-type Good = BTreeMap<u64, (u64, Vec<JournalEntry>)>;
+/// The valid frames of a journal by sequence, each with the first sequence of its generation and
+/// its entries.
+type Good/*>ValidFrames*/ = BTreeMap<u64, (u64, Vec<JournalEntry>)>;
 
-/// Leaves out frames that an earlier start could not read, and the disk gives after all: that start has used their
-/// sequences again.
-fn drop_superseded(files: &mut [FoundFile], good: &mut Good) {
+/// Drops frames whose sequences a later generation has used again. This happens if a start could
+/// not read a frame that is readable now.
+fn drop_superseded/*>drop_superseded_frames*/(files: &mut [FoundFile], valid_frames: &mut Good) {
     let frames = files.iter().flat_map(|file| &file.frames);
-    let starts: BTreeSet<u64> = frames.map(|(_, h)| h.generation_first).collect_tree();
-    let counts = |sequence: u64, generation_first: u64| {
-        let last = starts.range(..=sequence).next_back();
+    let generation_starts: BTreeSet<u64> = frames.map(|(_, header)| header.generation_first).collect_tree();
+    let is_current = |sequence: u64, generation_first: u64| {
+        let last = generation_starts.range(..=sequence).next_back();
         last.is_none_or(|last| *last <= generation_first)
     };
     for file in files {
         file.frames
-            .retain(|(_, h)| counts(h.sequence, h.generation_first));
+            .retain(|(_, header)| is_current(header.sequence, header.generation_first));
     }
-    good.retain(|sequence, (generation_first, _)| counts(*sequence, *generation_first));
+    valid_frames.retain(|sequence, (generation_first, _)| is_current(*sequence, *generation_first));
 }
 
-fn numbered_files(folder: &Path, listed: &[DirEntry]) -> Vec<(u32, PathBuf)> {
-    let numbered = listed.iter().filter_map(|entry| {
+/// Returns the number and the path of each journal file in a directory.
+fn numbered_files/*>journal_file_paths*/(dir: &Path, dir_entries: &[DirEntry]) -> Vec<(u32, PathBuf)> {
+    let numbered = dir_entries.iter().filter_map(|entry| {
         let name = entry.name.to_str()?.strip_suffix(".journal")?;
-        Some((name.parse().ok()?, folder.join(&entry.name)))
+        Some((name.parse().ok()?, dir.join(&entry.name)))
     });
     numbered.collect()
 }
 
-async fn read_file(
+/// Scans one journal file for frames and gaps, and adds its entries to `valid_frames`.
+async fn read_file/*>scan_journal_file*/(
     rt: &Runtime,
     id: JournalId,
     number: u32,
     path: &Path,
-    keep: &dyn Fn(&EntryHead) -> bool,
-    good: &mut Good,
+    needs_data: &dyn Fn(&EntryHead) -> bool,
+    valid_frames: &mut Good,
 ) -> Result<FoundFile, Error> {
     let mut window = Window::open(rt, path, WINDOW_BYTES).await?.around();
     let step = STEP_BYTES;
     let bytes = round_down(window.file_bytes(), step);
-    let mut found = FoundFile {
+    let mut scanned = FoundFile {
         number,
         path: path.to_path_buf(),
         bytes,
@@ -198,37 +212,40 @@ async fn read_file(
         lost: Vec::new(),
         block: u64::from(window.alignment()),
     };
-    let mut at = 0;
-    while at < bytes {
-        if let Some((header, entries)) = window.frame(at, id).await? {
-            // One that is not kept still cuts off what it replaced.
+    let mut position = 0;
+    while position < bytes {
+        if let Some((header, entries)) = window.frame(position, id).await? {
+            // Keep the header of an entry whose data is not needed. It still truncates the entries
+            // that it replaced.
             let copied = entries.iter().map(|e| JournalEntry {
                 head: e.head,
-                data: Data::Own(if keep(&e.head) {
+                data: Data::Own(if needs_data(&e.head) {
                     Bytes::copy_from_slice(e.data)
                 } else {
                     Bytes::new()
                 }),
             });
+            // If a sequence was used twice, the later generation wins.
             let first = header.generation_first;
-            if good
+            if valid_frames
                 .get(&header.sequence)
                 .is_none_or(|other| other.0 <= first)
             {
-                good.insert(header.sequence, (first, copied.collect()));
+                valid_frames.insert(header.sequence, (first, copied.collect()));
             }
-            found.frames.push((at, header));
-            at += u64::from(header.bytes);
+            scanned.frames.push((position, header));
+            position += u64::from(header.bytes);
             continue;
         }
-        match found.gaps.last_mut() {
-            Some(gap) if gap.end == at => gap.end = at + step,
-            _ => found.gaps.push(at..at + step),
+        // The length in an invalid frame is not trusted, so advance by one step.
+        match scanned.gaps.last_mut() {
+            Some(gap) if gap.end == position => gap.end = position + step,
+            _ => scanned.gaps.push(position..position + step),
         }
-        at += step;
+        position += step;
     }
-    found.lost = window.into_lost();
-    Ok(found)
+    scanned.lost = window.into_lost();
+    Ok(scanned)
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! Frames where nobody expects them.
+//! Tests of frames at unexpected positions and from superseded generations.
 
 use super::*;
 use crate::journal::frame::MetadataBefore;
 
-/// A file of frames of one block each, by the begin of their generation and their sequence.
+/// Builds a file of one-block frames, each given as the first sequence of its generation and its
+/// own sequence.
 fn file(frames: &[(u64, u64)]) -> FoundFile {
     let header = |(generation_first, sequence): (u64, u64)| FrameHeader {
         flags: 0,
@@ -35,24 +36,25 @@ fn file(frames: &[(u64, u64)]) -> FoundFile {
     }
 }
 
-/// The disk has written the last one over an earlier one. The next frame goes behind all of them.
+/// The disk has written the last frame over an earlier one. The next frame must follow all live
+/// frames.
 #[test]
-fn a_file_ends_behind_all_that_counts() {
+fn a_file_ends_behind_all_that_counts/*>a_file_ends_after_all_live_frames*/() {
     let mut file = file(&[(1, 3), (1, 9), (1, 5), (1, 6), (1, 7), (1, 2)]);
     file.look_at_live(3);
     assert_eq!((file.first_sequence, file.last_sequence), (3, 9));
     assert_eq!(file.end, 5 * 4096, "the last one is from an earlier use");
 }
 
-/// A start could not read the frames 3 to 5 of the first generation, and wrote others of these sequences.
+/// A start could not read frames 3 to 5 of the first generation, and used their sequences again.
 #[test]
 fn what_a_start_has_missed_does_not_come_back() {
     let mut files = [
         file(&[(1, 1), (1, 2), (3, 3), (3, 4)]),
         file(&[(1, 3), (1, 4), (1, 5)]),
     ];
-    let mut good = Good::from([(2, (1, vec![])), (4, (3, vec![])), (5, (1, vec![]))]);
-    drop_superseded(&mut files, &mut good);
+    let mut valid_frames = Good::from([(2, (1, vec![])), (4, (3, vec![])), (5, (1, vec![]))]);
+    drop_superseded(&mut files, &mut valid_frames);
     assert_eq!(files.map(|file| file.frames.len()), [4, 0]);
-    assert_eq!(good.into_keys().collect::<Vec<_>>(), [2, 4]);
+    assert_eq!(valid_frames.into_keys().collect::<Vec<_>>(), [2, 4]);
 }

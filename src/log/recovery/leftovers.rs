@@ -1,7 +1,8 @@
-//! Compacted segments as a start finds them, and what a compaction that was cut short has left.
+//! Scans a partition's compacted segments, and finds the files that an interrupted compaction has
+//! left.
 //!
-//! A map says which file is its segment's, by its generation; only those of segments with a
-//! compacted file are read here. See *Compaction* in the formats.
+//! The generation in a map selects its segment's file. Only the maps of segments with a compacted
+//! file are read here. See *Compaction* in `docs/internals/formats.md`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,114 +15,114 @@ use corelog_rt::{AlignedBuf, DirEntry, OpenMode, Runtime};
 use super::segment_scan::FoundSegments;
 use crate::codec::index;
 use crate::disk::bad_blocks::read_around;
-use crate::disk::layout::{generations, map_path, numbers, segment_path};
+use crate::disk::layout::{OFFSET_DIGITS, generations, map_path, numbers, segment_path};
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_file::find_map;
 use crate::segment::meta::SegmentMeta;
 use crate::{Error, Position};
 
-const PIECE_BYTES: usize = 1 << 20;
+/// The size of one read while a compacted segment is verified.
+const PIECE_BYTES/*>VERIFY_READ_BYTES*/: usize = 1 << 20;
 
-/// What a folder holds of compacted segments.
-pub(crate) struct Compacted {
-    /// Ascending.
-    pub list: Vec<SegmentMeta>,
-    /// Files that were replaced, or that were to replace others: they do not count.
-    pub gone: Vec<PathBuf>,
-    /// Files whose map is missing, by base offset and generation: they may be all that there is of some records.
+/// The compacted segments in a partition's directory, and the leftovers of compaction.
+#[derive(Default)]
+pub(crate) struct Compacted/*>CompactedScan*/ {
+    /// The compacted segments that have a map, ascending by base offset.
+    pub list/*>segments*/: Vec<SegmentMeta>,
+    /// The files that compaction has replaced, and its output files that never took effect.
+    pub gone/*>obsolete_files*/: Vec<PathBuf>,
+    /// The base offset and the generation of each file whose map is missing. Such a file may hold
+    /// the only copy of its records.
     pub unmapped: Vec<(Offset, u32)>,
-    /// Offsets that a file lacks, because it is gone or shorter than its map says, or corrupt beside what it has replaced.
-    pub missing: Vec<Range<Offset>>,
-    /// Compaction has looked at every record below.
-    pub clean: Offset,
+    /// The offsets that are lost because a file is missing or shorter than its map states. Also
+    /// includes the corrupt offsets of a file whose predecessors still exist.
+    pub missing/*>missing_offsets*/: Vec<Range<Offset>>,
+    /// The offset below which compaction has processed every record.
+    pub clean/*>clean_offset*/: Offset,
 }
 
-/// Looks at the maps of every segment that has a compacted file.
-pub(crate) async fn look_at_compacted(
+/// Reads the map of every segment that has a compacted file, and determines which files are current
+/// and which are obsolete.
+pub(crate) async fn look_at_compacted/*>scan_compacted_segments*/(
     rt: &Runtime,
-    folder: &Path,
+    dir: &Path,
     entries: &[DirEntry],
 ) -> Result<Compacted, Error> {
     let files: Vec<(Offset, u32)> = generations(entries).collect();
     let bases: BTreeSet<Offset> = files.iter().map(|(base, _)| *base).collect_tree();
-    let mut found = Compacted {
-        list: Vec::new(),
-        gone: Vec::new(),
-        unmapped: Vec::new(),
-        missing: Vec::new(),
-        clean: Offset(0),
-    };
+    let mut scan = Compacted::default();
     let maps: BTreeSet<Offset> = numbers(entries, ".map").map(|(base, _)| base).collect();
-    let plain: BTreeSet<Offset> = numbers(entries, ".log").map(|(base, _)| base).collect();
-    // Whatever begins below is part of a compacted segment that is there.
-    let mut covered = Offset(0);
+    let uncompacted: BTreeSet<Offset> = numbers(entries, ".log").map(|(base, _)| base).collect();
+    // A segment that begins below this offset was merged into an earlier compacted segment.
+    let mut covered_end = Offset(0);
     for base in bases {
-        let gone_before = found.gone.len();
+        let obsolete_before = scan.gone.len();
         let generations = files.iter().filter(|(b, _)| *b == base).map(|(_, g)| *g);
-        // Each map is replaced by the next one, and what is merged goes once it is covered.
-        if base >= covered && !maps.contains(&base) {
+        // A map is only replaced by a rename, or removed after a merge. So this map was lost.
+        if base >= covered_end && !maps.contains(&base) {
             let unmapped = generations.map(|generation| (base, generation));
-            found.unmapped.extend(unmapped);
+            scan.unmapped.extend(unmapped);
             continue;
         }
-        let map = if base >= covered {
-            find_map(rt, folder, base).await?
+        let map = if base >= covered_end {
+            find_map(rt, dir, base).await?
         } else {
             None
         };
         let generation = map.as_ref().map(|map| map.generation);
-        let unreadable = base >= covered && map.is_none();
+        let unreadable = base >= covered_end && map.is_none();
         for other in generations.filter(|g| Some(*g) != generation) {
-            // With a map that is lost nobody knows which file counts: they are left to look at.
+            // Without a readable map the current file is unknown, so keep all files for inspection.
             if !unreadable {
-                found.gone.push(segment_path(folder, base, other));
+                scan.gone.push(segment_path(dir, base, other));
             }
         }
         let Some(map) = map.filter(|map| map.generation > 0) else {
             continue;
         };
-        if plain.contains(&base) {
-            found.gone.push(segment_path(folder, base, 0));
+        if uncompacted.contains(&base) {
+            scan.gone.push(segment_path(dir, base, 0));
         }
-        covered = map.settled.next_offset;
-        found.clean = found.clean.max(map.clean);
-        for part in maps.range(base.plus(1)..).take_while(|b| **b < covered) {
-            found.gone.push(map_path(folder, *part));
+        covered_end = map.settled.next_offset;
+        scan.clean = scan.clean.max(map.clean);
+        for part in maps.range(base.plus(1)..).take_while(|b| **b < covered_end) {
+            scan.gone.push(map_path(dir, *part));
         }
-        for part in plain.range(base.plus(1)..).take_while(|b| **b < covered) {
-            found.gone.push(segment_path(folder, *part, 0));
+        for part in uncompacted.range(base.plus(1)..).take_while(|b| **b < covered_end) {
+            scan.gone.push(segment_path(dir, *part, 0));
         }
-        let path = segment_path(folder, base, map.generation);
+        let path = segment_path(dir, base, map.generation);
         let bytes = file_bytes(entries, &path);
         if bytes < map.bytes {
-            found.missing.push(map.offsets_in(bytes, map.bytes));
-        } else if map.bytes > 0 && found.gone.len() > gone_before {
+            scan.missing.push(map.offsets_in(bytes, map.bytes));
+        } else if map.bytes > 0 && scan.gone.len() > obsolete_before {
+            // The files that this one replaced are about to be removed, so verify it first.
             let corrupt = corrupt_offsets(rt, &path, &map).await;
-            found
-                .missing
-                .extend(corrupt.map_err(|e| Error::io("check compacted segment", &path, e))?);
+            let corrupt = corrupt.map_err(|e| Error::io("check compacted segment", &path, e))?;
+            scan.missing.extend(corrupt);
         }
-        found.list.push(SegmentMeta::of(&map));
+        scan.list.push(SegmentMeta::of(&map));
     }
-    found.gone.cold_sort();
-    found.gone.dedup();
-    Ok(found)
+    scan.gone.cold_sort();
+    scan.gone.dedup();
+    Ok(scan)
 }
 
-/// Reads all of a compacted file, on whose word a start is about to remove those that it has replaced.
-async fn corrupt_offsets(
+/// Verifies a whole compacted segment against its map, and returns the offset ranges of its corrupt
+/// chunks.
+async fn corrupt_offsets/*>find_corrupt_offsets*/(
     rt: &Runtime,
     path: &Path,
     map: &SegmentMap,
 ) -> io::Result<Vec<Range<Offset>>> {
     let file = rt.open(path, OpenMode::Read).await?;
     let mut corrupt = Vec::new();
-    for piece in (0..map.bytes).step_by(PIECE_BYTES) {
+    for position in (0..map.bytes).step_by(PIECE_BYTES) {
         let buf = AlignedBuf::with_capacity(PIECE_BYTES);
-        let (result, buf) = read_around(&file, buf, piece, &mut Vec::new()).await;
+        let (result, buf) = read_around(&file, buf, position, &mut Vec::new()).await;
         result?;
-        let bytes = &buf[..buf.len().min(index(map.bytes - piece))];
-        for (number, chunk) in (piece / CHUNK_BYTES..).zip(bytes.chunks(index(CHUNK_BYTES))) {
+        let bytes = &buf[..buf.len().min(index(map.bytes - position))];
+        for (number, chunk) in (position / CHUNK_BYTES..).zip(bytes.chunks(index(CHUNK_BYTES))) {
             if !map.is_sound(number, chunk) {
                 corrupt.push(map.offsets_in(number * CHUNK_BYTES, (number + 1) * CHUNK_BYTES));
             }
@@ -131,43 +132,47 @@ async fn corrupt_offsets(
     Ok(corrupt)
 }
 
-/// The length of a file among the entries of its folder, which are in the order of their names. 0 if it isn't there.
+/// Returns the length of the file at `path`, or 0 if it is not listed. `entries` must be sorted by
+/// name.
 fn file_bytes(entries: &[DirEntry], path: &Path) -> u64 {
-    let found =
+    let search =
         entries.binary_search_by(|entry| Some(entry.name.as_os_str()).cmp(&path.file_name()));
-    found
+    search
         .ok()
-        .and_then(|at| entries.get(at))
+        .and_then(|entry_index| entries.get(entry_index))
         .map_or(0, |entry| entry.bytes)
 }
 
-/// Files that a start removes: those that compaction has replaced, and those without a map. Trimming takes a map before
-/// its segment, and a segment that is being made gets its map last. Any other one has lost it, and still has its records
-/// for `corelog log salvage`.
-pub(crate) fn needless(
-    found: Option<&FoundSegments>,
+/// Returns the files that recovery may remove: first those that compaction has replaced, then
+/// unneeded ones without a map.
+///
+/// Retention removes a map before its segment, and a new segment gets its map last. Any other
+/// segment without a map has lost it, and is kept for `corelog log salvage`.
+pub(crate) fn needless/*>removable_files*/(
+    scanned: Option<&FoundSegments>,
     start: LogStart,
     settled: Position,
 ) -> (Vec<PathBuf>, Vec<PathBuf>) {
-    let Some(found) = found else {
+    let Some(scanned) = scanned else {
         return Default::default();
     };
-    let goes = |path: &&PathBuf| {
+    let is_removable = |path: &&PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str());
-        let base = name.and_then(|name| name.get(..20)?.parse().ok());
+        let base = name.and_then(|name| name.get(..OFFSET_DIGITS)?.parse().ok());
         base.map(Offset).is_none_or(|base| {
-            let next = found.list.iter().find(|next| next.base_offset > base);
-            let is_below = next.is_some_and(|next| next.base_offset <= start.offset);
-            base >= settled.next_offset || is_below
+            let next = scanned.list.iter().find(|next| next.base_offset > base);
+            let is_below_start = next.is_some_and(|next| next.base_offset <= start.offset);
+            base >= settled.next_offset || is_below_start
         })
     };
-    let orphans = found.orphans.iter().filter(goes).cloned();
-    // What a missing file has replaced may be the only copy of its records.
-    let is_whole = found
+    let orphans = scanned.orphans.iter().filter(is_removable).cloned();
+    // If a compacted file is missing, the files that it replaced may hold the only copy of its
+    // records.
+    let is_intact = scanned
         .lost
         .missing
         .iter()
         .all(|lost| lost.end <= start.offset);
-    let replaced = found.replaced.iter().filter(|_| is_whole).cloned();
+    let replaced = scanned.replaced.iter().filter(|_| is_intact).cloned();
     (replaced.collect(), orphans.collect())
 }

@@ -1,4 +1,5 @@
-//! What a start misses of a group: by its record, by its maps, and by what the journal still has.
+//! Finds the entries that a group has lost, by comparing its group record, its maps and the
+//! journal.
 
 use corelog_base::{LogIndex, Offset};
 
@@ -6,7 +7,8 @@ use super::replay::Finished;
 use crate::journal::group_record::GroupRecord;
 use crate::{CorruptRange, Position, RestoredGroup};
 
-pub(crate) fn all_after(last: Position) -> CorruptRange {
+/// Returns a corrupt range that begins after `last` and has no known end.
+pub(crate) fn all_after/*>corrupt_range_after*/(last: Position) -> CorruptRange {
     CorruptRange {
         first: last.index.next(),
         last: LogIndex(u64::MAX),
@@ -15,19 +17,21 @@ pub(crate) fn all_after(last: Position) -> CorruptRange {
     }
 }
 
-/// The maps must say at least as much as the record. The rest is lost, up to the entries that the journal still has.
-/// Gives the loss, and the position behind it.
-pub(crate) fn lost_settled(
+/// Returns the entries that the group record reports as settled but the maps lack, and the position
+/// at which they end.
+///
+/// `settled` is the end of the maps. The loss ends where the journal still has the entries.
+pub(crate) fn lost_settled/*>find_lost_settled*/(
     record: &GroupRecord,
     settled: Position,
-    finished: &Finished,
+    replayed: &Finished,
 ) -> Option<(CorruptRange, Position)> {
     let mut end = record.settled;
-    // What went around the journal lies in the file whose map is lost.
-    let has_placed = finished.entries.iter().any(|(_, _, place)| place.is_some());
-    for (_, entry, place) in finished.entries.iter().rev() {
+    // The data of bulk entries is in the segment whose map is lost.
+    let has_bulk_entries = replayed.entries.iter().any(|(_, _, location)| location.is_some());
+    for (_, entry, location) in replayed.entries.iter().rev() {
         let is_first = entry.index == settled.index.next();
-        if entry.index == end.index && place.is_none() && !(is_first && has_placed) {
+        if entry.index == end.index && location.is_none() && !(is_first && has_bulk_entries) {
             // The term of the entry before it is not known, and is no higher.
             end = Position {
                 index: LogIndex(entry.index.0 - 1),
@@ -45,12 +49,13 @@ pub(crate) fn lost_settled(
     (end.index > settled.index).then_some((lost, end))
 }
 
-/// Entries that the hard state calls committed and that are not here.
-pub(crate) fn lost_commit(
+/// Returns a corrupt range after the log's end if the commit index lies beyond that end, unless
+/// `corruption` already reaches the commit index.
+pub(crate) fn lost_commit/*>find_lost_committed*/(
     group: &RestoredGroup,
     corruption: &[CorruptRange],
 ) -> Option<CorruptRange> {
     let last = group.last();
-    let known = corruption.iter().any(|d| d.last >= group.hard_state.commit);
-    (group.hard_state.commit > last.index && !known).then(|| all_after(last))
+    let is_covered = corruption.iter().any(|range| range.last >= group.hard_state.commit);
+    (group.hard_state.commit > last.index && !is_covered).then(|| all_after(last))
 }

@@ -1,8 +1,9 @@
-//! Rebuilds a missing map: that of a compacted segment, or of the newest one if nothing is known to be settled in it.
+//! Rebuilds a missing map: that of a compacted segment, or that of the newest segment if nothing is
+//! known to be settled in it.
 //!
-//! Consensus asks for no entry of a compacted segment, so its map says nothing that does not follow from the batches and
-//! from the next segment's map. Only a file of which every batch is sound gets one. Any other stays as it is, for
-//! `corelog log salvage`.
+//! Consensus reads no entry of a compacted segment, so its map follows entirely from its batches
+//! and from the next segment's map. A map is rebuilt only if every batch is valid. Otherwise the
+//! file is left for `corelog log salvage`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ use super::scan::ScannedGroup;
 use crate::codec::{count, index, round_up};
 use crate::disk::bad_blocks::read_around;
 use crate::disk::folders::list;
-use crate::disk::layout::{map_path, segment_path};
+use crate::disk::layout::{OFFSET_DIGITS, map_path, segment_path};
 use crate::error::is_lost;
 use crate::segment::framing::{Framing, sound_batch};
 use crate::segment::map::SegmentMap;
@@ -27,58 +28,60 @@ use crate::segment::map_file::{find_map, replace_map};
 use crate::segment::meta::SegmentMeta;
 use crate::{Position, RestoredGroup, TermStart};
 
-/// Read at once.
+/// The size of one read from a segment.
 const WINDOW_BYTES: u64 = 4 << 20;
-/// No batch is larger. What seems to be is corrupt.
+/// The size above which a batch is taken to be corrupt.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
-/// Looks at the segments of a group that have lost their maps. Those that get one count again. `start`: what lies below
-/// goes anyway.
-pub(crate) async fn remap(
+/// Rebuilds the missing maps of a group's compacted segments, and adds these segments to `scanned`.
+/// Skips segments below `log_start`, which will be deleted. Failures are only logged.
+pub(crate) async fn remap/*>rebuild_compacted_maps*/(
     rt: &Runtime,
-    folder: &Path,
-    (start, block): (Offset, u32),
-    kept: &mut ScannedGroup,
+    dir: &Path,
+    log_start: Offset,
+    block_bytes: u32,
+    scanned: &mut ScannedGroup,
 ) {
-    let mut unmapped = std::mem::take(&mut kept.lost.unmapped);
+    let mut unmapped = std::mem::take(&mut scanned.lost.unmapped);
     if unmapped.is_empty() {
         return;
     }
-    let Ok(entries) = list(rt, folder).await else {
+    let Ok(entries) = list(rt, dir).await else {
         return;
     };
-    let replaced = kept.replaced.iter().filter_map(|path| path.file_name());
+    let replaced = scanned.replaced.iter().filter_map(|path| path.file_name());
     let replaced: BTreeSet<&OsStr> = replaced.collect();
     let files = entries
         .iter()
         .filter(|e| !replaced.contains(&e.name.as_os_str()));
     let bases: BTreeSet<Offset> = files.filter_map(segment_base).collect();
-    // The last one first: each ends where the next file begins, and only that one's map says where that is.
+    // Go from the last segment to the first. Each ends where the next begins, and needs the index
+    // and the term from the next segment's map.
     unmapped.cold_sort_by_key(|(base, generation)| (Reverse(*base), *generation));
     for (base, generation) in unmapped {
-        let at = kept.segments.partition_point(|s| s.base_offset < base);
-        let behind = kept.segments.get(at).map(|next| next.base_offset);
+        let slot = scanned.segments.partition_point(|s| s.base_offset < base);
+        let next_mapped = scanned.segments.get(slot).map(|next| next.base_offset);
         let next = bases.range(base.plus(1)..).next().copied();
-        // Of several files of one name the first has all: the others were to replace it, or have.
-        let Some(next) = next.filter(|next| behind != Some(base) && *next > start) else {
+        // Of several generations of one segment, use the lowest. It has all records of the others.
+        let Some(next) = next.filter(|next| next_mapped != Some(base) && *next > log_start) else {
             continue;
         };
-        let path = segment_path(folder, base, generation);
-        if behind != Some(next) {
+        let path = segment_path(dir, base, generation);
+        if next_mapped != Some(next) {
             let path = path.display();
             tracing::error!(
-                "{path} has lost its map, and so has the next segment: both stay as they are"
+                "{path} has lost its map, which cannot be rebuilt because the next segment has none either"
             );
             continue;
         }
-        let made = match find_map(rt, folder, next).await {
-            Ok(Some(next)) => write_map(rt, folder, (base, generation), (&next, block)).await,
+        let rebuilt = match find_map(rt, dir, next).await {
+            Ok(Some(next)) => write_map(rt, dir, base, generation, &next, block_bytes).await,
             _ => Ok(None),
         };
-        match made {
+        match rebuilt {
             Ok(Some(map)) => {
                 tracing::warn!("the map of {} was missing and is rebuilt", path.display());
-                kept.segments.insert(at, SegmentMeta::of(&map));
+                scanned.segments.insert(slot, SegmentMeta::of(&map));
             }
             Ok(None) => tracing::error!("{} has lost its map and is corrupt", path.display()),
             Err(error) => tracing::error!("rebuild the map of {}: {error}", path.display()),
@@ -86,21 +89,23 @@ pub(crate) async fn remap(
     }
 }
 
-/// Gives the newest segment an empty map, if it has lost its own and the journal refers to batches in its file. These
-/// went around the journal, so the file is their only copy. The first cycle of the group writes the map.
-pub(crate) fn remap_newest(
-    folder: &Path,
+/// Creates an empty map in memory for the newest segment, if its map is lost and the journal refers
+/// to bulk batches in it.
+///
+/// The segment holds the only copy of these batches. The group's first settle cycle writes the map.
+pub(crate) fn remap_newest/*>rebuild_newest_map*/(
+    dir: &Path,
     group: &RestoredGroup,
-    kept: &mut ScannedGroup,
+    scanned: &mut ScannedGroup,
     now: TimestampMs,
 ) {
     let base = group.settled.next_offset;
-    let mut places = kept.places.iter().filter_map(|(_, place)| *place);
-    let is_mapped = kept
+    let mut locations = scanned.places.iter().filter_map(|(_, location)| *location);
+    let is_mapped = scanned
         .newest
         .as_ref()
         .is_some_and(|map| !map.sealed || map.base_offset >= base);
-    if is_mapped || !group.corruption.is_empty() || !places.any(|place| place.base_offset == base) {
+    if is_mapped || !group.corruption.is_empty() || !locations.any(|location| location.base_offset == base) {
         return;
     }
     let terms = group
@@ -111,30 +116,33 @@ pub(crate) fn remap_newest(
         checkpoint: group.checkpoint.clone(),
         ..SegmentMap::begin(group.group, group.settled, terms.copied().collect(), now)
     };
-    let files = [segment_path(folder, base, 0), map_path(folder, base)];
+    let files = [segment_path(dir, base, 0), map_path(dir, base)];
     tracing::warn!(
         "the map of {} was missing and is rebuilt",
         files[0].display()
     );
-    kept.orphans.retain(|path| !files.contains(path));
-    kept.segments.push(SegmentMeta::of(&map));
-    kept.newest = Some(Arc::new(map));
+    scanned.orphans.retain(|path| !files.contains(path));
+    scanned.segments.push(SegmentMeta::of(&map));
+    scanned.newest = Some(Arc::new(map));
 }
 
-/// The first offset of a segment's file.
-fn segment_base(entry: &DirEntry) -> Option<Offset> {
+/// Parses the base offset from the name of a segment file. Returns `None` for other files.
+fn segment_base/*>segment_base_offset*/(entry: &DirEntry) -> Option<Offset> {
     let name = entry.name.to_str()?.strip_suffix(".log")?;
-    Some(Offset(name.get(..20)?.parse().ok()?))
+    Some(Offset(name.get(..OFFSET_DIGITS)?.parse().ok()?))
 }
 
-/// None if the segment isn't sound.
-async fn write_map(
+/// Builds the map of a compacted segment from its batches and the `next` segment's map, and writes
+/// it. Returns `None` if the segment is corrupt.
+async fn write_map/*>rebuild_map*/(
     rt: &Runtime,
-    folder: &Path,
-    (base, generation): (Offset, u32),
-    (next, block): (&SegmentMap, u32),
+    dir: &Path,
+    base: Offset,
+    generation: u32,
+    next: &SegmentMap,
+    block_bytes: u32,
 ) -> io::Result<Option<SegmentMap>> {
-    let file = rt.open(&segment_path(folder, base, generation), OpenMode::Read);
+    let file = rt.open(&segment_path(dir, base, generation), OpenMode::Read);
     let file = file.await?;
     let Some(mut map) = begin(base, generation, next) else {
         return Ok(None);
@@ -142,12 +150,13 @@ async fn write_map(
     if !fill(&file, &mut map).await? {
         return Ok(None);
     }
-    replace_map(rt, &mut map, &map_path(folder, base), block).await?;
+    replace_map(rt, &mut map, &map_path(dir, base), block_bytes).await?;
     Ok(Some(map))
 }
 
-/// A map that ends where the next segment begins, without anything in it.
-fn begin(base_offset: Offset, generation: u32, next: &SegmentMap) -> Option<SegmentMap> {
+/// Returns an empty, sealed map that ends where the `next` segment begins. Returns `None` if the
+/// term at that point is unknown.
+fn begin/*>empty_map_before*/(base_offset: Offset, generation: u32, next: &SegmentMap) -> Option<SegmentMap> {
     let last = LogIndex(next.base_index.0.checked_sub(1)?);
     let settled = Position {
         index: last,
@@ -158,7 +167,7 @@ fn begin(base_offset: Offset, generation: u32, next: &SegmentMap) -> Option<Segm
     let terms: Vec<TermStart> = terms.copied().collect();
     Some(SegmentMap {
         base_offset,
-        // Nobody knows it better, or needs it.
+        // The true base index is unknown, and a compacted segment does not need it.
         base_index: last,
         sealed: true,
         generation,
@@ -166,41 +175,42 @@ fn begin(base_offset: Offset, generation: u32, next: &SegmentMap) -> Option<Segm
     })
 }
 
-/// Adds all that a file has. False if something in it is not a batch of this segment.
-async fn fill(file: &File, map: &mut SegmentMap) -> io::Result<bool> {
+/// Adds every batch of a file to `map`. Returns false if the file has unreadable bytes, an invalid
+/// batch, or offsets outside the segment.
+async fn fill/*>add_batches_from_file*/(file: &File, map: &mut SegmentMap) -> io::Result<bool> {
     let length = file.bytes().await?;
-    let block = u64::from(file.alignment());
-    let mut held = BytesMut::new();
-    let mut next = map.base_offset;
+    let block_bytes = u64::from(file.alignment());
+    let mut unparsed = BytesMut::new();
+    let mut next_offset = map.base_offset;
     while map.bytes < length {
         let bytes = WINDOW_BYTES.min(length - map.bytes);
-        let buf = AlignedBuf::uncleared(index(round_up(bytes, block)));
-        let mut lost = Vec::new();
-        let (read, buf) = read_around(file, buf, map.bytes, &mut lost).await;
+        let buf = AlignedBuf::uncleared(index(round_up(bytes, block_bytes)));
+        let mut bad_blocks = Vec::new();
+        let (read, buf) = read_around(file, buf, map.bytes, &mut bad_blocks).await;
         match read {
             Err(error) if is_lost(&error) => return Ok(false),
             read => read?,
         }
-        if !lost.is_empty() || count(buf.len()) != bytes {
+        if !bad_blocks.is_empty() || count(buf.len()) != bytes {
             return Ok(false);
         }
         map.extend(&buf);
-        held.extend_from_slice(&buf);
-        while let Some((header, batch)) = sound_batch(&held) {
-            let Some(unit) = Framing::Kafka.parse(batch) else {
+        unparsed.extend_from_slice(&buf);
+        while let Some((header, batch)) = sound_batch(&unparsed) {
+            let Some(framed) = Framing::Kafka.parse(batch) else {
                 return Ok(false);
             };
-            if header.base_offset < next || unit.next_offset > map.settled.next_offset {
+            if header.base_offset < next_offset || framed.next_offset > map.settled.next_offset {
                 return Ok(false);
             }
-            next = unit.next_offset;
-            map.add_left(&unit);
+            next_offset = framed.next_offset;
+            map.add_left(&framed);
             let batch_bytes = batch.len();
-            held.advance(batch_bytes);
+            unparsed.advance(batch_bytes);
         }
-        if held.len() > BATCH_BYTES_MAX {
+        if unparsed.len() > BATCH_BYTES_MAX {
             return Ok(false);
         }
     }
-    Ok(held.is_empty())
+    Ok(unparsed.is_empty())
 }

@@ -1,7 +1,7 @@
-//! The start: reads the journals and the newest maps, works out what each group holds, and opens the logs.
+//! Log recovery: reads the journals and the newest maps, restores each group, and opens the logs.
 //!
-//! It drops a torn tail, and names everything else that is missing as corrupt. Corruption of one group never stops the
-//! start of the others.
+//! Recovery drops a torn tail, and reports everything else that is missing as corrupt. Corruption
+//! of one group never prevents the others from starting.
 
 mod corrupt_batches;
 mod corrupt_frames;

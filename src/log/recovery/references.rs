@@ -1,7 +1,7 @@
-//! Reads the data that the journal's references point to.
+//! Reads the segment data that the journal's references point to.
 //!
-//! Those data are durable before the reference is framed. So if they differ from what a good frame says, they are corrupt,
-//! unless a later entry cut the reference off.
+//! The data is durable before its reference is journaled. So data that fails the checksum in a
+//! valid frame is corrupt, unless a later entry has truncated the reference.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,61 +19,65 @@ use crate::disk::layout::{folder, segment_path};
 use crate::journal::frame::{EntryHead, Payload};
 use crate::journal::reference::{Place, Reference, Stored};
 
-/// At least so much is read at once, because small entries lie side by side.
+/// The smallest read from a segment. Small entries are adjacent, so one read serves several.
 const READ_BYTES_MIN: u64 = 64 << 10;
 
-/// A segment that references name, and what was last read of it.
-struct Segment {
+/// An open segment that references point into, with a buffer of the last read.
+struct Segment/*>ReferencedSegment*/ {
     file: File,
     file_bytes: u64,
-    position: u64,
-    read: Bytes,
+    /// The position in the file at which `buffer` begins.
+    position/*>buffer_position*/: u64,
+    /// The bytes of the last read.
+    read/*>buffer*/: Bytes,
 }
 
-/// Reads what the references of a journal name, wherever `keep` is interested.
+/// Replaces each reference that `needs_data` selects with the data from its segment.
 ///
 /// # Errors
-/// `Io` if a segment cannot be read at all. Data that are not there are no error.
-pub(crate) async fn resolve(
+/// `Io` if a segment cannot be read at all. Missing or corrupt data is marked as lost instead.
+pub(crate) async fn resolve/*>resolve_references*/(
     rt: &Runtime,
-    dir: &Path,
+    data_dir: &Path,
     contents: &mut BTreeMap<u64, Content>,
-    keep: &dyn Fn(&EntryHead) -> bool,
+    needs_data: &dyn Fn(&EntryHead) -> bool,
 ) -> Result<(), Error> {
-    // Groups take turns in the journal. Each file is opened once all the same.
+    // The journal interleaves groups. Collect the references by segment, to open each file once.
     let mut by_segment: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for content in contents.values_mut() {
         let entries = match content {
             Content::Good(entries) | Content::Partial { entries, .. } => entries,
         };
         for entry in entries {
-            if entry.head.payload != Payload::Reference || !keep(&entry.head) {
+            if entry.head.payload != Payload::Reference || !needs_data(&entry.head) {
                 continue;
             }
             let Data::Own(bytes) = &entry.data else {
                 continue;
             };
             let reference = Reference::decode(bytes);
+            // The entry counts as lost until its data has been read and verified.
             entry.data = Data::Lost;
             if let Some(reference) = reference {
-                let place = Place {
+                let location = Place {
                     stored: Stored::Lost,
                     ..reference.place()
                 };
-                entry.data = if place.written > place.position {
-                    Data::Placed(reference.inline.clone(), place)
+                entry.data = if location.written > location.position {
+                    Data::Placed(reference.inline.clone(), location)
                 } else {
-                    // The reference has all of the data, whatever has become of the file.
+                    // The reference holds all of the data, so the state of the segment does not
+                    // matter.
                     Data::Placed(reference.inline.clone(), reference.place())
                 };
                 let segment = (reference.topic, reference.partition, reference.base_offset);
-                let found = by_segment.entry(segment).or_default();
-                found.push((reference, &mut entry.data));
+                let segment_references = by_segment.entry(segment).or_default();
+                segment_references.push((reference, &mut entry.data));
             }
         }
     }
     for ((topic, partition, base_offset), references) in by_segment {
-        let path = segment_path(&folder(dir, topic, partition), base_offset, 0);
+        let path = segment_path(&folder(data_dir, topic, partition), base_offset, 0);
         let file = match rt.open(&path, OpenMode::Read).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             other => other.map_err(|e| Error::io("open segment", &path, e))?,
@@ -84,7 +88,9 @@ pub(crate) async fn resolve(
     Ok(())
 }
 
-async fn read_all(file: File, references: Vec<(Reference, &mut Data)>) -> io::Result<()> {
+/// Reads the data of each reference from one segment. Leaves an entry unchanged if its data is
+/// invalid.
+async fn read_all/*>read_referenced_data*/(file: File, references: Vec<(Reference, &mut Data)>) -> io::Result<()> {
     let mut segment = Segment {
         file_bytes: file.bytes().await?,
         file,
@@ -92,21 +98,21 @@ async fn read_all(file: File, references: Vec<(Reference, &mut Data)>) -> io::Re
         read: Bytes::new(),
     };
     for (reference, data) in references {
-        if let Some(found) = segment.data(&reference).await? {
-            *data = Data::Placed(found, reference.place());
+        if let Some(bytes) = segment.data(&reference).await? {
+            *data = Data::Placed(bytes, reference.place());
         }
     }
     Ok(())
 }
 
 impl Segment {
-    /// None if it is not what was written.
-    async fn data(&mut self, reference: &Reference) -> io::Result<Option<Bytes>> {
+    /// Returns the data of a reference, or `None` if it is missing or fails its checksum.
+    async fn data/*>read_verified*/(&mut self, reference: &Reference) -> io::Result<Option<Bytes>> {
         let from = reference.position;
         let end = reference.file_end();
-        let mut found: &[u8] = &[];
+        let mut from_file: &[u8] = &[];
         if from < end {
-            // Nothing is allocated for what the file does not have.
+            // Check the length first, so that nothing is allocated for bytes that the file lacks.
             if self.file_bytes < end {
                 return Ok(None);
             }
@@ -117,19 +123,20 @@ impl Segment {
             let Some(read) = self.read.get(range) else {
                 return Ok(None);
             };
-            found = read;
+            from_file = read;
         }
-        let data = [found, &reference.inline].concat();
-        let is_sound = crc32c(&data) == reference.crc;
-        Ok(is_sound.then(|| Bytes::from(data)))
+        let data = [from_file, &reference.inline].concat();
+        let is_valid = crc32c(&data) == reference.crc;
+        Ok(is_valid.then(|| Bytes::from(data)))
     }
 
-    async fn read_from(&mut self, from: u64, end: u64) -> io::Result<()> {
-        let block = u64::from(self.file.alignment());
-        let start = round_down(from, block);
-        let bytes = round_up((end - start).max(READ_BYTES_MIN), block);
+    /// Reads whole blocks that cover at least `from..end` into the buffer.
+    async fn read_from/*>fill_buffer*/(&mut self, from: u64, end: u64) -> io::Result<()> {
+        let block_bytes = u64::from(self.file.alignment());
+        let start = round_down(from, block_bytes);
+        let bytes = round_up((end - start).max(READ_BYTES_MIN), block_bytes);
         let buf = AlignedBuf::uncleared(index(bytes));
-        // With a block that the disk has lost they are not what was written.
+        // An unreadable block reads as zeros, so the caller's checksum fails.
         let (result, buf) = read_around(&self.file, buf, start, &mut Vec::new()).await;
         result?;
         (self.position, self.read) = (start, buf.into_bytes());

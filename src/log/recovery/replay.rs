@@ -1,4 +1,4 @@
-//! From frames to groups: entries in the order in which they were journaled, and what is lost.
+//! Replays a journal's frames in order, to restore each group's entries and to find the lost ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,59 +13,68 @@ use crate::segment::map::prune_terms;
 use crate::state::group::{newest_bound, newest_members, newest_start};
 use crate::{CorruptRange, Position, TermStart};
 
-/// A journal entry with its own bytes.
+/// An entry that was read from the journal, and owns its data.
 #[derive(Clone, Debug)]
 pub(crate) struct JournalEntry {
     pub head: EntryHead,
     pub data: Data,
 }
 
-/// What a journal entry carries or refers to.
+/// The data that a journal entry contains or refers to.
 #[derive(Clone, Debug)]
-pub(crate) enum Data {
-    Own(Bytes),
-    /// With [`Stored::Lost`], only the end of the data that is in the reference.
-    Placed(Bytes, Place),
-    /// A reference that can't be read.
+pub(crate) enum Data/*>JournalEntryData*/ {
+    /// Data that is stored in the journal itself.
+    Own/*>Inline*/(Bytes),
+    /// The data of a bulk batch, and its location in a segment. With [`Stored::Lost`], it has only
+    /// the end of the data, which the reference holds.
+    Placed/*>InSegment*/(Bytes, Place),
+    /// A reference that cannot be decoded.
     Lost,
 }
 
-/// What a scan has of one frame.
-pub(crate) enum Content {
-    Good(Vec<JournalEntry>),
-    /// A corrupt frame: what still passes, and its directory if that does.
+/// The entries that the scan has recovered from one frame.
+pub(crate) enum Content/*>FrameContent*/ {
+    /// All entries of the frame.
+    Good/*>Complete*/(Vec<JournalEntry>),
+    /// A corrupt frame: the entries that pass their checksums, and its directory if that is valid.
     Partial {
         entries: Vec<JournalEntry>,
         rows: Option<Vec<Row>>,
     },
 }
 
-enum Slot {
+/// The state of one log index during replay.
+enum Slot/*>ReplaySlot*/ {
+    /// The entry, with its segment location if it is a bulk batch.
     Entry(Entry, Option<Place>),
-    /// At most up to this offset.
+    /// An entry that existed and is lost. Its records end at or before `next_offset`.
     Lost {
         next_offset: Offset,
     },
 }
 
-/// One group's part of one journal.
+/// The state of one group while a journal is replayed.
 #[derive(Default)]
-pub(crate) struct Replayed {
-    /// With the frame that holds it.
+pub(crate) struct Replayed/*>GroupReplay*/ {
+    /// The newest group record, with the sequence of its frame.
     pub record: Option<(u64, GroupRecord)>,
-    /// The highest placement epoch of anything in it.
+    /// The highest placement epoch among the group's entries and records.
     pub placement_epoch: u32,
+    /// The state of each log index, with the sequence of the frame that set it.
     slots: BTreeMap<LogIndex, (u64, Slot)>,
-    /// The last frame that says where the log ended before it. An entry that is only carried doesn't.
-    end_said: u64,
-    /// The last frame in which its group record was lost.
-    lost_record: u64,
-    /// Where records say that the log ended: the last frame that says it of an index, and the term.
-    ends: BTreeMap<LogIndex, (u64, Term)>,
+    /// The sequence of the last frame that shows where the log ended before it. A carried entry
+    /// does not show that.
+    end_said/*>log_end_sequence*/: u64,
+    /// The sequence of the last corrupt frame that held a group record, or 0.
+    lost_record/*>lost_record_sequence*/: u64,
+    /// The indexes that group records report as the log's end. Each has the sequence of the last
+    /// such record, and the term.
+    ends/*>recorded_ends*/: BTreeMap<LogIndex, (u64, Term)>,
 }
 
 impl Replayed {
-    fn take_record(&mut self, sequence: u64, record: GroupRecord) {
+    /// Applies a group record from the frame `sequence`.
+    fn take_record/*>apply_record*/(&mut self, sequence: u64, record: GroupRecord) {
         if record.removed {
             // The group may be created again.
             self.slots.clear();
@@ -76,7 +85,8 @@ impl Replayed {
         }
         let is_journaled = |last: &Position| !record.removed && last.index > record.settled.index;
         if let Some(last) = record.last.filter(is_journaled) {
-            // It was there. If it isn't now, its frame is lost, perhaps with others before it.
+            // The record proves that this entry existed. If the slot is empty, the entry's frame is
+            // lost, perhaps with earlier ones.
             let next_offset = last.next_offset;
             let lost = (sequence, Slot::Lost { next_offset });
             self.slots.entry(last.index).or_insert(lost);
@@ -85,16 +95,18 @@ impl Replayed {
         self.record = Some((sequence, record));
     }
 
-    /// The data of an entry that is corrupt in its segment, if an earlier frame has them.
-    fn sound_copy(&self, head: &EntryHead, place: Place) -> Option<Bytes> {
+    /// Returns the data of an entry that is corrupt in its segment, if an earlier frame has that
+    /// data.
+    fn sound_copy/*>intact_journal_copy*/(&self, head: &EntryHead, location: Place) -> Option<Bytes> {
         let (_, Slot::Entry(entry, _)) = self.slots.get(&head.index)? else {
             return None;
         };
-        let is_wanted = place.stored == Stored::Lost && entry.term == head.term;
-        (is_wanted && crc32c(&entry.data) == place.crc).then(|| entry.data.clone())
+        let is_wanted = location.stored == Stored::Lost && entry.term == head.term;
+        (is_wanted && crc32c(&entry.data) == location.crc).then(|| entry.data.clone())
     }
 
-    /// Entries that one of the `unknown` frames may have replaced count as lost. No index need be missing then:
+    /// Marks the entries that one of the `unknown_frames` may have replaced as lost. This can
+    /// happen without a missing index:
     ///
     /// ```text
     /// frame 7         1 2 3      of term 1
@@ -102,17 +114,17 @@ impl Replayed {
     /// frame 9               4    of term 2
     /// ```
     ///
-    /// Nobody knows where the cut was, so all entries behind `settled` and up to 3 are lost.
-    fn lose_replaced(&mut self, settled: LogIndex, unknown: &BTreeSet<u64>) {
-        if unknown.is_empty() {
+    /// The point of truncation is unknown, so all entries after `settled` and through 3 are lost.
+    fn lose_replaced/*>mark_possibly_replaced_lost*/(&mut self, settled: LogIndex, unknown_frames: &BTreeSet<u64>) {
+        if unknown_frames.is_empty() {
             return;
         }
         let mut slots = self.slots.range(settled.next()..).rev();
-        let doubted = slots.find(|(_, (sequence, slot))| match slot {
-            Slot::Entry(entry, _) => self.may_be_replaced(entry, *sequence, unknown),
+        let suspect = slots.find(|(_, (sequence, slot))| match slot {
+            Slot::Entry(entry, _) => self.may_be_replaced(entry, *sequence, unknown_frames),
             Slot::Lost { .. } => false,
         });
-        let Some(last) = doubted.map(|(index, _)| *index) else {
+        let Some(last) = suspect.map(|(index, _)| *index) else {
             return;
         };
         for (_, (_, slot)) in self.slots.range_mut(settled.next()..=last) {
@@ -123,49 +135,53 @@ impl Replayed {
         }
     }
 
-    /// Whether another term follows an entry of the frame `sequence`, or stands in its place, behind an unknown frame.
-    /// A log that has an entry has all earlier ones of the same term. So the same term vouches for the entry.
-    fn may_be_replaced(&self, entry: &Entry, sequence: u64, unknown: &BTreeSet<u64>) -> bool {
-        let mut behind = self.slots.range(entry.index.next()..);
-        let next = behind.find_map(|(_, (at, slot))| match slot {
-            Slot::Entry(next, _) => Some((*at, next.term)),
+    /// Returns whether an unknown frame may have replaced `entry`, which is from the frame
+    /// `sequence`.
+    ///
+    /// That is so if, after an unknown frame, another term follows the entry or has its index. A
+    /// log that has an entry has all earlier ones of the same term. So a later log end in the same
+    /// term confirms the entry.
+    fn may_be_replaced(&self, entry: &Entry, sequence: u64, unknown_frames: &BTreeSet<u64>) -> bool {
+        let mut later_slots = self.slots.range(entry.index.next()..);
+        let next = later_slots.find_map(|(_, (frame, slot))| match slot {
+            Slot::Entry(next, _) => Some((*frame, next.term)),
             Slot::Lost { .. } => None,
         });
-        let said = self.ends.get(&entry.index).copied();
-        let others = next.into_iter().chain(said);
-        let others = others.filter(|(_, term)| *term != entry.term);
-        others.map(|(at, _)| at).max().is_some_and(|other| {
+        let recorded_end = self.ends.get(&entry.index).copied();
+        let other_terms = next.into_iter().chain(recorded_end);
+        let other_terms = other_terms.filter(|(_, term)| *term != entry.term);
+        other_terms.map(|(frame, _)| frame).max().is_some_and(|conflict_frame| {
             let ends = self.ends.range(entry.index..).map(|(_, end)| end);
-            let same = ends.filter(|(_, term)| *term == entry.term);
-            let seen = same.map(|(at, _)| *at).fold(sequence, u64::max);
-            unknown.range(seen..).next().is_some_and(|at| *at <= other)
+            let same_term = ends.filter(|(_, term)| *term == entry.term);
+            let confirmed_frame = same_term.map(|(frame, _)| *frame).fold(sequence, u64::max);
+            unknown_frames.range(confirmed_frame..).next().is_some_and(|frame| *frame <= conflict_frame)
         })
     }
 }
 
-/// All groups of one journal.
+/// The state of all groups while one journal is replayed.
 #[derive(Default)]
-pub(crate) struct Replay {
+pub(crate) struct Replay/*>JournalReplay*/ {
     pub groups: BTreeMap<GroupId, Replayed>,
-    /// The frames whose directories are lost: what they held, nobody knows.
-    unknown: BTreeSet<u64>,
-    /// Those of them that may have held metadata.
-    unknown_metadata: BTreeSet<u64>,
-    /// What each good frame says of those before it.
-    before: BTreeMap<u64, MetadataBefore>,
+    /// The sequences of frames whose directory is lost, so that their contents are unknown.
+    unknown/*>unknown_frames*/: BTreeSet<u64>,
+    /// The unknown frames that may have held entries of the metadata group.
+    unknown_metadata/*>unknown_metadata_frames*/: BTreeSet<u64>,
+    /// The last earlier frame with metadata, as each valid frame reports it, by sequence.
+    before/*>metadata_before*/: BTreeMap<u64, MetadataBefore>,
 }
 
 impl Replay {
-    /// `before`: what each good frame says of those before it.
-    pub(crate) fn new(before: BTreeMap<u64, MetadataBefore>) -> Self {
+    /// Begins a replay. `metadata_before` has that header field of each valid frame, by sequence.
+    pub(crate) fn new(metadata_before: BTreeMap<u64, MetadataBefore>) -> Self {
         Self {
-            before,
+            before: metadata_before,
             ..Self::default()
         }
     }
 
-    /// Applies a frame; in ascending order of sequence.
-    pub(crate) fn apply(&mut self, sequence: u64, content: Content) {
+    /// Applies a frame. Frames must be applied in ascending order of sequence.
+    pub(crate) fn apply/*>apply_frame*/(&mut self, sequence: u64, content: Content) {
         match content {
             Content::Good(entries) => self.entries(sequence, entries),
             Content::Partial { entries, rows } => {
@@ -174,40 +190,48 @@ impl Replay {
                     self.entries(sequence, entries);
                     return;
                 };
+                // Mark all that the directory lists as lost, then restore the entries that are
+                // valid.
                 rows.iter().for_each(|row| self.lose(sequence, row));
                 self.salvage(sequence, entries);
             }
         }
     }
 
-    /// A frame that nothing was found of.
-    pub(crate) fn lost(&mut self, sequence: u64) {
+    /// Records a corrupt frame whose contents are unknown.
+    pub(crate) fn lost/*>record_unknown_frame*/(&mut self, sequence: u64) {
         self.unknown.insert(sequence);
+        // The next valid frame may show that this one held no metadata.
         let next = self.before.range(sequence + 1..).next();
         if !next.is_some_and(|(_, before)| before.is_before(sequence)) {
             self.unknown_metadata.insert(sequence);
         }
     }
 
+    /// Returns whether whole groups may be missing, because a frame's contents are unknown or a
+    /// group has no record.
     pub(crate) fn is_incomplete(&self) -> bool {
         !self.unknown.is_empty() || self.groups.values().any(|g| g.record.is_none())
     }
 
-    fn entries(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
+    /// Applies the entries of a frame in order. Each truncates the entries that it replaces.
+    fn entries/*>apply_entries*/(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
         for entry in entries {
             self.entry(sequence, entry, true);
         }
     }
 
-    /// Entries of a corrupt frame that pass. Its directory has cut off what they replace, and
-    /// said what is lost.
-    fn salvage(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
+    /// Applies the valid entries of a corrupt frame. They truncate nothing, because the frame's
+    /// directory has done that already.
+    fn salvage/*>apply_salvaged_entries*/(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
         for entry in entries {
             self.entry(sequence, entry, false);
         }
     }
 
-    fn entry(&mut self, sequence: u64, entry: JournalEntry, cuts: bool) {
+    /// Applies one entry or group record. If `truncates`, an entry that is not carried first
+    /// removes the group's entries from its index on.
+    fn entry/*>apply_entry*/(&mut self, sequence: u64, entry: JournalEntry, truncates: bool) {
         let JournalEntry { head, data } = entry;
         let group = self.touch(head.group, head.placement_epoch);
         let kind = match (head.payload, &data) {
@@ -222,24 +246,24 @@ impl Replay {
             (Payload::GroupRecord, _) => return,
         };
         #[cfg(debug_assertions)]
-        let cuts = cuts && !crate::planted::is_awake(crate::planted::Bug::KeepsConflicts);
+        let truncates = truncates && !crate::planted::is_awake(crate::planted::Bug::KeepsConflicts);
         if !head.carried {
             group.end_said = sequence;
         }
-        if cuts && !head.carried {
+        if truncates && !head.carried {
             group.slots.split_off(&head.index);
         }
-        let (data, place) = match data {
+        let (data, location) = match data {
             Data::Own(data) => (data, None),
-            Data::Placed(data, place) => match group.sound_copy(&head, place) {
+            Data::Placed(data, location) => match group.sound_copy(&head, location) {
                 Some(data) => (
                     data,
                     Some(Place {
                         stored: Stored::Stale,
-                        ..place
+                        ..location
                     }),
                 ),
-                None => (data, Some(place)),
+                None => (data, Some(location)),
             },
             Data::Lost => {
                 let next_offset = head.next_offset;
@@ -258,20 +282,25 @@ impl Replay {
         };
         group
             .slots
-            .insert(head.index, (sequence, Slot::Entry(entry, place)));
+            .insert(head.index, (sequence, Slot::Entry(entry, location)));
     }
 
-    fn touch(&mut self, group: GroupId, epoch: u32) -> &mut Replayed {
+    /// Returns a group's state, which is created if needed, and raises its placement epoch to
+    /// `epoch`.
+    fn touch/*>group_mut*/(&mut self, group: GroupId, epoch: u32) -> &mut Replayed {
         let state = self.groups.entry(group).or_default();
         state.placement_epoch = state.placement_epoch.max(epoch);
         state
     }
 
-    fn lose(&mut self, sequence: u64, row: &Row) {
+    /// Marks the entries in one directory row of a corrupt frame as lost, and truncates the entries
+    /// that they replaced.
+    fn lose/*>mark_row_lost*/(&mut self, sequence: u64, row: &Row) {
         let group = self.touch(row.group, row.placement_epoch);
         if row.has_record {
             group.lost_record = sequence;
         }
+        // Index 0 means that the row has only a group record.
         if row.first == LogIndex(0) {
             return;
         }
@@ -283,8 +312,8 @@ impl Replay {
             .last
             .0
             .min(row.first.0.saturating_add(u64::from(row.entries)));
-        for at in row.first.0..=last {
-            group.slots.entry(LogIndex(at)).or_insert((
+        for index in row.first.0..=last {
+            group.slots.entry(LogIndex(index)).or_insert((
                 sequence,
                 Slot::Lost {
                     next_offset: row.next_offset,
@@ -293,156 +322,169 @@ impl Replay {
         }
     }
 
-    /// Up to where a group is settled: its newest map says it, or its newest record. `by_map` is of
-    /// the old log where another one takes its place.
-    pub(crate) fn settled(&self, group: GroupId, by_map: Option<Position>) -> Position {
-        let found = self.groups.get(&group);
-        let record = found.and_then(|g| g.record.as_ref()).map(|r| &r.1);
+    /// Returns the position through which a group is settled: that of its newest map, or else that
+    /// of its newest record.
+    ///
+    /// `by_map` is ignored if the log is being replaced, because it belongs to the old log.
+    pub(crate) fn settled/*>settled_position*/(&self, group: GroupId, by_map: Option<Position>) -> Position {
+        let state = self.groups.get(&group);
+        let record = state.and_then(|g| g.record.as_ref()).map(|r| &r.1);
         let by_map = by_map.filter(|_| record.is_none_or(|record| !record.replaced));
         let by_record = || record.map(|record| record.settled);
         by_map.or_else(by_record).unwrap_or_default()
     }
 
-    /// The frames that may have held anything of a group, and don't say so.
-    fn unknown_to(&self, id: GroupId) -> &BTreeSet<u64> {
+    /// Returns the frames with unknown contents that may have held entries of a group.
+    fn unknown_to/*>unknown_frames_for*/(&self, id: GroupId) -> &BTreeSet<u64> {
         match id {
             GroupId::METADATA => &self.unknown_metadata,
             _ => &self.unknown,
         }
     }
 
-    /// Whether something of the group may be gone without a trace.
-    fn is_suspect(&self, id: GroupId, group: &Replayed) -> bool {
-        let record = group.record.as_ref().map_or(0, |r| r.0);
-        let unknown = self.unknown_to(id).last().copied().unwrap_or(0);
-        let unseen = unknown > 0 && (unknown > group.end_said || record < unknown);
-        unseen || group.lost_record > record
+    /// Returns whether the group's last entries or its newest record may have been lost without a
+    /// trace.
+    fn is_suspect/*>may_have_lost_end*/(&self, id: GroupId, group: &Replayed) -> bool {
+        let record_sequence = group.record.as_ref().map_or(0, |r| r.0);
+        let last_unknown = self.unknown_to(id).last().copied().unwrap_or(0);
+        let is_unconfirmed = last_unknown > 0 && (last_unknown > group.end_said || record_sequence < last_unknown);
+        is_unconfirmed || group.lost_record > record_sequence
     }
 
-    /// Takes one group out, as it stands behind `settled` (by its map).
-    pub(crate) fn finish(&mut self, id: GroupId, settled: Position) -> Option<Finished> {
+    /// Removes a group from the replay, and returns its entries and corrupt ranges after `settled`.
+    /// Returns `None` if the journal has nothing of the group.
+    pub(crate) fn finish/*>finish_group*/(&mut self, id: GroupId, settled: Position) -> Option<Finished> {
         let mut group = self.groups.remove(&id)?;
         group.lose_replaced(settled.index, self.unknown_to(id));
-        let suspect = self.is_suspect(id, &group);
+        let may_have_lost_end = self.is_suspect(id, &group);
         let slots = group.slots.range(..=settled.index);
-        let known = slots.filter_map(|(_, (_, slot))| match slot {
+        let settled_entries = slots.filter_map(|(_, (_, slot))| match slot {
             Slot::Entry(entry, _) => Some(entry),
             Slot::Lost { .. } => None,
         });
-        let mut finished = Finished {
+        let mut replayed = Finished {
             record: group.record,
             placement_epoch: group.placement_epoch,
             entries: Vec::new(),
             corruption: Vec::new(),
-            members: newest_members(known.clone()),
-            start: newest_start(known.clone()),
-            bound: newest_bound(known),
+            members: newest_members(settled_entries.clone()),
+            start: newest_start(settled_entries.clone()),
+            bound: newest_bound(settled_entries),
         };
-        let mut before = settled;
-        for (at, (sequence, slot)) in group.slots.range(settled.index.next()..) {
-            // Terms never decrease in a log. So it was cut off by a frame that is lost.
+        let mut previous = settled;
+        for (index, (sequence, slot)) in group.slots.range(settled.index.next()..) {
+            // Terms never decrease in a log. So a frame that is lost has truncated this entry.
             if let Slot::Entry(entry, _) = slot
-                && entry.term < before.term
+                && entry.term < previous.term
                 && Some(sequence) < self.unknown.last()
             {
                 continue;
             }
             match slot {
                 Slot::Lost { next_offset } => {
-                    finished.lose(before, *at, *next_offset);
+                    replayed.lose(previous, *index, *next_offset);
                 }
-                Slot::Entry(entry, place) => {
-                    if entry.index != before.index.next() {
-                        finished.lose(before, LogIndex(at.0 - 1), entry.base_offset);
-                    } else if let Some(range) = finished.corruption.last_mut()
-                        && range.last.next() == *at
+                Slot::Entry(entry, location) => {
+                    if entry.index != previous.index.next() {
+                        replayed.lose(previous, LogIndex(index.0 - 1), entry.base_offset);
+                    } else if let Some(range) = replayed.corruption.last_mut()
+                        && range.last.next() == *index
                     {
+                        // This entry shows exactly where the lost records before it end.
                         range.next_offset = entry.base_offset;
                     }
-                    finished.entries.push((*sequence, entry.clone(), *place));
+                    replayed.entries.push((*sequence, entry.clone(), *location));
                 }
             }
-            before = match slot {
+            previous = match slot {
                 Slot::Entry(entry, _) => Position {
                     index: entry.index,
                     term: entry.term,
                     next_offset: entry.next_offset,
                 },
                 Slot::Lost { .. } => Position {
-                    index: *at,
-                    ..before
+                    index: *index,
+                    ..previous
                 },
             };
         }
-        if suspect {
-            finished.lose_all_after(before);
+        if may_have_lost_end {
+            replayed.lose_all_after(previous);
         }
-        Some(finished)
+        Some(replayed)
     }
 }
 
-/// A group's part of a journal, with the frames that hold it.
-pub(crate) struct Finished {
+/// The result of replaying one journal for one group.
+pub(crate) struct Finished/*>ReplayedGroup*/ {
+    /// The newest group record, with the sequence of its frame.
     pub record: Option<(u64, GroupRecord)>,
+    /// The highest placement epoch among the group's entries and records.
     pub placement_epoch: u32,
+    /// The unsettled entries, each with the sequence of its frame, and its segment location if it
+    /// is a bulk batch.
     pub entries: Vec<(u64, Entry, Option<Place>)>,
+    /// The ranges of unsettled entries that are lost.
     pub corruption: Vec<CorruptRange>,
-    /// Of what is settled, as far as the journal still has it.
+    /// The newest Raft configuration among the settled entries that the journal still has.
     pub members: Option<(LogIndex, Bytes)>,
-    /// The same.
-    pub start: Offset,
-    /// The same, of compaction.
-    pub bound: Offset,
+    /// The highest log start offset among the settled entries that the journal still has.
+    pub start/*>log_start*/: Offset,
+    /// The highest compaction bound among the settled entries that the journal still has.
+    pub bound/*>compaction_bound*/: Offset,
 }
 
 impl Finished {
-    /// Anything may have followed `before`.
-    fn lose_all_after(&mut self, before: Position) {
-        let lost = self.corruption.last().map(|range| range.next_offset);
+    /// Adds a corrupt range that begins after `previous` and has no known end.
+    fn lose_all_after/*>mark_lost_after*/(&mut self, previous: Position) {
+        let lost_end = self.corruption.last().map(|range| range.next_offset);
         self.corruption.push(CorruptRange {
-            base_offset: lost.map_or(before.next_offset, |end| before.next_offset.max(end)),
-            ..all_after(before)
+            base_offset: lost_end.map_or(previous.next_offset, |end| previous.next_offset.max(end)),
+            ..all_after(previous)
         });
     }
 
-    /// Everything after `before` up to `last` is lost; the offset behind it is `next_offset`.
-    fn lose(&mut self, before: Position, last: LogIndex, next_offset: Offset) {
+    /// Marks the entries after `previous` and through `last` as lost. Their records end at
+    /// `next_offset`.
+    fn lose/*>mark_lost*/(&mut self, previous: Position, last: LogIndex, next_offset: Offset) {
         if let Some(range) = self.corruption.last_mut()
-            && range.last == before.index
+            && range.last == previous.index
         {
             range.last = last;
             range.next_offset = range.next_offset.max(next_offset);
             return;
         }
         self.corruption.push(CorruptRange {
-            first: before.index.next(),
+            first: previous.index.next(),
             last,
-            base_offset: before.next_offset,
+            base_offset: previous.next_offset,
             next_offset,
         });
     }
 }
 
-/// Joins what the record knew already and what this scan found; bounded.
-pub(crate) fn join_ranges(mut all: Vec<CorruptRange>) -> Vec<CorruptRange> {
-    all.cold_sort_by_key(|d| (d.first, d.last));
-    let mut joined: Vec<CorruptRange> = Vec::new();
-    for range in all {
-        let full = joined.len() == CORRUPT_RANGES_MAX;
-        match joined.last_mut() {
-            Some(last) if full || range.first <= last.last => {
+/// Sorts corrupt ranges and merges those that overlap. Ranges beyond `CORRUPT_RANGES_MAX` are
+/// merged into the last one.
+pub(crate) fn join_ranges/*>merge_corrupt_ranges*/(mut ranges: Vec<CorruptRange>) -> Vec<CorruptRange> {
+    ranges.cold_sort_by_key(|d| (d.first, d.last));
+    let mut merged: Vec<CorruptRange> = Vec::new();
+    for range in ranges {
+        let is_full = merged.len() == CORRUPT_RANGES_MAX;
+        match merged.last_mut() {
+            Some(last) if is_full || range.first <= last.last => {
                 last.last = last.last.max(range.last);
                 last.base_offset = last.base_offset.min(range.base_offset);
                 last.next_offset = last.next_offset.max(range.next_offset);
             }
-            _ => joined.push(range),
+            _ => merged.push(range),
         }
     }
-    joined
+    merged
 }
 
-/// Where each term begins, from the map's list and the entries behind it.
-pub(crate) fn all_terms(
+/// Returns where each term of a log begins, given the map's `terms` and the unsettled `entries`.
+/// Omits terms that end before the log start.
+pub(crate) fn all_terms/*>collect_term_starts*/(
     mut terms: Vec<TermStart>,
     start: LogStart,
     entries: &[Entry],

@@ -1,4 +1,4 @@
-//! From frames to groups: order, cuts, records, and what a corrupt frame takes with it.
+//! Tests of journal replay: order, truncation, group records, and the losses from a corrupt frame.
 
 use corelog_base::{EntryKind, HardState, PartitionIndex, Term, TopicId};
 
@@ -37,12 +37,12 @@ fn record(removed: bool) -> JournalEntry {
     record_of(removed, None)
 }
 
-/// As it is written where the log ends with this entry of term 1.
-fn record_at(last: u64) -> JournalEntry {
+/// Returns the group record of a log that ends at the index `last`, in term 1.
+fn record_at/*>record_ending_at*/(last: u64) -> JournalEntry {
     record_of(false, Some(last))
 }
 
-fn record_of(removed: bool, last: Option<u64>) -> JournalEntry {
+fn record_of/*>group_record*/(removed: bool, last: Option<u64>) -> JournalEntry {
     let record = GroupRecord {
         topic: TopicId([1; 16]),
         partition: PartitionIndex(0),
@@ -85,18 +85,18 @@ fn row(first: u64, last: u64) -> Row {
     }
 }
 
-/// Index, term and frame of what was found, and the corrupt indexes.
-type Outcome = (Vec<(u64, u64, u64)>, Vec<(u64, u64)>);
+/// The index, term and frame of each restored entry, and the ranges of corrupt indexes.
+type Outcome/*>ReplayOutcome*/ = (Vec<(u64, u64, u64)>, Vec<(u64, u64)>);
 
 fn check(frames: Vec<Content>, expected: Outcome) {
     let mut replay = Replay::default();
     for (sequence, content) in (1..).zip(frames) {
         replay.apply(sequence, content);
     }
-    let found = replay.finish(GROUP, Position::default()).unwrap();
-    let entries = found.entries.iter();
+    let replayed = replay.finish(GROUP, Position::default()).unwrap();
+    let entries = replayed.entries.iter();
     let entries = entries.map(|(frame, e, _)| (e.index.0, e.term.0, *frame));
-    let corruption = found.corruption.iter().map(|d| (d.first.0, d.last.0));
+    let corruption = replayed.corruption.iter().map(|range| (range.first.0, range.last.0));
     assert_eq!((entries.collect(), corruption.collect()), expected);
 }
 
@@ -123,7 +123,7 @@ fn a_carried_entry_cuts_off_nothing() {
 }
 
 #[test]
-fn a_damaged_frame_loses_what_its_directory_says_and_nobody_repeats() {
+fn a_damaged_frame_loses_what_its_directory_says_and_nobody_repeats/*>a_corrupt_frame_loses_the_listed_entries_that_no_later_frame_repeats*/() {
     let partial = |entries| Content::Partial {
         entries,
         rows: Some(vec![row(2, 4)]),
@@ -133,7 +133,7 @@ fn a_damaged_frame_loses_what_its_directory_says_and_nobody_repeats() {
         vec![first(), partial(vec![entry(3, 1)])],
         (vec![(1, 1, 1), (3, 1, 2)], vec![(2, 2), (4, 4)]),
     );
-    // What was carried or replaced later is not lost.
+    // Entries that a later frame carries or replaces are not lost.
     check(
         vec![
             first(),
@@ -156,7 +156,8 @@ fn without_a_directory_everything_behind_is_suspect() {
     );
 }
 
-/// Entry 2 of term 2 was in frame 2, which cut off what followed it, and was written again before that was lost.
+/// Frame 2 had entry 2 of term 2, which truncated the later entries. That entry was carried before
+/// the frame was lost.
 #[test]
 fn what_a_lost_frame_has_cut_off_does_not_come_back() {
     let old = (1..=4).map(|index| entry(index, 1));
@@ -174,7 +175,7 @@ fn what_a_lost_frame_has_cut_off_does_not_come_back() {
     );
 }
 
-/// The same record, where the log ends with an entry of term 2.
+/// Returns the group record of a log that ends at the index `last`, in term 2.
 fn record_in_term_2(last: u64) -> JournalEntry {
     let mut entry = record_at(last);
     if let Data::Own(data) = &mut entry.data {
@@ -185,19 +186,20 @@ fn record_in_term_2(last: u64) -> JournalEntry {
     entry
 }
 
-/// Entries 1 to 3 of term 1, a frame of which nothing is left, and one with these entries.
-fn around_a_lost_frame(behind: Vec<JournalEntry>) -> Vec<Content> {
+/// Returns three frames: one with entries 1 to 3 of term 1, one that is entirely lost, and one with
+/// `later_entries`.
+fn around_a_lost_frame(later_entries: Vec<JournalEntry>) -> Vec<Content> {
     let before = vec![record_at(0), entry(1, 1), entry(2, 1), entry(3, 1)];
     let lost = Content::Partial {
         entries: vec![],
         rows: None,
     };
-    vec![Content::Good(before), lost, Content::Good(behind)]
+    vec![Content::Good(before), lost, Content::Good(later_entries)]
 }
 
 /// The lost frame had entries 2 and 3 of term 2. So no index is missing.
 #[test]
-fn entries_that_a_lost_frame_may_have_replaced_are_damaged() {
+fn entries_that_a_lost_frame_may_have_replaced_are_damaged/*>entries_that_a_lost_frame_may_have_replaced_are_corrupt*/() {
     check(
         around_a_lost_frame(vec![entry(4, 2), record_in_term_2(4)]),
         (vec![(4, 2, 3)], vec![(1, 3)]),
@@ -215,21 +217,21 @@ fn entries_that_a_lost_frame_may_have_replaced_are_damaged() {
 
 #[test]
 fn entries_that_a_later_frame_vouches_for_outlive_a_lost_frame() {
-    let all = |term| vec![(1, 1, 1), (2, 1, 1), (3, 1, 1), (4, term, 3)];
+    let all_entries = |term| vec![(1, 1, 1), (2, 1, 1), (3, 1, 1), (4, term, 3)];
     check(
         around_a_lost_frame(vec![entry(4, 1), record_at(4)]),
-        (all(1), vec![]),
+        (all_entries(1), vec![]),
     );
-    // An election writes the record with the vote first, also that of a lone copy at its start.
+    // An election first writes the record with the vote. So does a single replica at its start.
     check(
         around_a_lost_frame(vec![record_at(3), entry(4, 2), record_in_term_2(4)]),
-        (all(2), vec![]),
+        (all_entries(2), vec![]),
     );
 }
 
-/// A cycle has settled something else meanwhile, and its record came behind the frame that is lost.
+/// A cycle has settled other entries meanwhile, and its group record follows the lost frame.
 #[test]
-fn a_record_misses_what_was_there_before_it() {
+fn a_record_misses_what_was_there_before_it/*>a_record_reveals_the_entries_that_were_lost_before_it*/() {
     let lost = || Content::Partial {
         entries: vec![],
         rows: None,
@@ -241,9 +243,9 @@ fn a_record_misses_what_was_there_before_it() {
     };
     check_with(vec![record_at(3)], vec![(2, 3)]);
     check_with(vec![record_at(1)], vec![]);
-    // The first releases don't say where the log ends.
+    // Records of the first releases don't contain the log's end.
     check_with(vec![record(false)], vec![(2, u64::MAX)]);
-    // What follows is there, or was cut off.
+    // A later entry either follows the lost ones or truncates them.
     let frames = |next| vec![first(), lost(), Content::Good(vec![record_at(3), next])];
     check(
         frames(entry(4, 1)),
@@ -252,9 +254,10 @@ fn a_record_misses_what_was_there_before_it() {
     check(frames(entry(2, 2)), (vec![(1, 1, 1), (2, 2, 3)], vec![]));
 }
 
-/// Frame 1 has the metadata, frame 2 is lost without a trace, frame 3 is sound.
-fn metadata_is_suspect(said_by_3: MetadataBefore) -> bool {
-    let mut replay = Replay::new(BTreeMap::from([(1, MetadataBefore::NONE), (3, said_by_3)]));
+/// Returns whether the metadata counts as corrupt if frame 1 has metadata, frame 2 is entirely
+/// lost, and frame 3 is valid.
+fn metadata_is_suspect(reported_by_frame_3: MetadataBefore) -> bool {
+    let mut replay = Replay::new(BTreeMap::from([(1, MetadataBefore::NONE), (3, reported_by_frame_3)]));
     let metadata = |mut entry: JournalEntry| {
         entry.head.group = GroupId::METADATA;
         entry
@@ -268,9 +271,9 @@ fn metadata_is_suspect(said_by_3: MetadataBefore) -> bool {
     replay.lost(2);
     replay.apply(3, Content::Good(vec![]));
     let other = replay.finish(GROUP, Position::default()).unwrap();
-    assert_eq!(other.corruption.len(), 1, "no frame tells of other groups");
-    let found = replay.finish(GroupId::METADATA, Position::default());
-    !found.unwrap().corruption.is_empty()
+    assert_eq!(other.corruption.len(), 1, "headers track only the metadata");
+    let replayed = replay.finish(GroupId::METADATA, Position::default());
+    !replayed.unwrap().corruption.is_empty()
 }
 
 #[test]
@@ -289,20 +292,20 @@ fn the_newest_record_counts() {
     replay.apply(1, Content::Good(vec![record(false), entry(1, 1)]));
     assert!(!replay.is_incomplete());
     replay.apply(2, Content::Good(vec![record(true)]));
-    let found = replay.finish(GROUP, Position::default()).unwrap();
-    assert!(found.record.is_some_and(|(_, record)| record.removed));
+    let replayed = replay.finish(GROUP, Position::default()).unwrap();
+    assert!(replayed.record.is_some_and(|(_, record)| record.removed));
 }
 
-/// Whichever indexes and terms they have; the old log's map says nothing either.
+/// The old entries are dropped whatever their indexes and terms, and the old map is ignored.
 #[test]
-fn a_log_that_begins_anew_has_nothing_of_the_old_one() {
-    let mut anew = record(true);
+fn a_log_that_begins_anew_has_nothing_of_the_old_one/*>a_rebuilt_log_has_nothing_of_the_old_one*/() {
+    let mut replacement = record(true);
     let settled = Position {
         index: LogIndex(2),
         term: Term(1),
         next_offset: Offset(9),
     };
-    if let Data::Own(data) = &mut anew.data {
+    if let Data::Own(data) = &mut replacement.data {
         let mut record = GroupRecord::decode(data).unwrap();
         (record.replaced, record.settled) = (true, settled);
         *data = Bytes::from(record.encode());
@@ -310,18 +313,18 @@ fn a_log_that_begins_anew_has_nothing_of_the_old_one() {
     let mut replay = Replay::default();
     let old = (1..=5).map(|index| entry(index, 7)).collect();
     replay.apply(1, Content::Good(old));
-    replay.apply(2, Content::Good(vec![anew]));
+    replay.apply(2, Content::Good(vec![replacement]));
     let by_map = Position {
         index: LogIndex(4),
         ..settled
     };
     assert_eq!(replay.settled(GROUP, Some(by_map)), settled);
-    let found = replay.finish(GROUP, settled).unwrap();
-    assert!(found.entries.is_empty() && found.corruption.is_empty());
+    let replayed = replay.finish(GROUP, settled).unwrap();
+    assert!(replayed.entries.is_empty() && replayed.corruption.is_empty());
 }
 
 #[test]
-fn a_group_that_is_made_anew_has_nothing_of_the_removed_one() {
+fn a_group_that_is_made_anew_has_nothing_of_the_removed_one/*>a_recreated_group_has_nothing_of_the_removed_one*/() {
     let old = vec![record(false), entry(1, 1), entry(2, 1)];
     let frames = vec![
         Content::Good(old),

@@ -1,4 +1,4 @@
-//! Journals that no core has any more, because the number of cores has changed.
+//! Removes the journals that no core uses after the number of cores has changed.
 
 use std::path::Path;
 
@@ -7,22 +7,24 @@ use corelog_rt::{BoxFuture, Runtime};
 use crate::disk::folders::list;
 use crate::{Error, JournalId};
 
-/// Removes the folders of journals that the committed placement does not name. Only after the
-/// placement is durable and every core's [`crate::Log::open`] returned, or before a scan.
-pub fn retire<'a>(
+/// Removes the directory of every journal that is not in `keep`, the committed placement.
+///
+/// Call this before a scan, or after the placement is durable and every core's [`crate::Log::open`]
+/// has returned.
+pub fn retire/*>remove_retired_journals*/<'a>(
     rt: &'a Runtime,
-    dir: &'a Path,
+    data_dir: &'a Path,
     keep: &'a [JournalId],
 ) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(async move {
-        let journals = dir.join("journal");
-        for entry in list(rt, &journals).await? {
+        let journals_dir = data_dir.join("journal");
+        for entry in list(rt, &journals_dir).await? {
             let name = entry.name.to_str().unwrap_or_default();
             let Ok(id) = u64::from_str_radix(name, 16) else {
                 continue;
             };
             if !keep.contains(&JournalId(id)) {
-                let path = journals.join(&entry.name);
+                let path = journals_dir.join(&entry.name);
                 rt.remove_dir_all(&path)
                     .await
                     .map_err(|e| Error::io("remove journal", &path, e))?;

@@ -1,4 +1,4 @@
-//! Boot: what the journals and maps of this node hold, and who gets what.
+//! Scans a node's journals and maps at its start, and distributes the restored groups to the cores.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,124 +26,147 @@ use crate::state::disk_status::Claims;
 use crate::state::group::{newest_bound, newest_members, newest_start};
 use crate::{Error, JournalId, KeptLog, Position, RestoredGroup};
 
-/// What only the log needs of a restored group.
+/// The storage details of a restored group, which only the log needs.
 #[derive(Default)]
 pub(crate) struct ScannedGroup {
-    /// Of each of `RestoredGroup::entries`: the frame that holds it, and where its data are if not
-    /// there.
-    pub places: Vec<(u64, Option<Place>)>,
-    /// The same of corrupt batches that can be repaired. Their data have zeros for what was in the segment.
+    /// The location of each of `RestoredGroup::entries`: the sequence of its frame, and its segment
+    /// location if it is a bulk batch.
+    pub places/*>entry_locations*/: Vec<(u64, Option<Place>)>,
+    /// The corrupt bulk batches that can be repaired, each with its frame's sequence and its
+    /// location. Zeros stand for the bytes that were in the segment.
     pub corrupt_batches: Vec<(Entry, u64, Place)>,
+    /// The sequence of the frame with the newest group record, or 0 if there is no record.
     pub record_sequence: u64,
-    /// What the record says is settled.
+    /// The settled position according to the group record.
     pub record_settled: Position,
+    /// The segments that have a map, ascending by base offset.
     pub segments: Vec<SegmentMeta>,
-    /// They are still beside the group's folder, which holds the log that they replace.
-    pub are_beside: bool,
-    pub newest: Option<Arc<SegmentMap>>,
-    pub lost: LostFiles,
-    /// To be removed when the log opens.
+    /// Whether the segments are still in `<partition>.next`. The partition's directory then holds
+    /// the log that they replace.
+    pub are_beside/*>is_staged*/: bool,
+    /// The map of the last segment.
+    pub newest/*>newest_map*/: Option<Arc<SegmentMap>>,
+    pub lost/*>losses*/: LostFiles,
+    /// The segment files without a map that are removed when the log opens.
     pub orphans: Vec<PathBuf>,
-    /// The same, once the folder is flushed.
-    pub replaced: Vec<PathBuf>,
-    /// Compaction has looked at every record below.
-    pub clean: Offset,
-    /// The record names a log start behind the log's end.
-    pub start_is_cut: bool,
-    /// The group's log took the place of another one, or is to take it.
-    pub has_replaced: bool,
-    /// The log that the group's own has followed is still there.
-    pub has_former: bool,
+    /// The leftovers of compaction, which are removed once their directory is flushed.
+    pub replaced/*>obsolete_files*/: Vec<PathBuf>,
+    /// The offset below which compaction has processed every record.
+    pub clean/*>clean_offset*/: Offset,
+    /// Whether the record's log start lay beyond the log's end, and was moved back to it.
+    pub start_is_cut/*>is_start_clamped*/: bool,
+    /// Whether the group record reports that this log replaces an earlier one. The directories may
+    /// not be renamed yet.
+    pub has_replaced/*>is_replacement*/: bool,
+    /// Whether the log that this one replaced still exists, in `<partition>.old`.
+    pub has_former/*>has_former_log*/: bool,
 }
 
-/// What a core needs to go on with a journal.
+impl ScannedGroup {
+    /// Returns details that have only the segments of a group's directory, and their state.
+    fn from_dir(dir: &FoundSegments) -> Self {
+        Self {
+            clean: dir.clean,
+            are_beside: dir.is_beside,
+            segments: dir.list.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+/// The files and sequences that a core needs to resume a journal.
 #[derive(Clone, Debug)]
 pub(crate) struct ScannedJournal {
     pub files: Vec<FoundFile>,
     pub sequences: Sequences,
 }
 
-/// Everything that the journals and the newest segment maps of this node hold.
-pub struct Scan {
+/// The groups and journals that recovery has found in a node's data directory.
+pub struct Scan/*>RecoveryScan*/ {
     pub(crate) groups: Vec<RestoredGroup>,
-    pub(crate) kept: Vec<ScannedGroup>,
+    /// The storage details of each of `groups`, in the same order.
+    pub(crate) kept/*>group_details*/: Vec<ScannedGroup>,
     pub(crate) journals: BTreeMap<JournalId, ScannedJournal>,
-    /// Folders of groups that were deleted, of logs that were to take another one's place and did not, and of those
-    /// that deleted groups had before.
-    dead: Vec<PathBuf>,
-    /// Folders that have neither a map nor a record in a journal.
-    pub(crate) unknown: Vec<KeptLog>,
-    incomplete: bool,
-    /// Groups of which frames tell, and whose record is in none of them.
-    without_record: Vec<GroupId>,
+    /// The directories to remove: those of deleted groups and their former logs, and of staged logs
+    /// that never took effect.
+    dead/*>obsolete_dirs*/: Vec<PathBuf>,
+    /// The partition directories that have neither a map nor a group record.
+    pub(crate) unknown/*>unknown_logs*/: Vec<KeptLog>,
+    /// Whether whole groups may have been lost without a trace.
+    incomplete/*>is_incomplete*/: bool,
+    /// The groups that appear in frames, but have no group record.
+    without_record/*>groups_without_record*/: Vec<GroupId>,
 }
 
-/// Reads the journals that the committed placement names (none at the first start) and the newest
-/// map of each group. Torn tails are dropped; corruption is told apart and named in the groups. It is for a start:
-/// where that puts a log in another one's place, the journal that says so is flushed.
+/// Reads the given journals and the newest map of each group, to start a node.
+///
+/// `journals` are those of the committed placement, and none at the first start. Torn tails are
+/// dropped, and corruption is reported in the groups. If a group's log is about to be replaced, the
+/// journal with that record is flushed.
 ///
 /// # Errors
-/// `Kind::Io` if files cannot be read at all. Corruption is no error.
-pub async fn scan(rt: &Runtime, dir: &Path, journals: &[JournalId]) -> Result<Scan, Error> {
-    scan_reporting(rt, dir, journals, &|_| ()).await
+/// `Kind::Io` if files cannot be read at all. Corruption is not an error.
+pub async fn scan(rt: &Runtime, data_dir: &Path, journals: &[JournalId]) -> Result<Scan, Error> {
+    scan_reporting(rt, data_dir, journals, &|_| ()).await
 }
 
-/// The same; `read` hears of every journal byte once it was looked at.
+/// Runs [`scan`], and calls `on_progress` with the length of each journal file that was read.
 ///
 /// # Errors
 /// As [`scan`].
-pub fn scan_reporting<'a>(
+pub fn scan_reporting/*>scan_with_progress*/<'a>(
     rt: &'a Runtime,
-    dir: &'a Path,
+    data_dir: &'a Path,
     journals: &'a [JournalId],
-    read: &'a dyn Fn(u64),
+    on_progress: &'a dyn Fn(u64),
 ) -> BoxFuture<'a, Result<Scan, Error>> {
     Box::pin(async move {
-        let found = look(rt, dir, journals, read).await?;
-        found.reflush(rt, dir).await?;
-        Ok(found)
+        let scanned = look(rt, data_dir, journals, on_progress).await?;
+        scanned.reflush(rt, data_dir).await?;
+        Ok(scanned)
     })
 }
 
-/// The same, and changes nothing.
-pub(crate) async fn look(
+/// Reads the journals and the newest maps like [`scan_reporting`], but writes nothing.
+pub(crate) async fn look/*>scan_read_only*/(
     rt: &Runtime,
-    dir: &Path,
+    data_dir: &Path,
     journals: &[JournalId],
-    read: &dyn Fn(u64),
+    on_progress: &dyn Fn(u64),
 ) -> Result<Scan, Error> {
-    let (segments, mut formers) = read_segments(rt, dir).await?;
+    let (segments, mut former_logs) = read_segments(rt, data_dir).await?;
     let settled: BTreeMap<GroupId, LogIndex> = segments
         .iter()
         .filter(|s| !s.is_beside)
         .filter_map(|s| s.newest.as_ref())
         .map(|map| (map.group, map.settled.index))
         .collect();
-    // A group's record has the members and the log start of what is settled, but it may not have been written
-    // again since.
-    let keep = |head: &EntryHead| {
+    // The data of settled entries is not needed, except for configurations and log starts. The
+    // group record has those too, but may be older than the entries.
+    let needs_data = |head: &EntryHead| {
         matches!(
             head.payload,
             Payload::GroupRecord | Payload::Entry(EntryKind::Members | EntryKind::LogStart)
         ) || settled.get(&head.group).is_none_or(|s| head.index > *s)
     };
-    let mut found = Vec::new();
+    let mut contents = Vec::new();
     for id in journals {
-        found.push(read_journal(rt, dir, *id, &keep, read).await?);
+        contents.push(read_journal(rt, data_dir, *id, &needs_data, on_progress).await?);
     }
-    let mut scan = combine(found, segments);
-    for (group, kept) in scan.groups.iter().zip(&mut scan.kept) {
-        kept.has_former = formers.remove(&(group.topic, group.partition)).is_some();
+    let mut scan = combine(contents, segments);
+    for (group, details) in scan.groups.iter().zip(&mut scan.kept) {
+        details.has_former = former_logs.remove(&(group.topic, group.partition)).is_some();
     }
-    // Of partitions that are gone, if the journals have lost nothing.
+    // The remaining former logs belong to deleted partitions, unless the journals have lost groups.
     if !scan.incomplete && scan.without_record.is_empty() {
-        scan.dead.extend(formers.into_values());
+        scan.dead.extend(former_logs.into_values());
     }
     Ok(scan)
 }
 
-/// The newest copy of a group in any journal: the highest placement epoch counts alone.
-fn combine(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
+/// Replays the journals, and joins each group with its segments. A group that is in several
+/// journals is taken from the one with the highest placement epoch.
+fn combine/*>restore_groups*/(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
     let mut scan = Scan {
         groups: Vec::new(),
         kept: Vec::new(),
@@ -154,17 +177,17 @@ fn combine(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
         without_record: Vec::new(),
     };
     let mut by_group = BTreeMap::new();
-    let mut by_folder = BTreeMap::new();
-    let mut beside = BTreeMap::new();
-    for found in segments {
-        let all = if found.is_beside {
-            &mut beside
+    let mut current_dirs = BTreeMap::new();
+    let mut staged_dirs = BTreeMap::new();
+    for partition_dir in segments {
+        let dirs = if partition_dir.is_beside {
+            &mut staged_dirs
         } else {
-            &mut by_folder
+            &mut current_dirs
         };
-        all.insert((found.topic, found.partition), found);
+        dirs.insert((partition_dir.topic, partition_dir.partition), partition_dir);
     }
-    let settled: BTreeMap<GroupId, Position> = by_folder
+    let settled: BTreeMap<GroupId, Position> = current_dirs
         .values()
         .filter_map(|f| f.newest.as_ref())
         .map(|map| (map.group, map.settled))
@@ -172,59 +195,62 @@ fn combine(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
     for journal in journals {
         scan.take_journal(journal, &settled, &mut by_group);
     }
-    for (id, (journal, finished)) in by_group {
-        if let Some((sequence, record)) = &finished.record {
-            let place = (record.topic, record.partition);
-            let mut found = by_folder.remove(&place);
+    for (id, (journal, replayed)) in by_group {
+        if let Some((sequence, record)) = &replayed.record {
+            let key = (record.topic, record.partition);
+            let mut partition_dir = current_dirs.remove(&key);
             if record.replaced {
-                found = beside.remove(&place).or(found);
+                // The new log is still staged, or has been renamed already.
+                partition_dir = staged_dirs.remove(&key).or(partition_dir);
             } else if record.removed {
-                scan.dead.extend(found.map(|f| f.path));
+                scan.dead.extend(partition_dir.map(|f| f.path));
                 continue;
             }
             let sequence = *sequence;
             let record = record.clone();
-            scan.add(id, journal, finished, sequence, record, found);
+            scan.add(id, journal, replayed, sequence, record, partition_dir);
         } else {
             scan.without_record.push(id);
         }
     }
-    for found in by_folder.into_values() {
-        scan.add_without_record(found);
+    for partition_dir in current_dirs.into_values() {
+        scan.add_without_record(partition_dir);
     }
-    scan.dead.extend(beside.into_values().map(|f| f.path));
-    for (group, kept) in scan.groups.iter_mut().zip(&mut scan.kept) {
-        take_corrupt_batches(group, kept);
+    scan.dead.extend(staged_dirs.into_values().map(|f| f.path));
+    for (group, details) in scan.groups.iter_mut().zip(&mut scan.kept) {
+        take_corrupt_batches(group, details);
     }
     scan.sort();
     scan
 }
 
-fn choose(
-    all: &mut BTreeMap<GroupId, (JournalId, Finished)>,
+/// Inserts a replayed group into `by_group`, unless another journal has it with the same or a
+/// higher placement epoch.
+fn choose/*>keep_newest_placement*/(
+    by_group: &mut BTreeMap<GroupId, (JournalId, Finished)>,
     id: GroupId,
     journal: JournalId,
-    finished: Finished,
+    replayed: Finished,
 ) {
-    let newer = all
+    let is_newer = by_group
         .get(&id)
-        .is_none_or(|(_, other)| other.placement_epoch < finished.placement_epoch);
-    if newer {
-        all.insert(id, (journal, finished));
+        .is_none_or(|(_, other)| other.placement_epoch < replayed.placement_epoch);
+    if is_newer {
+        by_group.insert(id, (journal, replayed));
     }
 }
 
 impl Scan {
-    /// Replays one journal, and offers what it has of each group.
-    fn take_journal(
+    /// Replays one journal, merges its groups into `by_group`, and keeps its files and sequences.
+    fn take_journal/*>replay_journal*/(
         &mut self,
         journal: FoundJournal,
         settled: &BTreeMap<GroupId, Position>,
-        all: &mut BTreeMap<GroupId, (JournalId, Finished)>,
+        by_group: &mut BTreeMap<GroupId, (JournalId, Finished)>,
     ) {
         let frames = journal.files.iter().flat_map(|file| &file.frames);
-        let before = frames.map(|(_, header)| (header.sequence, header.metadata_before));
-        let mut replay = Replay::new(before.collect_tree());
+        let metadata_before = frames.map(|(_, header)| (header.sequence, header.metadata_before));
+        let mut replay = Replay::new(metadata_before.collect_tree());
         for sequence in &journal.verdict.corrupt {
             if !journal.contents.contains_key(sequence) {
                 replay.lost(*sequence);
@@ -239,9 +265,9 @@ impl Scan {
         self.incomplete |= replay.is_incomplete() || journal.has_incomplete_mark;
         let ids: Vec<GroupId> = replay.groups.keys().copied().collect();
         for id in ids {
-            let from = replay.settled(id, settled.get(&id).copied());
-            if let Some(finished) = replay.finish(id, from) {
-                choose(all, id, journal.id, finished);
+            let group_settled = replay.settled(id, settled.get(&id).copied());
+            if let Some(replayed) = replay.finish(id, group_settled) {
+                choose(by_group, id, journal.id, replayed);
             }
         }
         self.journals.insert(
@@ -257,43 +283,46 @@ impl Scan {
         );
     }
 
-    fn add(
+    /// Restores a group from its record, its replayed entries and its segments, and determines its
+    /// corrupt ranges.
+    fn add/*>add_group*/(
         &mut self,
         id: GroupId,
         journal: JournalId,
-        finished: Finished,
+        replayed: Finished,
         record_sequence: u64,
         record: GroupRecord,
-        found: Option<FoundSegments>,
+        dir: Option<FoundSegments>,
     ) {
-        let newest = found.as_ref().and_then(|f| f.newest.as_ref());
+        let newest = dir.as_ref().and_then(|f| f.newest.as_ref());
+        // Ignore a map that belongs to another group.
         let newest = newest.filter(|map| map.group == id);
         let settled = newest.map_or(Position::default(), |map| map.settled);
-        let mut corruption = [&record.corruption[..], &finished.corruption[..]].concat();
-        let lost = lost_settled(&record, settled, &finished);
-        let behind = lost.map_or(settled, |(_, end)| end);
+        let mut corruption = [&record.corruption[..], &replayed.corruption[..]].concat();
+        let lost = lost_settled(&record, settled, &replayed);
+        let settled_end = lost.map_or(settled, |(_, end)| end);
         corruption.extend(lost.map(|(range, _)| range));
-        let live = finished.entries.into_iter();
-        let live = live.filter(|(_, entry, _)| entry.index > behind.index);
-        let (entries, places): (Vec<_>, Vec<_>) = live
-            .map(|(sequence, entry, place)| (entry, (sequence, place)))
+        let live = replayed.entries.into_iter();
+        let live = live.filter(|(_, entry, _)| entry.index > settled_end.index);
+        let (entries, locations): (Vec<_>, Vec<_>) = live
+            .map(|(sequence, entry, location)| (entry, (sequence, location)))
             .unzip();
-        let last = entries.last().map_or(behind, Position::of);
+        let last = entries.last().map_or(settled_end, Position::of);
         let start = record.possible_start(last, &corruption);
         let terms = newest.map(|map| map.terms.clone()).unwrap_or_default();
         let bare = || newest.into_iter().flat_map(|map| &map.bare);
-        let members = record.members.max(finished.members);
+        let members = record.members.max(replayed.members);
         let mut restored = RestoredGroup {
             group: id,
             topic: record.topic,
             partition: record.partition,
             journal,
             hard_state: HardState {
-                commit: record.hard_state.commit.max(behind.index),
+                commit: record.hard_state.commit.max(settled_end.index),
                 ..record.hard_state
             },
             start,
-            settled: behind,
+            settled: settled_end,
             terms: all_terms(terms, start, &entries),
             entries,
             checkpoint: newest.and_then(|map| map.checkpoint.clone()),
@@ -301,57 +330,59 @@ impl Scan {
             has_lost_state: record.forgetful,
             replica: record.replica,
             members: members.max(newest_members(bare())),
-            start_said: finished.start.max(newest_start(bare())),
-            bound_said: finished.bound.max(newest_bound(bare())),
+            start_said: replayed.start.max(newest_start(bare())),
+            bound_said: replayed.bound.max(newest_bound(bare())),
         };
         let lost_end = lost_commit(&restored, &corruption);
         corruption.extend(lost_end);
         restored.corruption = join_ranges(corruption);
-        // Where entries are lost, nobody knows what a file without a map holds.
-        let is_sound = restored.corruption.is_empty();
-        let (replaced, orphans) = needless(found.as_ref().filter(|_| is_sound), start, behind);
+        // If entries are lost, a file without a map may hold records that are needed. So keep it.
+        let is_intact = restored.corruption.is_empty();
+        let (replaced, orphans) = needless(dir.as_ref().filter(|_| is_intact), start, settled_end);
+        let details = dir.as_ref().map(ScannedGroup::from_dir).unwrap_or_default();
         self.groups.push(restored);
         self.kept.push(ScannedGroup {
-            places,
+            places: locations,
             record_sequence,
             record_settled: record.settled,
             start_is_cut: start != record.start,
             has_replaced: record.replaced,
             newest: newest.cloned().map(Arc::new),
-            clean: found.as_ref().map_or(Offset(0), |f| f.clean),
-            are_beside: found.as_ref().is_some_and(|f| f.is_beside),
-            segments: found.as_ref().map(|f| f.list.clone()).unwrap_or_default(),
-            lost: found.map(|f| f.lost).unwrap_or_default(),
             replaced,
             orphans,
-            ..ScannedGroup::default()
+            lost: dir.map(|dir| dir.lost).unwrap_or_default(),
+            ..details
         });
     }
 
-    /// A folder that no journal speaks of: its record is lost, or it is a deleted group's.
-    fn add_without_record(&mut self, found: FoundSegments) {
-        let Some(map) = found.newest else {
-            self.incomplete |= found.map_lost;
+    /// Adds a partition directory for which no journal has a group record. The record is lost, or
+    /// the group was deleted.
+    ///
+    /// The group counts as corrupt after its settled entries. Without a map, the directory is
+    /// listed as unknown.
+    fn add_without_record/*>add_group_without_record*/(&mut self, dir: FoundSegments) {
+        let Some(map) = dir.newest else {
+            self.incomplete |= dir.map_lost;
             self.unknown.push(KeptLog {
-                topic: found.topic,
-                partition: found.partition,
-                path: found.path,
+                topic: dir.topic,
+                partition: dir.partition,
+                path: dir.path,
             });
             return;
         };
         self.groups.push(RestoredGroup {
             group: map.group,
-            topic: found.topic,
-            partition: found.partition,
+            topic: dir.topic,
+            partition: dir.partition,
             journal: JournalId(0),
             hard_state: HardState {
                 term: map.settled.term,
                 vote: 0,
                 commit: map.settled.index,
             },
-            // Retention may have deleted what was before.
+            // Retention may have deleted earlier segments.
             start: LogStart {
-                offset: found
+                offset: dir
                     .list
                     .first()
                     .map_or(Offset(0), |first| first.base_offset),
@@ -369,68 +400,77 @@ impl Scan {
             bound_said: newest_bound(map.bare.iter()),
         });
         self.kept.push(ScannedGroup {
-            segments: found.list,
+            segments: dir.list,
             newest: Some(Arc::new(map)),
-            lost: found.lost,
+            lost: dir.lost,
             // Files that compaction has replaced stay, because the log is corrupt.
-            clean: found.clean,
+            clean: dir.clean,
             ..ScannedGroup::default()
         });
     }
 
-    fn sort(&mut self) {
+    /// Sorts the groups and their details by group id.
+    fn sort/*>sort_groups*/(&mut self) {
         let groups = std::mem::take(&mut self.groups);
-        let kept = std::mem::take(&mut self.kept);
-        let mut both: Vec<_> = groups.into_iter().zip(kept).collect();
-        both.cold_sort_by_key(|(g, _)| g.group);
-        (self.groups, self.kept) = both.into_iter().unzip();
+        let details = std::mem::take(&mut self.kept);
+        let mut pairs: Vec<_> = groups.into_iter().zip(details).collect();
+        pairs.cold_sort_by_key(|(g, _)| g.group);
+        (self.groups, self.kept) = pairs.into_iter().unzip();
     }
 
-    /// Sorted by id. Groups that metadata does not know are among them: keep and report those.
+    /// Returns the restored groups, sorted by id. They include groups that the metadata does not
+    /// list, which the caller should keep and report.
     pub fn groups(&self) -> &[RestoredGroup] {
         &self.groups
     }
 
-    /// Each group, with whether the journal only refers to each of its entries.
-    pub fn references(&self) -> impl Iterator<Item = (GroupId, Vec<bool>)> {
-        let of = |kept: &ScannedGroup| kept.places.iter().map(|p| p.1.is_some()).collect();
+    /// Returns each group with one flag per unsettled entry: true if the journal holds a reference
+    /// to the entry's data in a segment.
+    pub fn references/*>reference_flags*/(&self) -> impl Iterator<Item = (GroupId, Vec<bool>)> {
+        let flags = |details: &ScannedGroup| details.places.iter().map(|p| p.1.is_some()).collect();
         let groups = self.groups.iter().map(|group| group.group);
-        groups.zip(self.kept.iter().map(of))
+        groups.zip(self.kept.iter().map(flags))
     }
 
-    /// Each group, with the folder of its segments.
-    pub(crate) fn folders(&self, dir: &Path) -> impl Iterator<Item = (&RestoredGroup, PathBuf)> {
+    /// Returns each group with the directory that holds its segments.
+    pub(crate) fn folders/*>group_dirs*/(&self, data_dir: &Path) -> impl Iterator<Item = (&RestoredGroup, PathBuf)> {
         let groups = self.groups.iter().zip(&self.kept);
-        groups.map(move |(group, kept)| {
-            let folder = folder(dir, group.topic, group.partition);
-            if kept.are_beside {
-                (group, beside(&folder))
+        groups.map(move |(group, details)| {
+            let group_dir = folder(data_dir, group.topic, group.partition);
+            if details.are_beside {
+                (group, beside(&group_dir))
             } else {
-                (group, folder)
+                (group, group_dir)
             }
         })
     }
 
-    /// True if a frame was corrupt beyond its directory: groups that metadata knows and that are
-    /// not here may have been lost with it. Create those with `Log::create_corrupt_group`.
-    /// Later scans say the same, at least until [`crate::Log::unmark_incomplete`].
+    /// Returns whether whole groups may have been lost, as when a frame is corrupt together with
+    /// its directory.
+    ///
+    /// The caller then creates the groups that only the metadata lists with
+    /// `Log::create_corrupt_group`. Later scans are incomplete too, at least until
+    /// [`crate::Log::unmark_incomplete`].
     pub fn is_incomplete(&self) -> bool {
         self.incomplete
     }
 
-    /// Groups whose record is lost with a corrupt frame: where they belong, nobody knows.
-    pub fn without_record(&self) -> &[GroupId] {
+    /// Returns the groups whose record was lost with a corrupt frame. Their topic and partition are
+    /// unknown.
+    pub fn without_record/*>groups_without_record*/(&self) -> &[GroupId] {
         &self.without_record
     }
 
-    /// Hands out one share a core. `journals[core]` is that core's journal: the same list as
-    /// before if the number of cores is the same; fresh ids after it changed. `epoch` is the
-    /// placement's epoch, higher than any before if anything moves. `owner` is asked for each
-    /// group; groups whose journal is not their owner's are rewritten by [`crate::Log::open`].
+    /// Splits the scan into one share per core.
+    ///
+    /// `journals[core]` is that core's journal: the same list as before, or fresh ids if the number
+    /// of cores has changed. `epoch` is the placement's epoch, which must be higher than all
+    /// earlier ones if any group moves. `owner` chooses each group's core. [`crate::Log::open`]
+    /// rewrites the groups that are not in their owner's journal.
     ///
     /// # Panics
     /// If `owner` names a core without a journal.
-    pub fn share_out(
+    pub fn share_out/*>split_by_core*/(
         self,
         journals: &[JournalId],
         epoch: u32,
@@ -451,12 +491,13 @@ impl Scan {
                 is_incomplete: self.incomplete,
             })
             .collect();
-        for (group, kept) in self.groups.into_iter().zip(self.kept) {
+        for (group, details) in self.groups.into_iter().zip(self.kept) {
             let core = usize::from(owner(&group).0);
-            let share = shares.get_mut(core).expect("an owner has a journal");
+            let share = shares.get_mut(core).expect("each owning core has a journal");
             share.groups.push(group);
-            share.kept.push(kept);
+            share.kept.push(details);
         }
+        // Core 0 cleans up the directories that belong to no group.
         if let Some(first) = shares.first_mut() {
             first.dead = self.dead;
             first.unknown = self.unknown;
@@ -465,29 +506,34 @@ impl Scan {
     }
 }
 
-/// One core's part of a [`Scan`]. May be sent to the core's thread.
-pub struct Share {
+/// One core's part of a [`Scan`], from which it opens its log. It can be sent to the core's thread.
+pub struct Share/*>ScanShare*/ {
     pub(crate) journal: JournalId,
-    pub(crate) epoch: u32,
+    pub(crate) epoch/*>placement_epoch*/: u32,
     pub(crate) groups: Vec<RestoredGroup>,
-    pub(crate) kept: Vec<ScannedGroup>,
-    pub(crate) dead: Vec<PathBuf>,
-    pub(crate) unknown: Vec<KeptLog>,
-    pub(crate) found: Option<ScannedJournal>,
-    /// [`Scan::is_incomplete`], which holds for all cores.
+    /// The storage details of each of `groups`, in the same order.
+    pub(crate) kept/*>group_details*/: Vec<ScannedGroup>,
+    /// The directories that this core removes when its log opens.
+    pub(crate) dead/*>obsolete_dirs*/: Vec<PathBuf>,
+    /// The partition directories that have neither a map nor a group record.
+    pub(crate) unknown/*>unknown_logs*/: Vec<KeptLog>,
+    /// The existing files of the core's journal. `None` if the journal is new.
+    pub(crate) found/*>scanned_journal*/: Option<ScannedJournal>,
+    /// Whether the scan may have missed groups, on any core: see [`Scan::is_incomplete`].
     pub(crate) is_incomplete: bool,
+    /// This core's handle on the disk state that all cores share.
     pub(crate) claims: Box<Claims>,
 }
 
 impl Share {
-    /// Sorted by id.
+    /// Returns this core's restored groups, sorted by id.
     pub fn groups(&self) -> &[RestoredGroup] {
         &self.groups
     }
 
     pub fn group(&self, group: GroupId) -> Option<&RestoredGroup> {
-        let at = self.groups.binary_search_by_key(&group, |g| g.group).ok()?;
-        self.groups.get(at)
+        let index = self.groups.binary_search_by_key(&group, |g| g.group).ok()?;
+        self.groups.get(index)
     }
 }
 

@@ -1,11 +1,11 @@
-//! What a start makes of a group's record.
+//! Tests of how recovery restores a group from its record.
 
 use corelog_base::{Entry, EntryKind, PartitionIndex, Term, TopicId};
 
 use super::*;
 
-/// A group without maps, whose journal has one entry.
-fn scan_of(start: LogStart, settled: Position, entry: Entry) -> Scan {
+/// Returns the scan of one group that has no maps, and one entry in its journal.
+fn scan_of/*>scan_with_entry*/(start: LogStart, settled: Position, entry: Entry) -> Scan {
     let record = GroupRecord {
         topic: TopicId::default(),
         partition: PartitionIndex(0),
@@ -20,7 +20,7 @@ fn scan_of(start: LogStart, settled: Position, entry: Entry) -> Scan {
         members: None,
         last: None,
     };
-    let finished = Finished {
+    let replayed = Finished {
         record: None,
         placement_epoch: 1,
         members: None,
@@ -30,11 +30,11 @@ fn scan_of(start: LogStart, settled: Position, entry: Entry) -> Scan {
         corruption: Vec::new(),
     };
     let mut scan = combine(Vec::new(), Vec::new());
-    scan.add(GroupId(1), JournalId(1), finished, 1, record, None);
+    scan.add(GroupId(1), JournalId(1), replayed, 1, record, None);
     scan
 }
 
-/// What such a record follows was only in memory, and is gone.
+/// The entries before such a log start were only in memory, and were lost in the crash.
 #[test]
 fn a_log_start_behind_the_end_is_cut() {
     let start = |index, term, offset| LogStart {
@@ -50,18 +50,18 @@ fn a_log_start_behind_the_end_is_cut() {
         next_offset: Offset(5),
         data: Default::default(),
     };
-    for (named, expected) in [
+    for (recorded, expected) in [
         (start(9, 3, 40), start(2, 2, 5)),
         (start(1, 0, 40), start(1, 0, 5)),
         (start(2, 2, 5), start(2, 2, 5)),
     ] {
-        let scan = scan_of(named, Position::default(), entry.clone());
+        let scan = scan_of(recorded, Position::default(), entry.clone());
         assert_eq!(scan.groups()[0].start, expected);
-        assert_eq!(scan.kept[0].start_is_cut, named != expected);
+        assert_eq!(scan.kept[0].start_is_cut, recorded != expected);
     }
 }
 
-/// The end of a segment lies in its map. Without that, the journal has the last copy.
+/// The tail of a segment is stored in its map. Without the map, the journal has the only copy.
 #[test]
 fn settled_entries_stay_in_the_journal_if_their_map_is_lost() {
     let entry = Entry {

@@ -15,70 +15,74 @@ use crate::segment::map::SegmentMap;
 use crate::segment::map_file::find_map;
 use crate::segment::meta::{SegmentEnd, SegmentMeta};
 
-/// What segments have lost.
+/// The data and the maps that are missing from a partition's segments.
 #[derive(Default)]
-pub(crate) struct LostFiles {
-    /// Offsets of which the files have nothing: somebody has deleted or shortened them.
-    pub missing: Vec<Range<Offset>>,
-    /// Compacted segments without a map, by base offset and generation.
+pub(crate) struct LostFiles/*>SegmentLosses*/ {
+    /// The offsets whose segment files were deleted or truncated.
+    pub missing/*>missing_offsets*/: Vec<Range<Offset>>,
+    /// The base offset and the generation of each compacted segment without a map.
     pub unmapped: Vec<(Offset, u32)>,
 }
 
-/// A partition's folder as it was found.
-pub(crate) struct FoundSegments {
+/// The result of scanning one partition's directory.
+pub(crate) struct FoundSegments/*>ScannedPartitionDir*/ {
     pub topic: TopicId,
     pub partition: PartitionIndex,
     pub path: PathBuf,
-    /// Of a log that is to take the place of the partition's.
-    pub is_beside: bool,
-    /// Ascending; those with a map.
-    pub list: Vec<SegmentMeta>,
-    pub newest: Option<SegmentMap>,
-    pub lost: LostFiles,
-    /// There are maps, and none has a good record.
-    pub map_lost: bool,
-    /// Files of segments without a map: nothing was settled in them, or they were being unlinked.
+    /// Whether this is `<partition>.next`, a log that is staged to replace the partition's log.
+    pub is_beside/*>is_staged*/: bool,
+    /// The segments that have a map, ascending by base offset.
+    pub list/*>segments*/: Vec<SegmentMeta>,
+    /// The map of the last segment.
+    pub newest/*>newest_map*/: Option<SegmentMap>,
+    pub lost/*>losses*/: LostFiles,
+    /// Whether map files exist, and none has a valid record.
+    pub map_lost/*>are_all_maps_corrupt*/: bool,
+    /// The files of segments without a map. Usually nothing was settled in them, or they were being
+    /// deleted.
     pub orphans: Vec<PathBuf>,
-    /// What compaction left behind when it was cut short; gone once the folder is flushed.
-    pub replaced: Vec<PathBuf>,
-    /// Compaction has looked at every record below.
-    pub clean: Offset,
+    /// The leftovers of an interrupted compaction, which are removed once the directory is flushed.
+    pub replaced/*>obsolete_files*/: Vec<PathBuf>,
+    /// The offset below which compaction has processed every record.
+    pub clean/*>clean_offset*/: Offset,
 }
 
-/// Every partition that has a folder, and the folders of logs that were there before.
-pub(crate) async fn read_segments(
+/// Scans every partition directory, including staged ones. Also returns the directories of former
+/// logs.
+pub(crate) async fn read_segments/*>scan_partition_dirs*/(
     rt: &Runtime,
-    dir: &Path,
+    data_dir: &Path,
 ) -> Result<(Vec<FoundSegments>, Formers), Error> {
-    let topics = dir.join("topics");
-    let mut found = Vec::new();
-    let mut formers = Formers::new();
-    for topic in list(rt, &topics).await? {
+    let topics_dir = data_dir.join("topics");
+    let mut scanned = Vec::new();
+    let mut former_logs = Formers::new();
+    for topic in list(rt, &topics_dir).await? {
         let Some(id) = topic.name.to_str().and_then(|n| n.parse::<TopicId>().ok()) else {
             continue;
         };
-        for partition in list(rt, &topics.join(&topic.name)).await? {
+        for partition in list(rt, &topics_dir.join(&topic.name)).await? {
             let name = partition.name.to_str().filter(|_| partition.is_dir);
             let name = name.unwrap_or_default();
-            let plain = name.strip_suffix(BESIDE);
-            let before = name.strip_suffix(FORMER);
-            let Ok(number) = plain.or(before).unwrap_or(name).parse::<i32>() else {
+            let staged_name = name.strip_suffix(BESIDE);
+            let former_name = name.strip_suffix(FORMER);
+            let Ok(number) = staged_name.or(former_name).unwrap_or(name).parse::<i32>() else {
                 continue;
             };
-            let path = topics.join(&topic.name).join(&partition.name);
-            if before.is_some() {
-                formers.insert((id, PartitionIndex(number)), path);
+            let path = topics_dir.join(&topic.name).join(&partition.name);
+            if former_name.is_some() {
+                former_logs.insert((id, PartitionIndex(number)), path);
                 continue;
             }
             let mut segments = read_partition(rt, &path, id, PartitionIndex(number)).await?;
-            segments.is_beside = plain.is_some();
-            found.push(segments);
+            segments.is_beside = staged_name.is_some();
+            scanned.push(segments);
         }
     }
-    Ok((found, formers))
+    Ok((scanned, former_logs))
 }
 
-async fn read_partition(
+/// Lists the segments in one partition's directory, and reads the newest valid map.
+async fn read_partition/*>scan_partition_dir*/(
     rt: &Runtime,
     path: &Path,
     topic: TopicId,
@@ -87,7 +91,7 @@ async fn read_partition(
     let entries = list(rt, path).await?;
     let compacted = look_at_compacted(rt, path, &entries).await?;
     let unmapped = compacted.unmapped.iter();
-    let mut found = FoundSegments {
+    let mut scanned = FoundSegments {
         topic,
         partition,
         path: path.to_path_buf(),
@@ -103,43 +107,44 @@ async fn read_partition(
         replaced: compacted.gone,
         clean: compacted.clean,
     };
-    add_plain(rt, &entries, &mut found).await?;
-    found.list.cold_sort_by_key(|s| s.base_offset);
-    while let Some(last) = found.list.last_mut() {
+    add_plain(rt, &entries, &mut scanned).await?;
+    scanned.list.cold_sort_by_key(|s| s.base_offset);
+    while let Some(last) = scanned.list.last_mut() {
         if let Some(map) = find_map(rt, path, last.base_offset).await? {
             if last.end.is_none() && last.bytes < map.bytes {
-                found
+                scanned
                     .lost
                     .missing
                     .push(map.offsets_in(last.bytes, map.bytes));
             }
             last.bytes = map.whole;
             last.end = Some(SegmentEnd::of(&map));
-            found.newest = Some(map);
+            scanned.newest = Some(map);
             break;
         }
-        // Cut short when it was made, unless the journal knows better.
+        // The map has no valid record. Assume that a crash interrupted its creation. If entries
+        // were settled in it, the group record reveals the loss.
         let file = segment_path(path, last.base_offset, last.generation);
-        found.orphans.push(map_path(path, last.base_offset));
-        found.orphans.push(file);
-        found.list.pop();
-        found.map_lost = found.list.is_empty();
+        scanned.orphans.push(map_path(path, last.base_offset));
+        scanned.orphans.push(file);
+        scanned.list.pop();
+        scanned.map_lost = scanned.list.is_empty();
     }
-    Ok(found)
+    Ok(scanned)
 }
 
-/// Adds the segments that were never compacted.
-async fn add_plain(
+/// Adds the segments that were never compacted to `scanned`. Files without a map become orphans.
+async fn add_plain/*>add_uncompacted_segments*/(
     rt: &Runtime,
     entries: &[DirEntry],
-    found: &mut FoundSegments,
+    scanned: &mut FoundSegments,
 ) -> Result<(), Error> {
-    let folder = found.path.clone();
-    let is_gone = |path: &PathBuf| found.replaced.contains(path);
-    let compacted = |offset: Offset| found.list.iter().any(|s| s.base_offset == offset);
+    let dir = scanned.path.clone();
+    let is_obsolete = |path: &PathBuf| scanned.replaced.contains(path);
+    let is_compacted = |offset: Offset| scanned.list.iter().any(|s| s.base_offset == offset);
     let maps = numbers(entries, ".map").map(|(offset, _)| offset);
     let maps: Vec<Offset> = maps
-        .filter(|offset| !is_gone(&map_path(&folder, *offset)) && !compacted(*offset))
+        .filter(|offset| !is_obsolete(&map_path(&dir, *offset)) && !is_compacted(*offset))
         .collect();
     let meta = |base_offset, bytes| SegmentMeta {
         base_offset,
@@ -147,29 +152,29 @@ async fn add_plain(
         bytes,
         end: None,
     };
-    let mut plain = Vec::new();
+    let mut uncompacted = Vec::new();
     for (base_offset, bytes) in numbers(entries, ".log") {
-        let path = segment_path(&folder, base_offset, 0);
+        let path = segment_path(&dir, base_offset, 0);
         if maps.binary_search(&base_offset).is_ok() {
-            plain.push(meta(base_offset, bytes));
-        } else if !is_gone(&path) {
-            found.orphans.push(path);
+            uncompacted.push(meta(base_offset, bytes));
+        } else if !is_obsolete(&path) {
+            scanned.orphans.push(path);
         }
     }
-    // A map whose segment is gone still says what was settled.
+    // A map whose segment file is missing still records which offsets were settled.
     for base_offset in maps {
-        if plain.iter().any(|s| s.base_offset == base_offset) {
+        if uncompacted.iter().any(|s| s.base_offset == base_offset) {
             continue;
         }
-        let map = find_map(rt, &folder, base_offset).await?;
+        let map = find_map(rt, &dir, base_offset).await?;
         let lost = map.iter().filter(|map| map.bytes > 0);
         let lost = lost.map(|map| map.base_offset..map.settled.next_offset);
-        found.lost.missing.extend(lost);
-        plain.push(map.map_or(meta(base_offset, 0), |map| SegmentMeta::of(&map)));
+        scanned.lost.missing.extend(lost);
+        uncompacted.push(map.map_or(meta(base_offset, 0), |map| SegmentMeta::of(&map)));
     }
-    found.list.append(&mut plain);
+    scanned.list.append(&mut uncompacted);
     Ok(())
 }
 
-/// The folders of former logs that a start has found.
-pub(crate) type Formers = BTreeMap<(TopicId, PartitionIndex), PathBuf>;
+/// The `<partition>.old` directories that the scan has found, by partition.
+pub(crate) type Formers/*>FormerLogDirs*/ = BTreeMap<(TopicId, PartitionIndex), PathBuf>;

@@ -1,10 +1,11 @@
-//! Opening a core's log: its journal goes on, what moved here is rewritten, the tasks start.
+//! Opens a core's log: resumes its journal, rewrites the groups that moved to this core, and starts
+//! the background tasks.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{ColdSort, CollectTree, Entry};
+use corelog_base::{ColdSort, CollectTree, Entry, GroupId};
 use corelog_rt::{Runtime, oneshot};
 
 use super::journal_opening::open_journal;
@@ -32,8 +33,12 @@ use crate::{
     Checkpoints, Error, GroupConfig, JournalOptions, Kind, Log, Options, RestoredGroup, Share,
 };
 
-/// A segment that is written again needs no more than this at a time.
-const FLUSH_BYTES: u64 = 1 << 20;
+/// The size of a journal file must be a positive multiple of this.
+const JOURNAL_FILE_UNIT_BYTES: u64 = 1 << 20;
+
+/// The free space to wait for before a segment is flushed again. The rewrite needs no more at a
+/// time.
+const FLUSH_BYTES/*>REFLUSH_SPACE_BYTES*/: u64 = 1 << 20;
 
 /// Opens a core's log from its share of a scan, and starts its tasks. See [`Log::open`].
 pub(crate) async fn open_log(
@@ -44,50 +49,46 @@ pub(crate) async fn open_log(
 ) -> Result<Log, Error> {
     check(&options.journal)?;
     replace_again(&rt, &options.dir, &share).await?;
-    let (journal, block) = open_journal(&rt, &options, &share).await?;
+    let (journal, block_bytes) = open_journal(&rt, &options, &share).await?;
     let mut core = Core::new(
         options,
         share.epoch,
         (*share.claims).clone(),
         journal,
-        block,
+        block_bytes,
     );
     let mut orphans = Vec::new();
-    let mut unsure = Vec::new();
-    let mut replaced = Vec::new();
-    let mut whole = Vec::new();
-    let id = share.journal;
-    for (restored, mut kept) in share.groups.into_iter().zip(share.kept) {
-        let folder = folder(&core.options.dir, restored.topic, restored.partition);
-        remap(&rt, &folder, (restored.start.offset, block), &mut kept).await;
-        remap_newest(&folder, &restored, &mut kept, rt.wall());
-        let moved = restored.journal != id;
-        orphans.extend(kept.orphans.iter().cloned());
-        replaced.extend(kept.replaced.iter().cloned());
+    let mut to_reflush = Vec::new();
+    let mut obsolete_files = Vec::new();
+    let mut repaired = Vec::new();
+    let journal_id = share.journal;
+    for (restored, mut scanned) in share.groups.into_iter().zip(share.kept) {
+        let partition_dir = folder(&core.options.dir, restored.topic, restored.partition);
+        let start = restored.start.offset;
+        remap(&rt, &partition_dir, start, block_bytes, &mut scanned).await;
+        remap_newest(&partition_dir, &restored, &mut scanned, rt.wall());
+        let moved = restored.journal != journal_id;
+        orphans.extend(scanned.orphans.iter().cloned());
+        obsolete_files.extend(scanned.replaced.iter().cloned());
         let group = restored.group;
-        // Without a record, nobody knows whether the replica is in sync.
-        if kept.has_former && kept.record_sequence > 0 && !restored.has_lost_state {
-            whole.push(group);
+        // A repaired replica no longer needs its former log. Without a group record, it is unknown
+        // whether the replica is in sync.
+        if scanned.has_former && scanned.record_sequence > 0 && !restored.has_lost_state {
+            repaired.push(group);
         }
-        adopt(&mut core, restored, kept, moved);
+        adopt(&mut core, restored, scanned, moved);
         if moved && core.groups.get(&group).is_some_and(Group::needs_reflush) {
-            unsure.push(group);
+            to_reflush.push(group);
         }
     }
     remove_orphans(&rt, orphans).await?;
-    remove_replaced(&rt, replaced).await?;
+    remove_replaced(&rt, obsolete_files).await?;
     remove_dead(&rt, share.dead).await?;
     set_forks_aside(&rt, share.unknown).await?;
     let log = Log::new(rt.clone(), core, checkpoints);
-    // What follows may wait for space.
+    // Start the space monitor first, because the following steps may wait for space.
     log.start_journal(monitor_space(log.clone()));
-    // The journal that still has what these settled last will go.
-    for group in unsure {
-        while let Err(error) = flush_newest(&log, group).await {
-            let dir = log.with(|c| c.options.dir.clone());
-            wait_for_space(&log.rt, &dir, FLUSH_BYTES, error).await?;
-        }
-    }
+    reflush_moved_groups(&log, to_reflush).await?;
     log.start_journal(write_frames(log.clone()));
     log.start_journal(
         log.scheduler
@@ -100,56 +101,77 @@ pub(crate) async fn open_log(
         log.scheduler
             .timed(WorkKind::Settling, release_files(log.clone())),
     );
-    for group in whole {
+    for group in repaired {
         log.with(|c| c.forget_former(group));
         FormerLog::new(&log, group).set_aside_in_background();
     }
     Ok(log)
 }
 
-fn check(options: &JournalOptions) -> Result<(), Error> {
-    let whole = options.file_bytes >= 1 << 20 && options.file_bytes.is_multiple_of(1 << 20);
-    if !whole || options.files_max < 2 || options.prewrite_bytes == 0 {
-        return Err(Error::new(Kind::OutOfRange, "check journal options"));
-    }
-    Ok(())
-}
-
-/// Snapshots are put in place, if the process died meanwhile.
-async fn replace_again(rt: &Runtime, dir: &Path, share: &Share) -> Result<(), Error> {
-    for (group, kept) in share.groups.iter().zip(&share.kept) {
-        if kept.has_replaced {
-            let folder = folder(dir, group.topic, group.partition);
-            take_place_again(rt, &folder, group.has_lost_state).await?;
+/// Makes the newest segment and map of each moved group durable. Waits for space while the disk
+/// is full.
+///
+/// The old journals will be removed, and may hold the only durable copy of the entries that these
+/// groups settled last.
+async fn reflush_moved_groups(log: &Log, groups: Vec<GroupId>) -> Result<(), Error> {
+    for group in groups {
+        while let Err(error) = flush_newest(log, group).await {
+            let dir = log.with(|c| c.options.dir.clone());
+            wait_for_space(&log.rt, &dir, FLUSH_BYTES, error).await?;
         }
     }
     Ok(())
 }
 
-/// Puts a restored group into the core. What moved here is queued to be written.
-pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedGroup, moved: bool) {
+/// Checks that journal files are whole MiB, that there may be at least two, and that
+/// `prewrite_bytes` is not zero.
+fn check/*>validate_journal_options*/(options: &JournalOptions) -> Result<(), Error> {
+    let is_size_valid = options.file_bytes >= JOURNAL_FILE_UNIT_BYTES
+        && options.file_bytes.is_multiple_of(JOURNAL_FILE_UNIT_BYTES);
+    if !is_size_valid || options.files_max < 2 || options.prewrite_bytes == 0 {
+        return Err(Error::new(Kind::OutOfRange, "check journal options"));
+    }
+    Ok(())
+}
+
+/// Completes the snapshot installations that a crash has interrupted, by moving each staged log
+/// into place.
+async fn replace_again/*>finish_log_replacements*/(rt: &Runtime, data_dir: &Path, share: &Share) -> Result<(), Error> {
+    for (group, scanned) in share.groups.iter().zip(&share.kept) {
+        if scanned.has_replaced {
+            let partition_dir = folder(data_dir, group.topic, group.partition);
+            take_place_again(rt, &partition_dir, group.has_lost_state).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Inserts a restored group into the core. If it has `moved` from another journal, queues its
+/// record and its unsettled entries for this core's journal.
+pub(crate) fn adopt/*>adopt_group*/(core: &mut Core, mut restored: RestoredGroup, scanned: ScannedGroup, moved: bool) {
     let id = restored.group;
     let mut group = group_of(&core.options.dir, &mut restored);
-    // The disk has lost the end of a map, and the journal still has what that was about.
-    let is_behind = restored.settled.index < kept.record_settled.index;
-    // Of a segment in which nothing is settled the journal knows nothing.
-    let is_unsure = kept.newest.as_ref().is_some_and(|map| {
-        let is_known = map.settled.index == kept.record_settled.index;
-        map.settled == restored.settled && !is_known || map.settled.index < map.base_index
+    // The disk has lost the last records of a map, and the journal still has their entries.
+    let is_map_behind = restored.settled.index < scanned.record_settled.index;
+    // Only a group record proves that a map was flushed. No record covers a segment in which
+    // nothing is settled.
+    let needs_reflush = scanned.newest.as_ref().is_some_and(|map| {
+        let is_recorded = map.settled.index == scanned.record_settled.index;
+        map.settled == restored.settled && !is_recorded || map.settled.index < map.base_index
     });
     group.segments = group.segments.replaced_by(Found {
-        flushed_upto: is_unsure.then_some(if is_behind {
+        flushed_upto: needs_reflush.then_some(if is_map_behind {
             restored.settled
         } else {
-            kept.record_settled
+            scanned.record_settled
         }),
-        clean: kept.clean,
-        list: kept.segments,
-        newest: kept.newest,
+        clean: scanned.clean,
+        list: scanned.segments,
+        newest: scanned.newest,
     });
-    let may_have_former = restored.has_lost_state || kept.has_former;
-    group.repair = RepairState::new(kept.lost.missing, may_have_former);
-    for (entry, (sequence, place)) in unsettled(restored.entries, kept.places, kept.corrupt_batches)
+    let may_have_former = restored.has_lost_state || scanned.has_former;
+    group.repair = RepairState::new(scanned.lost.missing, may_have_former);
+    for (entry, (sequence, location)) in unsettled(restored.entries, scanned.places, scanned.corrupt_batches)
     {
         group.unsettled_bytes += memory_of(&entry);
         if moved {
@@ -162,24 +184,25 @@ pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedG
         group.tail.push_back(TailEntry {
             entry,
             sequence: if moved { UNFRAMED } else { sequence },
-            place,
+            place: location,
             sums: None,
             crc: None,
         });
     }
     if !moved {
-        // Where the old journals may still come to count, the next start does it.
+        // A moved group is trimmed by the next start, because its old journal may still come into
+        // use.
         if group.corruption.is_empty() && group.has_below_start() {
             group.segments.ask_to_trim();
         }
-        group.journaled.record_sequence = kept.record_sequence;
-        group.journaled.record_settled = kept.record_settled.index;
+        group.journaled.record_sequence = scanned.record_sequence;
+        group.journaled.record_settled = scanned.record_settled.index;
     }
 
-    let is_new = moved || is_behind || kept.start_is_cut || kept.has_replaced;
-    let write_record = is_new || !group.corruption.is_empty();
-    // A checkpoint would pass over the producers of corrupt batches that may still come back.
-    // And nothing is settled behind a map that is lost.
+    let is_record_outdated = moved || is_map_behind || scanned.start_is_cut || scanned.has_replaced;
+    let write_record = is_record_outdated || !group.corruption.is_empty();
+    // Don't restore the commit index in two cases. A checkpoint would skip the producers of corrupt
+    // batches that may still be repaired. And nothing may be settled after a lost map.
     let has_gap = group
         .corruption
         .iter()
@@ -192,24 +215,26 @@ pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedG
     }
 }
 
-/// The sound entries and the corrupt batches in the log's order, each with its frame and its place.
-fn unsettled(
+/// Merges the intact entries and the corrupt batches by index. Each comes with its frame's sequence
+/// and its segment location.
+fn unsettled/*>merge_unsettled_entries*/(
     entries: Vec<Entry>,
-    places: Vec<(u64, Option<Place>)>,
+    locations: Vec<(u64, Option<Place>)>,
     corrupt: Vec<(Entry, u64, Place)>,
 ) -> Vec<(Entry, (u64, Option<Place>))> {
     let corrupt = corrupt
         .into_iter()
-        .map(|(entry, sequence, place)| (entry, (sequence, Some(place))));
-    let mut all: Vec<_> = entries.into_iter().zip(places).chain(corrupt).collect();
-    all.cold_sort_by_key(|(entry, _)| entry.index);
-    all
+        .map(|(entry, sequence, location)| (entry, (sequence, Some(location))));
+    let mut merged: Vec<_> = entries.into_iter().zip(locations).chain(corrupt).collect();
+    merged.cold_sort_by_key(|(entry, _)| entry.index);
+    merged
 }
 
-/// The group without its entries and segments.
-fn group_of(dir: &Path, restored: &mut RestoredGroup) -> Group {
+/// Builds a group's in-memory state, without entries and segments. Takes the corruption, members
+/// and terms out of `restored`.
+fn group_of/*>group_from_restored*/(data_dir: &Path, restored: &mut RestoredGroup) -> Group {
     let mut group = Group::new(
-        dir,
+        data_dir,
         restored.topic,
         restored.partition,
         GroupConfig::default(),
@@ -227,6 +252,7 @@ fn group_of(dir: &Path, restored: &mut RestoredGroup) -> Group {
     group
 }
 
+/// Removes segment files that no map refers to. A file that is already missing is not an error.
 async fn remove_orphans(rt: &Runtime, orphans: Vec<PathBuf>) -> Result<(), Error> {
     for path in orphans {
         match rt.remove_file(&path).await {
@@ -239,29 +265,30 @@ async fn remove_orphans(rt: &Runtime, orphans: Vec<PathBuf>) -> Result<(), Error
     Ok(())
 }
 
-/// What a compaction left that was cut short. The name of what replaces it may not be durable yet.
-async fn remove_replaced(rt: &Runtime, replaced: Vec<PathBuf>) -> Result<(), Error> {
-    let folders: BTreeSet<&Path> = replaced.iter().filter_map(|p| p.parent()).collect_tree();
-    for folder in folders {
-        rt.sync_dir(folder)
+/// Removes the files that an interrupted compaction has left. Flushes their directories first,
+/// because the names of their replacements may not be durable yet.
+async fn remove_replaced/*>remove_compaction_leftovers*/(rt: &Runtime, leftovers: Vec<PathBuf>) -> Result<(), Error> {
+    let dirs: BTreeSet<&Path> = leftovers.iter().filter_map(|p| p.parent()).collect_tree();
+    for dir in dirs {
+        rt.sync_dir(dir)
             .await
-            .map_err(|e| Error::io("flush folder", folder, e))?;
+            .map_err(|e| Error::io("flush directory", dir, e))?;
     }
-    remove_orphans(rt, replaced).await
+    remove_orphans(rt, leftovers).await
 }
 
-/// Folders of deleted groups, if the deletion was cut short, and of logs that were not to be.
-async fn remove_dead(rt: &Runtime, dead: Vec<PathBuf>) -> Result<(), Error> {
-    for folder in dead {
-        remove_folder(rt, &folder).await?;
+/// Removes the directories that an interrupted deletion or an abandoned snapshot has left.
+async fn remove_dead/*>remove_obsolete_dirs*/(rt: &Runtime, dirs: Vec<PathBuf>) -> Result<(), Error> {
+    for dir in dirs {
+        remove_folder(rt, &dir).await?;
     }
     Ok(())
 }
 
-/// Waits until everything that was queued at the start is flushed.
-async fn rewritten(log: &Log) -> Result<(), Error> {
+/// Waits until the entries that recovery has queued for the journal are flushed.
+async fn rewritten/*>wait_for_carried_entries*/(log: &Log) -> Result<(), Error> {
     let (sender, receiver) = oneshot();
-    let waits = log.with(|c| {
+    let must_wait = log.with(|c| {
         if !c.journal.has_carried() {
             return false;
         }
@@ -269,7 +296,7 @@ async fn rewritten(log: &Log) -> Result<(), Error> {
         c.fill();
         true
     });
-    if !waits {
+    if !must_wait {
         return Ok(());
     }
     log.wake.write.notify();

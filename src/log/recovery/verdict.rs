@@ -1,35 +1,38 @@
-//! The verdict over a journal's frames: what counts, what is corruption, what is the torn tail.
+//! Classifies a journal's frames as live, corrupt, or part of the torn tail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::journal::frame::FrameHeader;
 
-/// More missing frames than this are not searched for one by one: a file is lost.
-const CORRUPT_MAX: u64 = 64;
+/// The most corrupt frames that are listed and searched for. With more, a whole file is lost.
+const CORRUPT_MAX/*>CORRUPT_FRAMES_MAX*/: u64 = 64;
 
+/// The classification of a journal's frame sequences as live, corrupt or torn.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Verdict {
-    /// Frames below hold nothing that is needed.
+pub(crate) struct Verdict/*>JournalVerdict*/ {
+    /// The lowest sequence whose frame is still needed.
     pub live_from: u64,
-    /// Everything up to here was once flushed.
+    /// The highest sequence that any frame reports as flushed.
     pub flushed_through: u64,
-    /// The good frames that count, ascending.
+    /// The sequences of the valid frames to replay, ascending.
     pub live: Vec<u64>,
-    /// Frames that were flushed and are not good any more, ascending.
+    /// The sequences of frames that were flushed and are now missing or invalid, ascending.
     pub corrupt: Vec<u64>,
-    /// More frames were corrupt than are listed.
-    pub corrupt_more: bool,
-    /// The first sequence of the torn tail, if there are good frames behind it that are dropped.
-    pub tail_from: Option<u64>,
-    /// The last sequence that counts; the next generation continues after it.
-    pub last: u64,
-    /// The highest sequence seen anywhere: the next generation begins above it.
-    pub highest: u64,
+    /// Whether more frames are corrupt than `corrupt` lists.
+    pub corrupt_more/*>has_more_corrupt*/: bool,
+    /// The first sequence of the torn tail, if valid frames after it are dropped.
+    pub tail_from/*>torn_tail_from*/: Option<u64>,
+    /// The last live or corrupt sequence. The next generation continues after it.
+    pub last/*>last_sequence*/: u64,
+    /// The highest sequence of any frame, including dropped ones. The next generation begins above
+    /// it.
+    pub highest/*>highest_sequence*/: u64,
 }
 
 impl Verdict {
-    /// Of a journal that is gone: it had at least one frame.
-    pub(crate) fn gone() -> Self {
+    /// Returns the verdict for a journal whose files are lost. It had at least one frame, so frame
+    /// 1 is corrupt.
+    pub(crate) fn gone/*>for_lost_journal*/() -> Self {
         Self {
             live_from: 1,
             flushed_through: 1,
@@ -40,9 +43,9 @@ impl Verdict {
         }
     }
 
-    /// Frames may follow the last one that nobody can read: the first of them counts as corrupt. Not behind a torn
-    /// tail, where nothing counts.
-    pub(crate) fn lose_next(&mut self) {
+    /// Marks the sequence after the last frame as corrupt, because unreadable blocks may hide such
+    /// a frame. Does nothing after a torn tail, where all frames are dropped.
+    pub(crate) fn lose_next/*>mark_next_corrupt*/(&mut self) {
         if self.last == self.highest {
             let next = self.highest + 1;
             self.highest = next;
@@ -51,27 +54,29 @@ impl Verdict {
     }
 }
 
-/// Judges the good frames of one journal, in any order. See *Scan* in the formats.
-pub(crate) fn judge<'a>(frames: impl Iterator<Item = &'a FrameHeader>) -> Verdict {
+/// Determines the live, corrupt and torn sequences from the headers of a journal's valid frames, in
+/// any order. See *Scan* in `docs/internals/formats.md`.
+pub(crate) fn judge/*>classify_frames*/<'a>(frames: impl Iterator<Item = &'a FrameHeader>) -> Verdict {
     let mut verdict = Verdict::default();
-    let mut good = BTreeSet::new();
-    // Of each generation: where it began, and what it dropped before.
-    let mut dropped = BTreeMap::new();
+    let mut valid = BTreeSet::new();
+    // The first sequence of each generation, and the sequence after which it continued.
+    let mut generations = BTreeMap::new();
     for frame in frames {
         verdict.live_from = verdict.live_from.max(frame.live_from);
         verdict.flushed_through = verdict.flushed_through.max(frame.flushed_through);
         verdict.highest = verdict.highest.max(frame.sequence);
-        dropped.insert(frame.generation_first, frame.continues_after);
-        good.insert(frame.sequence);
+        generations.insert(frame.generation_first, frame.continues_after);
+        valid.insert(frame.sequence);
     }
+    // A sequence between those two is void: that start has dropped it as a torn tail.
     let is_void = |sequence: u64| {
-        dropped
+        generations
             .iter()
             .any(|(first, after)| *after < sequence && sequence < *first)
     };
     let mut expected = verdict.live_from.max(1);
     verdict.last = expected - 1;
-    for sequence in good.range(expected..).copied().filter(|s| !is_void(*s)) {
+    for sequence in valid.range(expected..).copied().filter(|s| !is_void(*s)) {
         let missing = (expected..sequence).filter(|s| !is_void(*s));
         let (flushed, torn): (Vec<u64>, Vec<u64>) = missing
             .take(index_max())
@@ -85,19 +90,22 @@ pub(crate) fn judge<'a>(frames: impl Iterator<Item = &'a FrameHeader>) -> Verdic
         verdict.last = sequence;
         expected = sequence + 1;
     }
-    let behind: Vec<u64> = (expected..=verdict.flushed_through)
+    let missing_at_end: Vec<u64> = (expected..=verdict.flushed_through)
         .filter(|s| !is_void(*s))
         .take(index_max())
         .collect();
-    note(&mut verdict, &behind);
+    note(&mut verdict, &missing_at_end);
     verdict
 }
 
-const fn index_max() -> usize {
+/// Returns how many missing sequences of one gap are examined: one more than can be listed, to
+/// detect an overflow.
+const fn index_max/*>missing_frames_max*/() -> usize {
     CORRUPT_MAX as usize + 1
 }
 
-fn note(verdict: &mut Verdict, corrupt: &[u64]) {
+/// Adds ascending corrupt sequences to a verdict, up to the limit, and advances its last sequence.
+fn note/*>add_corrupt_frames*/(verdict: &mut Verdict, corrupt: &[u64]) {
     for sequence in corrupt {
         if verdict.corrupt.len() < CORRUPT_MAX as usize {
             verdict.corrupt.push(*sequence);
@@ -116,7 +124,8 @@ mod tests {
     use crate::JournalId;
     use crate::journal::frame::MetadataBefore;
 
-    /// (sequence, flushed_through, live_from, generation_first, continues_after)
+    /// Checks the live sequences, the corrupt ones and the last one. Each frame is `(sequence,
+    /// flushed_through, live_from, generation_first, continues_after)`.
     fn check(frames: &[(u64, u64, u64, u64, u64)], expected: (&[u64], &[u64], u64)) {
         let headers: Vec<FrameHeader> = frames
             .iter()
@@ -137,17 +146,17 @@ mod tests {
             })
             .collect();
         let verdict = judge(headers.iter());
-        let found = (&verdict.live[..], &verdict.corrupt[..], verdict.last);
-        assert_eq!(found, expected);
+        let actual = (&verdict.live[..], &verdict.corrupt[..], verdict.last);
+        assert_eq!(actual, expected);
     }
 
     #[test]
-    fn nothing_at_all() {
+    fn nothing_at_all/*>an_empty_journal_has_no_frames*/() {
         check(&[], (&[], &[], 0));
     }
 
     #[test]
-    fn a_missing_frame_that_was_flushed_is_damage() {
+    fn a_missing_frame_that_was_flushed_is_damage/*>a_missing_frame_that_was_flushed_is_corrupt*/() {
         check(&[(1, 0, 1, 1, 0), (3, 2, 1, 1, 0)], (&[1, 3], &[2], 3));
     }
 
@@ -157,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_first_frame_is_damage_too() {
+    fn a_bad_first_frame_is_damage_too/*>a_bad_first_frame_is_corrupt_too*/() {
         check(&[(2, 1, 1, 1, 0)], (&[2], &[1], 2));
     }
 

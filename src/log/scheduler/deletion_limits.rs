@@ -1,15 +1,18 @@
-//! Bounds the deletion of removed folders.
+//! Limits the paced deletion of the files in removed directories.
 
 use corelog_rt::Credits;
 
-/// Removed folders keep one file open for this many that the core may keep open for reading.
+/// The divisor of a core's limit on open segments that gives its limit on open files of removed
+/// directories.
 const OPEN_FILES_DIVISOR: u32 = 4;
 
-/// The limits of one core on the files of removed folders. Clones share them.
+/// One core's limits on freeing the files of removed directories. Clones share the limits.
 #[derive(Clone)]
-pub(crate) struct FolderDeletionLimits {
+pub(crate) struct FolderDeletionLimits/*>DirDeletionLimits*/ {
+    /// One credit per unlinked file that may stay open until it is truncated.
     pub open_files: Credits,
-    /// One folder is freed at a time, so retention and compaction keep their share of the budget.
+    /// The single permit to free a directory's files. It leaves retention and compaction their
+    /// share of the disk's budget.
     pub turn: Credits,
 }
 

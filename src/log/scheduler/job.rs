@@ -23,14 +23,17 @@ pub(crate) struct DiskScheduler {
     state: Shared<SchedulerState>,
 }
 
+/// The state that a core's disk scheduler shares with its jobs.
 struct SchedulerState {
     pacer: Pacer,
-    /// One job per kind waits for the budget at a time, so kinds and cores take turns there.
+    /// One single-permit queue per kind of work. One job per kind waits for the budget at a time,
+    /// so kinds and cores take turns there.
     budget_queues: [Credits; WorkKind::ALL.len()],
-    /// The group of each [`HurryGuard`] that lives.
+    /// The groups whose jobs run at full speed, with one entry per live [`HurryGuard`].
     hurried_groups: Vec<GroupId>,
-    /// The jobs that wait for a turn. They are woken by dropping these.
+    /// One sender per job that waits for a turn. Dropping a sender wakes its job.
     sleepers: Vec<Sender<()>>,
+    /// The metrics of each kind of work since they were last taken.
     samples: [WorkSample; WorkKind::ALL.len()],
 }
 
@@ -46,20 +49,21 @@ impl DiskScheduler {
         Self { rt, state }
     }
 
-    /// Takes the log's latest state. Jobs that are no longer paced by it stop waiting at once.
+    /// Updates the log's load, and wakes the waiting jobs if that changes which kinds are paced.
     pub(crate) fn set_demand(&self, demand: Demand, now: Monotonic) {
         self.state.with(|state| {
             let paced = |pacer: &Pacer| WorkKind::ALL.map(|kind| pacer.is_paced(kind));
-            let before = paced(&state.pacer);
+            let paced_before = paced(&state.pacer);
             state.pacer.set_demand(demand, now);
-            if paced(&state.pacer) != before {
+            if paced(&state.pacer) != paced_before {
                 state.sleepers.clear();
             }
         });
     }
 
-    /// Begins a job. It names its `group` if other tasks may have to wait for it: see [`Self::hurry`].
-    pub(crate) fn job(&self, kind: WorkKind, group: Option<GroupId>, urgency: Urgency) -> DiskJob {
+    /// Begins a job of background work. Pass its `group` if other tasks may have to wait for the
+    /// job: see [`Self::hurry`].
+    pub(crate) fn job/*>begin_job*/(&self, kind: WorkKind, group: Option<GroupId>, urgency: Urgency) -> DiskJob {
         self.with_pacer(|pacer, now| pacer.begin_job(kind, now));
         DiskJob(Rc::new(JobState {
             scheduler: self.clone(),
@@ -82,7 +86,7 @@ impl DiskScheduler {
         }
     }
 
-    /// Whether this kind yields to producers at present.
+    /// Returns whether this kind of work is currently slowed down in favour of producers.
     pub(crate) fn is_paced(&self, kind: WorkKind) -> bool {
         self.state.with(|state| state.pacer.is_paced(kind))
     }
@@ -91,7 +95,8 @@ impl DiskScheduler {
         self.state.with(|state| state.pacer.job_count(kind))
     }
 
-    /// How many jobs of a kind should use the disk at a time. None if the kind is not paced.
+    /// Returns how many jobs of a kind should use the disk at a time, or `None` if the kind is not
+    /// paced.
     pub(crate) fn jobs_max(&self, kind: WorkKind) -> Option<u32> {
         self.with_pacer(|pacer, now| pacer.is_paced(kind).then(|| pacer.jobs_max(kind, now)))
     }
@@ -107,8 +112,8 @@ impl DiskScheduler {
         poll_fn(move |cx| {
             let began = rt.now();
             let polled = task.as_mut().poll(cx);
-            let held = rt.now().since(began);
-            state.with(|state| state.samples[kind as usize].record_step(held));
+            let step_time = rt.now().since(began);
+            state.with(|state| state.samples[kind as usize].record_step(step_time));
             polled
         })
     }
@@ -123,20 +128,21 @@ impl DiskScheduler {
         })
     }
 
+    /// Calls `visit` with the pacer and the current time.
     fn with_pacer<O>(&self, visit: impl FnOnce(&mut Pacer, Monotonic) -> O) -> O {
         let now = self.rt.now();
         self.state.with(|state| visit(&mut state.pacer, now))
     }
 
     async fn sleep_until(&self, time: Monotonic) {
-        let left = time.since(self.rt.now());
-        if !left.is_zero() {
-            self.rt.sleep(left).await;
+        let remaining = time.since(self.rt.now());
+        if !remaining.is_zero() {
+            self.rt.sleep(remaining).await;
         }
     }
 }
 
-/// Marks that a task waits for the jobs of a group.
+/// A guard that suspends the pacing of a group's jobs while a task waits for them.
 #[must_use]
 pub(crate) struct HurryGuard<'a> {
     scheduler: &'a DiskScheduler,
@@ -147,8 +153,8 @@ impl Drop for HurryGuard<'_> {
     fn drop(&mut self) {
         self.scheduler.state.with(|state| {
             let groups = &mut state.hurried_groups;
-            let at = groups.iter().position(|group| *group == self.group);
-            groups.swap_remove(at.expect("each guard has an entry"));
+            let index = groups.iter().position(|group| *group == self.group);
+            groups.swap_remove(index.expect("each guard has an entry"));
         });
     }
 }
@@ -157,9 +163,11 @@ impl Drop for HurryGuard<'_> {
 #[derive(Clone)]
 pub(crate) struct DiskJob(Rc<JobState>);
 
-struct JobState {
+/// The state that the clones of a [`DiskJob`] share. Dropping it ends the job.
+struct JobState/*>DiskJobState*/ {
     scheduler: DiskScheduler,
     kind: WorkKind,
+    /// The group whose [`HurryGuard`] suspends the pacing of this job.
     group: Option<GroupId>,
     urgency: Cell<Urgency>,
     /// This job's part of its kind's backlog.
@@ -181,6 +189,8 @@ impl DiskJob {
         self.0.urgency.get() == Urgency::Background
     }
 
+    /// Returns whether the job must wait for budget: it is in the background, its kind is paced,
+    /// and its group is not hurried.
     pub(crate) fn is_paced(&self) -> bool {
         let job = &*self.0;
         self.is_in_background()
@@ -190,27 +200,27 @@ impl DiskJob {
             })
     }
 
-    /// Declares that at least so many bytes are left to do.
+    /// Raises the job's count of bytes that remain to be processed to at least `bytes`.
     pub(crate) fn raise_backlog_to(&self, bytes: u64) {
         let job = &*self.0;
-        let more = bytes.saturating_sub(job.backlog_bytes.get());
-        job.backlog_bytes.update(|backlog| backlog + more);
+        let added_bytes = bytes.saturating_sub(job.backlog_bytes.get());
+        job.backlog_bytes.update(|backlog| backlog + added_bytes);
         let state = &job.scheduler.state;
-        state.with(|state| state.pacer.add_backlog(job.kind, more));
+        state.with(|state| state.pacer.add_backlog(job.kind, added_bytes));
     }
 
     /// Moves a part of the backlog to a new background job, which belongs to no group.
     pub(crate) fn split_off(&self, bytes: u64) -> Self {
         let moved = bytes.min(self.0.backlog_bytes.get());
         self.0.backlog_bytes.update(|backlog| backlog - moved);
-        let other = self.0.scheduler.job(self.0.kind, None, Urgency::Background);
-        other.0.backlog_bytes.set(moved);
-        other
+        let new_job = self.0.scheduler.job(self.0.kind, None, Urgency::Background);
+        new_job.0.backlog_bytes.set(moved);
+        new_job
     }
 
-    /// Waits until the next piece may start. The piece has `bytes_max`, or a smaller multiple of
-    /// every alignment. [`Operation::Metadata`] is never divided. Cancel-safe.
-    pub(crate) async fn turn(&self, operation: Operation, bytes_max: u64) -> DiskTurn<'_> {
+    /// Waits until the job's next piece of I/O may start. The piece has `bytes_max` bytes, or a
+    /// smaller multiple of every alignment. [`Operation::Metadata`] is never divided. Cancel-safe.
+    pub(crate) async fn turn/*>next_turn*/(&self, operation: Operation, bytes_max: u64) -> DiskTurn<'_> {
         let JobState {
             scheduler, kind, ..
         } = &*self.0;
@@ -236,6 +246,8 @@ impl DiskJob {
         }
     }
 
+    /// Waits until a piece is due at its kind's target rate, reserves disk time for it, and waits
+    /// for that time.
     async fn wait_for_budget(&self, operation: Operation, bytes: u64) {
         let scheduler = &self.0.scheduler;
         let kind = self.0.kind;
@@ -247,7 +259,8 @@ impl DiskJob {
         scheduler.sleep_until(start).await;
     }
 
-    /// Runs `wait` for as long as this job is paced. Returns whether it has ended by itself.
+    /// Polls `wait` for as long as this job is paced. Returns true if `wait` has completed, and
+    /// false if pacing has ended first.
     async fn while_paced(&self, wait: impl Future<Output = ()>) -> bool {
         let mut wait = pin!(wait);
         while self.is_paced() {
@@ -283,11 +296,12 @@ pub(crate) struct DiskTurn<'a> {
     job: &'a JobState,
     operation: Operation,
     bytes: u64,
-    /// The piece has reserved the disk, so its duration shows the disk's speed.
+    /// Whether the piece has reserved the disk. Only then does its duration show the disk's speed.
     is_reserved: bool,
 }
 
 impl DiskTurn<'_> {
+    /// Returns the number of bytes that this piece may process.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -301,20 +315,22 @@ impl DiskTurn<'_> {
         let outcome = match timeout(rt, limit, io.as_mut()).await {
             Ok(outcome) => outcome,
             Err(Elapsed) => {
+                // The timeout only marks the piece as overdue. The I/O continues.
                 let _overdue = OverduePiece::begin(self.job);
                 io.await
             }
         };
         let ended = rt.now();
-        // A request that has hung says nothing of the speed, and may be the first sample.
-        let took = ended.since(began).min(limit);
+        // Cap the sample. A request that hung does not show the disk's speed, and the first sample
+        // sets the estimate.
+        let elapsed = ended.since(began).min(limit);
         let cleared_bytes = self.bytes.min(self.job.backlog_bytes.get());
-        self.job.backlog_bytes.update(|left| left - cleared_bytes);
+        self.job.backlog_bytes.update(|remaining| remaining - cleared_bytes);
         state.with(|state| {
             if self.is_reserved {
                 state
                     .pacer
-                    .record_piece(self.operation, self.bytes, took, ended);
+                    .record_piece(self.operation, self.bytes, elapsed, ended);
             }
             state.pacer.remove_backlog(self.job.kind, cleared_bytes);
             state.samples[self.job.kind as usize].done_bytes += self.bytes;
@@ -323,7 +339,7 @@ impl DiskTurn<'_> {
     }
 }
 
-/// Counts a piece as overdue until it is dropped.
+/// A guard that counts a piece of I/O as overdue until it is dropped.
 struct OverduePiece<'a>(&'a JobState);
 
 impl<'a> OverduePiece<'a> {

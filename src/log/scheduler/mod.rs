@@ -12,7 +12,7 @@
 //! | `job` | the handles through which tasks wait for those decisions |
 //! | `transfer` | reads and writes in pieces |
 //!
-//! The scheduler never delays the journal's frames, runs, or work that somebody waits for.
+//! The scheduler never delays journal frames, bulk writes, or work that another task waits for.
 
 mod budget;
 mod deletion_limits;

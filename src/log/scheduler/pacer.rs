@@ -16,76 +16,92 @@ use super::budget::{DiskBudget, RESERVATION_MAX};
 use super::speed::{Operation, PIECE_BYTES_MIN, bytes_in, bytes_per_second, time_for};
 use super::work::WorkKind;
 
-/// Each time a kind lags by this much more, its pieces grow by their first size, and one more of
-/// them may be at the disk at a time.
+/// The unit in which the lag of background work is counted. Each time a kind lags by this much
+/// more, its pieces grow by their first size, and one more of them may be at the disk at a time.
 pub(crate) const LAG_STEP: Duration = Duration::from_millis(25);
-/// A longer lag is not made up for. The backlog still raises the target rate.
+/// The longest lag that a kind of work makes up for. Beyond it, the backlog still raises the target
+/// rate.
 const LAG_MAX: Duration = Duration::from_millis(500);
-/// A piece is overdue after this many times its expected duration, and `LAG_STEP` more.
+/// The multiple of its expected duration after which a piece is overdue, with `LAG_STEP` added.
 const OVERDUE_FACTOR: u32 = 4;
-/// The size of a piece that is not paced. It bounds buffers.
+/// The largest piece of I/O, and the size of one that is not paced. It bounds buffers.
 pub(super) const PIECE_BYTES_MAX: u64 = 8 << 20;
-/// A piece may be as large as this many frames, because producers wait for two frames anyway: the
+/// The minimum size of a piece, in recent journal frames. Producers wait for two frames anyway: the
 /// one in flight, and their own.
 const FRAMES_PER_PIECE: u64 = 2;
-/// Beside the slowest producers, a target rate is the higher of a part of the disk's rate and a
-/// fixed one. So no piece is planned far ahead when the load rises.
+/// The divisor of the disk's write rate that gives a lower bound of every target rate. With it, no
+/// piece is planned far ahead when a low load rises.
 const DISK_RATE_DIVISOR: u64 = 64;
-const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
-/// The target rates clear these backlogs within so many seconds.
-const SETTLING_SECONDS: u64 = 8;
-const COMPACTION_SECONDS: u64 = 60;
-/// The inflow is sampled this often, and averaged over `INFLOW_WINDOW`.
+/// The lowest target rate, whatever the disk's speed.
+const BYTES_PER_SECOND_MIN/*>TARGET_BYTES_PER_SECOND_MIN*/: u64 = 1 << 20;
+/// The time in which settling aims to clear the unsettled bytes.
+const SETTLING_SECONDS/*>SETTLING_BACKLOG_SECONDS*/: u64 = 8;
+/// The time in which compaction aims to clear its backlog.
+const COMPACTION_SECONDS/*>COMPACTION_BACKLOG_SECONDS*/: u64 = 60;
+/// The highest target rate of compaction, as a multiple of the inflow. A pass reads a new record
+/// twice and writes it once, and does as much again for old records.
+const COMPACTION_INFLOW_FACTOR: u64 = 6;
+/// The used fraction of the unsettled memory above which settling speeds up. A load with many
+/// partitions keeps half of that memory in use.
+const SETTLING_RAMP_START: f64 = 0.5;
+/// The growth of settling's rate factor per used fraction of the unsettled memory. The rate has
+/// tripled at three quarters, where pacing ends.
+const SETTLING_RAMP_SLOPE: f64 = 8.0;
+/// The shortest time between two samples of a core's append rate.
 const INFLOW_INTERVAL: Duration = Duration::from_millis(20);
+/// The time over which a core's append rate is averaged.
 const INFLOW_WINDOW: Duration = Duration::from_millis(200);
 
-/// The state of a core's log, as far as it concerns the pace of background work.
+/// The load and the state of a core's log, from which the pace of background work follows.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Demand {
-    /// Producers write to some core of this node.
+pub(crate) struct Demand/*>PacingDemand*/ {
+    /// Whether producers write to any core of this node.
     pub has_producers: bool,
     pub is_stopping: bool,
-    /// The disk is at its reserve.
+    /// Whether the free space has dropped to the disk's reserve.
     pub is_disk_full: bool,
-    /// A frame waits for room in the journal.
+    /// Whether a frame waits for space in the journal.
     pub is_journal_blocked: bool,
-    /// A frame would wait soon, unless the journal grows.
+    /// Whether a frame will soon wait for space, unless the journal grows.
     pub is_journal_nearly_full: bool,
-    /// A producer waits for memory.
+    /// Whether a producer waits for memory.
     pub has_memory_pressure: bool,
+    /// The memory that unsettled entries use.
     pub unsettled_bytes: u64,
     pub unsettled_bytes_max: u64,
-    /// All that was written to the journal since the start.
+    /// The total bytes written to the journal since the start.
     pub journaled_bytes: u64,
-    /// All that runs have written around the journal since the start.
-    pub run_bytes: u64,
+    /// The total bytes of bulk writes, which bypass the journal, since the start.
+    pub run_bytes/*>bulk_bytes*/: u64,
     /// The mean size of the latest frames.
     pub frame_bytes: u64,
 }
 
-/// The pace of all background work on one core.
+/// Decides the size and the start time of each piece of background I/O on one core.
 pub(super) struct Pacer {
     budget: Arc<DiskBudget>,
     demand: Demand,
     journal_inflow: Inflow,
-    run_inflow: Inflow,
-    kinds: [Progress; WorkKind::ALL.len()],
+    run_inflow/*>bulk_inflow*/: Inflow,
+    kinds/*>progress_by_kind*/: [Progress; WorkKind::ALL.len()],
 }
 
-/// How far one kind of work is, compared with its target rate.
+/// The progress of one kind of background work against its target rate.
 #[derive(Clone, Copy, Default)]
-struct Progress {
-    /// When the next piece should start. It lies in the past by the kind's lag.
+struct Progress/*>WorkProgress*/ {
+    /// The time at which the next piece should start. It lies in the past by the kind's lag.
     due: Monotonic,
-    jobs: u32,
-    /// Pieces that take far longer than expected. Their jobs count as idle, because a faster pace
-    /// of the others would not make up for them.
+    jobs/*>job_count*/: u32,
+    /// The number of pieces that take far longer than expected. Their jobs count as idle, because a
+    /// faster pace of the others would not make up for them.
     overdue_pieces: u32,
+    /// The time of the last change. If the kind is idle, it has been since then.
     idle_since: Monotonic,
     backlog_bytes: u64,
 }
 
 impl Progress {
+    /// Returns whether no job is running, apart from those with an overdue piece.
     fn is_idle(&self) -> bool {
         self.jobs <= self.overdue_pieces
     }
@@ -119,11 +135,12 @@ impl Pacer {
         self.demand = demand;
     }
 
-    /// Whether this kind yields to producers at present.
+    /// Returns whether this kind of work is currently slowed down in favour of producers.
     pub(super) fn is_paced(&self, kind: WorkKind) -> bool {
         let demand = &self.demand;
         let is_awaited = match kind {
-            // The last quarter of the memory takes what arrives until the settler is at full speed.
+            // The last quarter of the memory absorbs new entries until the settler is at full
+            // speed.
             WorkKind::Settling => {
                 demand.is_disk_full
                     || demand.has_memory_pressure
@@ -150,21 +167,23 @@ impl Pacer {
         self.kinds[kind as usize].jobs
     }
 
-    /// How long a piece may take until it is overdue.
+    /// Returns how long a piece may take before it counts as overdue.
     pub(super) fn overdue_after(&self, operation: Operation, bytes: u64) -> Duration {
         let expected = self.budget.speed.piece_time(operation, bytes);
         RESERVATION_MAX.min(LAG_STEP + OVERDUE_FACTOR * expected)
     }
 
+    /// Counts one more piece of this kind as overdue.
     pub(super) fn begin_overdue(&mut self, kind: WorkKind, now: Monotonic) {
         self.kinds[kind as usize].update(now, |progress| progress.overdue_pieces += 1);
     }
 
+    /// Records that an overdue piece has ended.
     pub(super) fn end_overdue(&mut self, kind: WorkKind, now: Monotonic) {
         self.kinds[kind as usize].update(now, |progress| progress.overdue_pieces -= 1);
     }
 
-    /// How many jobs of a paced kind may use the disk at a time.
+    /// Returns how many jobs of a paced kind may use the disk at a time.
     pub(super) fn jobs_max(&self, kind: WorkKind, now: Monotonic) -> u32 {
         self.boost(kind, now) + self.kinds[kind as usize].overdue_pieces
     }
@@ -181,19 +200,20 @@ impl Pacer {
         self.kinds[kind as usize].backlog_bytes
     }
 
-    /// The size of the next paced piece: a multiple of every alignment.
+    /// Returns the size of the next paced piece, which is a multiple of every alignment.
     pub(super) fn piece_bytes(&self, kind: WorkKind, operation: Operation, now: Monotonic) -> u64 {
-        let level_bytes = (self.budget.speed.piece_bytes(operation))
+        let base_bytes = (self.budget.speed.piece_bytes(operation))
             .max(FRAMES_PER_PIECE * self.demand.frame_bytes)
             .clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
-        let bytes = PIECE_BYTES_MAX.min(level_bytes * u64::from(self.boost(kind, now)));
+        let bytes = PIECE_BYTES_MAX.min(base_bytes * u64::from(self.boost(kind, now)));
         // The fixed time of a request makes a small piece show a rate that is too low. So a quarter
         // of a unit is rounded up, or else pieces would never grow.
         (bytes + PIECE_BYTES_MIN / 4 * 3) / PIECE_BYTES_MIN * PIECE_BYTES_MIN
     }
 
-    /// The factor by which the pieces of a kind grow and overlap, because it lags.
-    fn boost(&self, kind: WorkKind, now: Monotonic) -> u32 {
+    /// Returns the factor by which the pieces of a kind grow and overlap because it lags. It is 1
+    /// without lag.
+    fn boost/*>lag_factor*/(&self, kind: WorkKind, now: Monotonic) -> u32 {
         1 + self.lag(kind, now).div_duration_f64(LAG_STEP) as u32
     }
 
@@ -234,32 +254,31 @@ impl Pacer {
         &self,
         operation: Operation,
         bytes: u64,
-        took: Duration,
+        elapsed: Duration,
         now: Monotonic,
     ) {
-        self.budget.record_piece(operation, bytes, took, now);
+        self.budget.record_piece(operation, bytes, elapsed, now);
     }
 
-    /// The target rate in bytes per second. None if one piece per round of the budget is enough.
+    /// Returns a kind's target rate in bytes per second, or `None` if one piece per round of the
+    /// budget is enough.
     fn target_rate(&self, kind: WorkKind) -> Option<u64> {
         let journaled = self.journal_inflow.bytes_per_second;
         let inflow = journaled + self.run_inflow.bytes_per_second;
         let rate = match kind {
             WorkKind::Settling => {
-                // Many partitions keep half of the memory in use. From there the rate rises, to
-                // three times as much where pacing ends.
                 let unsettled_bytes = self.demand.unsettled_bytes;
                 let used = unsettled_bytes as f64 / self.demand.unsettled_bytes_max.max(1) as f64;
-                let factor = 1.0 + 8.0 * (used - 0.5).max(0.0);
-                // Partitions with the same load are due together. The quarter keeps their queue short.
+                let factor = 1.0 + SETTLING_RAMP_SLOPE * (used - SETTLING_RAMP_START).max(0.0);
+                // Partitions with the same load are due together. The extra quarter keeps their
+                // queue short.
                 ((journaled + journaled / 4 + unsettled_bytes / SETTLING_SECONDS) as f64 * factor)
                     as u64
             }
             // Zeros go ahead of the frames in the current file, and into the next file.
             WorkKind::JournalGrowth => 2 * journaled,
-            // A pass reads a new record twice and writes it once, and as much again for old ones.
-            WorkKind::Compaction => (self.backlog_bytes(kind) / COMPACTION_SECONDS).min(6 * inflow),
-            // Readers and retention have to gain on the producers.
+            WorkKind::Compaction => (self.backlog_bytes(kind) / COMPACTION_SECONDS).min(COMPACTION_INFLOW_FACTOR * inflow),
+            // Readers and retention must be faster than the producers to catch up.
             WorkKind::Repair | WorkKind::ColdRead | WorkKind::Deletion => inflow + inflow / 2,
             WorkKind::Scrubbing => return None,
         };
@@ -270,6 +289,8 @@ impl Pacer {
         )
     }
 
+    /// Returns the time by which a kind is behind its target rate, up to `LAG_MAX`. An idle kind
+    /// has no lag.
     fn lag(&self, kind: WorkKind, now: Monotonic) -> Duration {
         let progress = &self.kinds[kind as usize];
         if progress.is_idle() || self.target_rate(kind).is_none() {
@@ -278,6 +299,7 @@ impl Pacer {
         now.since(progress.due).min(LAG_MAX)
     }
 
+    /// Returns when a kind's next piece is due if it processes `bytes` first.
     fn due_after(&self, kind: WorkKind, bytes: u64, now: Monotonic) -> Monotonic {
         let due = self.kinds[kind as usize].due;
         let dropped_lag = now.since(due).saturating_sub(LAG_MAX);
@@ -288,29 +310,32 @@ impl Pacer {
 
 /// A moving average of the bytes per second that a core appends.
 #[derive(Default)]
-struct Inflow {
+struct Inflow/*>InflowRate*/ {
     bytes_per_second: u64,
     sampled_at: Monotonic,
+    /// The total of appended bytes at the last sample.
     sampled_bytes: u64,
 }
 
 impl Inflow {
+    /// Updates the average from the total of appended bytes, at most once per `INFLOW_INTERVAL`.
     fn update(&mut self, total_bytes: u64, now: Monotonic) {
-        let passed = now.since(self.sampled_at);
-        if passed < INFLOW_INTERVAL {
+        let elapsed = now.since(self.sampled_at);
+        if elapsed < INFLOW_INTERVAL {
             return;
         }
         let new_bytes = total_bytes - self.sampled_bytes;
-        // On a fast disk, a step in the load would fill the memory before a long average follows.
-        let is_step = new_bytes > 2 * bytes_in(passed, self.bytes_per_second);
-        let window = if is_step {
+        // Use a short window if the load has more than doubled. On a fast disk, such a surge would
+        // fill the memory before a long average follows.
+        let is_surge = new_bytes > 2 * bytes_in(elapsed, self.bytes_per_second);
+        let window = if is_surge {
             2 * INFLOW_INTERVAL
         } else {
             INFLOW_WINDOW
         };
-        let bytes = new_bytes + bytes_in(window.saturating_sub(passed), self.bytes_per_second);
+        let bytes = new_bytes + bytes_in(window.saturating_sub(elapsed), self.bytes_per_second);
         *self = Self {
-            bytes_per_second: bytes_per_second(bytes, passed.max(window)),
+            bytes_per_second: bytes_per_second(bytes, elapsed.max(window)),
             sampled_at: now,
             sampled_bytes: total_bytes,
         };

@@ -1,3 +1,5 @@
+//! Tests of the sizes and the start times of background I/O.
+
 use super::*;
 
 const KIB: u64 = 1 << 10;
@@ -9,7 +11,7 @@ fn ms(millis: u64) -> Duration {
 }
 
 /// The demand after one second at 16 MiB/s.
-fn steady() -> Demand {
+fn steady/*>steady_demand*/() -> Demand {
     Demand {
         has_producers: true,
         unsettled_bytes_max: 192 * MIB,
@@ -29,12 +31,13 @@ fn pacer(budget: &Arc<DiskBudget>, demand: Demand) -> Pacer {
 }
 
 /// Lets a pacer measure a disk on which each request takes `flush`, plus the time of its bytes.
+/// Returns the resulting piece size.
 fn measure(pacer: &Pacer, flush: Duration, megabytes_per_second: u64) -> u64 {
     let piece_bytes = || pacer.piece_bytes(WorkKind::Settling, Operation::Write, START);
     for _ in 0..1_000 {
         pacer.budget.record_flush(START, START + flush);
-        let took = flush + time_for(piece_bytes(), megabytes_per_second * 1_000_000);
-        pacer.record_piece(Operation::Write, piece_bytes(), took, START);
+        let elapsed = flush + time_for(piece_bytes(), megabytes_per_second * 1_000_000);
+        pacer.record_piece(Operation::Write, piece_bytes(), elapsed, START);
         pacer.budget.record_flush(START, START + flush);
     }
     piece_bytes()
@@ -74,7 +77,7 @@ fn cores_get_the_disk_one_after_the_other_and_a_hang_costs_them_little() {
     cores[0].record_piece(Operation::Write, MIB, ms(10), START);
     cores[0].record_piece(Operation::Write, MIB, ms(60_000), START);
     let starts = cores.map(|core| core.reserve(WorkKind::Settling, Operation::Write, MIB, START));
-    assert_eq!(starts.map(|at| at.since(START).as_millis()), [0, 10, 21]);
+    assert_eq!(starts.map(|start| start.since(START).as_millis()), [0, 10, 21]);
 }
 
 #[test]
@@ -106,16 +109,16 @@ fn settling_is_spread_evenly_and_gets_faster_with_its_backlog() {
 fn a_kind_that_lags_gets_larger_pieces_until_it_was_idle() {
     let kind = WorkKind::Settling;
     let mut pacer = pacer(&Arc::default(), steady());
-    let share = |pacer: &Pacer, after_ms| {
+    let piece_kib_and_jobs = |pacer: &Pacer, after_ms| {
         let now = START + ms(after_ms);
         let bytes = pacer.piece_bytes(kind, Operation::Write, now);
         (bytes / KIB, pacer.jobs_max(kind, now))
     };
-    assert_eq!(share(&pacer, 10), (64, 1));
-    assert_eq!(share(&pacer, 260), (704, 11));
+    assert_eq!(piece_kib_and_jobs(&pacer, 10), (64, 1));
+    assert_eq!(piece_kib_and_jobs(&pacer, 260), (704, 11));
     pacer.end_job(kind, START + ms(260));
     pacer.begin_job(kind, START + ms(520));
-    assert_eq!(share(&pacer, 520), (64, 1));
+    assert_eq!(piece_kib_and_jobs(&pacer, 520), (64, 1));
 }
 
 #[test]

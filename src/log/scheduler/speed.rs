@@ -8,64 +8,73 @@ use std::time::Duration;
 pub(super) const PIECE_BYTES_MIN: u64 = 64 << 10;
 /// The smallest truncation. Each goes through another thread and changes metadata, whatever its size.
 const TRUNCATE_BYTES_MIN: u64 = 4 * PIECE_BYTES_MIN;
-/// A piece takes as long as this many fast flushes. Between a half and one of them is the fixed
+/// The intended duration of a piece, in fast flushes. Between a half and one of them is the fixed
 /// time of a request, during which the disk serves others.
 const FLUSHES_PER_PIECE: f64 = 1.6;
-/// One sample moves an estimate by an eighth at most, so a request that hangs changes little.
+/// The divisor of an estimate that gives the most by which one sample moves it. So a request that
+/// hangs changes little.
 const STEP_DIVISOR: u64 = 8;
 const MEDIAN: u64 = 50;
-/// The percentile of flush times that counts. Slower flushes have waited for other work.
-const FAST_FLUSH: u64 = 10;
+/// The percentile of flush times that is used as the estimate. Slower flushes have waited for other
+/// work.
+const FAST_FLUSH/*>FAST_FLUSH_PERCENTILE*/: u64 = 10;
 
-/// What a piece of background work requests from the disk.
+/// The kind of I/O that a piece of background work performs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Operation {
+pub(crate) enum Operation/*>DiskOperation*/ {
     Read,
     Write,
     /// Frees the blocks at the end of a file.
     Truncate,
-    /// A change of the file system's own records: the flush of a grown file or a folder, or an unlink.
+    /// A change of the file system's metadata: the flush of a grown file or a directory, or an
+    /// unlink.
     Metadata,
 }
 
-/// The estimates for one disk, which all cores share. Each is zero until its first sample.
+/// The estimated latencies and rates of one disk, which all cores share. Each is zero until its
+/// first sample.
 #[derive(Debug, Default)]
 pub(super) struct DiskSpeed {
-    /// What producers wait for: the journal's frames, with a flush if their topics ask for one.
+    /// The time that producers wait for a journal frame, including a flush if their topics require
+    /// one.
     frame_nanos: Percentile<FAST_FLUSH>,
-    /// The frames that were flushed.
+    /// The duration of the frames that were flushed.
     flush_nanos: Percentile<FAST_FLUSH>,
     read_bytes_per_second: Percentile<MEDIAN>,
     write_bytes_per_second: Percentile<MEDIAN>,
     truncate_bytes_per_second: Percentile<MEDIAN>,
+    /// The duration of a change of the file system's metadata.
     metadata_nanos: Percentile<MEDIAN>,
-    /// How much longer the first flush after a written piece takes. A disk with a cache completes
-    /// a write early, and leaves the rest of the work to that flush.
+    /// The extra time that the first flush after a background write takes. A disk with a cache
+    /// completes a write early, and leaves the rest of the work to that flush.
     write_back_nanos: Percentile<MEDIAN>,
     /// The lowest that `flush_nanos` has been: the flush time without load.
     idle_flush_nanos: AtomicU64,
 }
 
 impl DiskSpeed {
-    /// The time that a fast frame of the journal takes at the present load.
+    /// Returns the duration of a fast journal frame at the present load.
     fn frame_time(&self) -> Duration {
         Duration::from_nanos(self.frame_nanos.get())
     }
 
-    pub(super) fn record_frame(&self, took: Duration) {
-        self.frame_nanos.record(nanos(took));
+    /// Records the duration of a journal frame that no background I/O has delayed.
+    pub(super) fn record_frame(&self, elapsed: Duration) {
+        self.frame_nanos.record(nanos(elapsed));
     }
 
     /// Records a frame that may have waited for a piece. It must not raise the estimate: pieces
     /// would grow, the next frame would wait longer, and so on.
-    pub(super) fn record_delayed_frame(&self, took: Duration) {
-        if took < self.frame_time() {
-            self.record_frame(took);
+    pub(super) fn record_delayed_frame(&self, elapsed: Duration) {
+        if elapsed < self.frame_time() {
+            self.record_frame(elapsed);
         }
     }
 
-    pub(super) fn record_flush(&self, took: Duration) {
-        self.flush_nanos.record(nanos(took));
+    /// Records the duration of a flushed frame, and tracks the lowest estimate as the flush time
+    /// without load.
+    pub(super) fn record_flush(&self, elapsed: Duration) {
+        self.flush_nanos.record(nanos(elapsed));
         let idle = self.idle_flush_nanos.load(Ordering::Relaxed);
         let current = self.flush_nanos.get();
         if idle == 0 || current < idle {
@@ -73,27 +82,27 @@ impl DiskSpeed {
         }
     }
 
-    /// Records for how long a flush went on after a piece was written.
-    pub(super) fn record_flush_after_write(&self, took: Duration) {
+    /// Records how long a flush continued after a background write had ended.
+    pub(super) fn record_flush_after_write(&self, elapsed: Duration) {
         // Zero would mean that there is no estimate yet.
-        let excess = nanos(took).saturating_sub(self.flush_nanos.get()).max(1);
+        let excess = nanos(elapsed).saturating_sub(self.flush_nanos.get()).max(1);
         self.write_back_nanos.record(excess);
     }
 
-    /// Records a piece that had the disk's budget for itself.
-    pub(super) fn record_piece(&self, operation: Operation, bytes: u64, mut took: Duration) {
+    /// Records the duration of a piece of background I/O that had reserved the disk.
+    pub(super) fn record_piece(&self, operation: Operation, bytes: u64, mut elapsed: Duration) {
         if operation == Operation::Write {
-            took += Duration::from_nanos(self.write_back_nanos.get());
+            elapsed += Duration::from_nanos(self.write_back_nanos.get());
         }
         match self.rate(operation) {
             // The short end of a job takes mostly the fixed time of a request.
             Some(_) if bytes < PIECE_BYTES_MIN => {}
-            Some(rate) => rate.record(bytes_per_second(bytes, took)),
-            None => self.metadata_nanos.record(nanos(took)),
+            Some(rate) => rate.record(bytes_per_second(bytes, elapsed)),
+            None => self.metadata_nanos.record(nanos(elapsed)),
         }
     }
 
-    /// The size of a piece that delays a flush by about one flush.
+    /// Returns the size of a piece that delays a flush by about the time of one flush.
     pub(super) fn piece_bytes(&self, operation: Operation) -> u64 {
         let rate = self.rate(operation).map_or(0, Percentile::get);
         let bytes = bytes_in(self.frame_time().mul_f64(FLUSHES_PER_PIECE), rate);
@@ -104,16 +113,18 @@ impl DiskSpeed {
         }
     }
 
-    /// How long a piece is expected to take.
+    /// Returns how long a piece is expected to take.
     pub(super) fn piece_time(&self, operation: Operation, bytes: u64) -> Duration {
         match self.rate(operation).map(Percentile::get) {
+            // No rate has been measured yet.
             Some(0) => self.frame_time(),
             Some(rate) => time_for(bytes, rate),
             None => Duration::from_nanos(self.metadata_nanos.get()),
         }
     }
 
-    /// The bytes per second of a piece that is written. Before the first one, it takes a flush.
+    /// Returns the estimated bytes per second of background writes. Until one is measured, the
+    /// smallest piece is assumed to take as long as a frame.
     pub(super) fn write_rate(&self) -> u64 {
         let time = self.piece_time(Operation::Write, PIECE_BYTES_MIN);
         if time.is_zero() {
@@ -123,12 +134,14 @@ impl DiskSpeed {
         }
     }
 
-    /// How many bytes the disk writes in the time of one flush without load.
+    /// Returns how many bytes the disk writes in the time of one flush without load.
     pub(super) fn flush_cost_bytes(&self) -> u64 {
         let flush = Duration::from_nanos(self.idle_flush_nanos.load(Ordering::Relaxed));
         bytes_in(flush, self.write_bytes_per_second.get())
     }
 
+    /// Returns the estimate of an operation's bytes per second, or `None` if its duration does not
+    /// depend on a size.
     fn rate(&self, operation: Operation) -> Option<&Percentile<MEDIAN>> {
         match operation {
             Operation::Read => Some(&self.read_bytes_per_second),
@@ -144,13 +157,14 @@ impl DiskSpeed {
 /// Each sample moves it a step up or down. The two steps are sized so that they cancel out when
 /// `PERCENT` of the samples are lower. If two cores record at once, one sample may be lost.
 #[derive(Debug, Default)]
-struct Percentile<const PERCENT: u64>(AtomicU64);
+struct Percentile/*>PercentileEstimate*/<const PERCENT: u64>(AtomicU64);
 
 impl<const PERCENT: u64> Percentile<PERCENT> {
     fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 
+    /// Moves the estimate towards `sample` by at most one step. The first sample sets it.
     fn record(&self, sample: u64) {
         let estimate = self.get();
         let step = |percent: u64| estimate.div_ceil(100 * STEP_DIVISOR) * percent;
@@ -164,7 +178,7 @@ impl<const PERCENT: u64> Percentile<PERCENT> {
     }
 }
 
-fn nanos(time: Duration) -> u64 {
+fn nanos/*>saturating_nanos*/(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -172,10 +186,12 @@ pub(super) fn bytes_per_second(bytes: u64, time: Duration) -> u64 {
     (bytes as f64 * 1e9 / nanos(time).max(1) as f64) as u64
 }
 
+/// Returns how many bytes are transferred in `time` at the given rate.
 pub(super) fn bytes_in(time: Duration, bytes_per_second: u64) -> u64 {
     (time.as_secs_f64() * bytes_per_second as f64) as u64
 }
 
-pub(super) fn time_for(bytes: u64, bytes_per_second: u64) -> Duration {
+/// Returns how long it takes to transfer `bytes` at the given rate.
+pub(super) fn time_for/*>transfer_time*/(bytes: u64, bytes_per_second: u64) -> Duration {
     Duration::from_nanos((bytes as f64 * 1e9 / bytes_per_second.max(1) as f64) as u64)
 }

@@ -8,8 +8,9 @@ use super::job::DiskJob;
 use super::speed::Operation;
 use crate::codec::{count, index};
 
-/// Fills a buffer up to its capacity, or up to the end of the file. Without a job it reads at once.
-pub(crate) async fn read_for(
+/// Fills a buffer up to its capacity or the end of the file, at the pace of `job`. Without a job,
+/// it reads immediately.
+pub(crate) async fn read_for/*>read_paced*/(
     job: Option<&DiskJob>,
     file: &File,
     buf: AlignedBuf,
@@ -23,29 +24,32 @@ pub(crate) async fn read_for(
 }
 
 impl DiskJob {
+    /// Fills a buffer up to its capacity or the end of the file, one piece per turn.
     async fn read(
         &self,
         file: &File,
         mut buf: AlignedBuf,
         position: u64,
     ) -> (io::Result<()>, AlignedBuf) {
-        let wanted = count(buf.capacity());
-        self.raise_backlog_to(wanted);
+        let total_bytes = count(buf.capacity());
+        self.raise_backlog_to(total_bytes);
         buf.set_len(0);
-        while count(buf.len()) < wanted {
-            let done = count(buf.len());
-            let turn = self.turn(Operation::Read, wanted - done).await;
-            if turn.bytes() == wanted {
+        while count(buf.len()) < total_bytes {
+            let done_bytes = count(buf.len());
+            let turn = self.turn(Operation::Read, total_bytes - done_bytes).await;
+            // A single piece needs no copy.
+            if turn.bytes() == total_bytes {
                 let (result, buf) = turn.run(file.read(buf, position)).await;
                 return (result.map(drop), buf);
             }
             let piece = AlignedBuf::uncleared(index(turn.bytes()));
-            let (result, piece) = turn.run(file.read(piece, position + done)).await;
+            let (result, piece) = turn.run(file.read(piece, position + done_bytes)).await;
             if let Err(error) = result {
                 buf.set_len(0);
                 return (Err(error), buf);
             }
             buf.extend_from_slice(&piece);
+            // A short read means that the file ends here.
             if piece.len() < piece.capacity() {
                 break;
             }
@@ -53,28 +57,28 @@ impl DiskJob {
         (Ok(()), buf)
     }
 
-    /// Writes all of a buffer, without a flush.
+    /// Writes all of a buffer, one piece per turn, without a flush.
     pub(crate) async fn write(
         &self,
         file: &File,
         buf: AlignedBuf,
         position: u64,
     ) -> (io::Result<()>, AlignedBuf) {
-        let total = count(buf.len());
-        self.raise_backlog_to(total);
-        let mut done = 0;
-        while done < total {
-            let turn = self.turn(Operation::Write, total - done).await;
+        let total_bytes = count(buf.len());
+        self.raise_backlog_to(total_bytes);
+        let mut done_bytes = 0;
+        while done_bytes < total_bytes {
+            let turn = self.turn(Operation::Write, total_bytes - done_bytes).await;
             let bytes = turn.bytes();
-            if bytes == total {
+            if bytes == total_bytes {
                 return turn.run(file.write(buf, position)).await;
             }
             let mut piece = AlignedBuf::uncleared(index(bytes));
-            piece.extend_from_slice(&buf[index(done)..index(done + bytes)]);
-            if let (Err(error), _) = turn.run(file.write(piece, position + done)).await {
+            piece.extend_from_slice(&buf[index(done_bytes)..index(done_bytes + bytes)]);
+            if let (Err(error), _) = turn.run(file.write(piece, position + done_bytes)).await {
                 return (Err(error), buf);
             }
-            done += bytes;
+            done_bytes += bytes;
         }
         (Ok(()), buf)
     }

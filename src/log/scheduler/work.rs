@@ -1,13 +1,14 @@
-//! The kinds of background work, and what is measured of each.
+//! The kinds of background work, and their metrics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Background work lets other tasks run after this time. It looks at the clock only now and then, so
-/// this is half of the longest step that is aimed at.
+/// The time after which background work yields to other tasks. The work checks the clock only now
+/// and then, so this is half of the longest intended step.
 pub(crate) const TIME_SLICE: Duration = Duration::from_micros(100);
-/// The length of a step keeps this many significant bits, which bounds the histogram's size.
-const STEP_BITS: u32 = 4;
+/// The number of significant bits that the histogram keeps of a step's duration. This bounds its
+/// size.
+const STEP_BITS/*>STEP_PRECISION_BITS*/: u32 = 4;
 
 /// A kind of background work on the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,7 +17,9 @@ pub enum WorkKind {
     Settling,
     /// Fills journal files with zeros ahead of their use.
     JournalGrowth,
+    /// Rewrites segments so that they keep only the last record of each key.
     Compaction,
+    /// Reads stored data to detect corruption.
     Scrubbing,
     /// Reads records for a replica that catches up, and writes the segments of a snapshot.
     Repair,
@@ -66,14 +69,16 @@ pub enum Urgency {
 pub struct WorkSample {
     /// The bytes that are still to be read, written or deleted.
     pub backlog_bytes: u64,
+    /// The bytes that were read, written or deleted.
     pub done_bytes: u64,
     /// A histogram of how long the work held the core before other tasks could run.
     pub steps: BTreeMap<Duration, u64>,
 }
 
 impl WorkSample {
-    pub(super) fn record_step(&mut self, held: Duration) {
-        let micros = u64::try_from(held.as_micros()).unwrap_or(u64::MAX);
+    /// Adds the time for which a task held the core to the histogram.
+    pub(super) fn record_step(&mut self, duration: Duration) {
+        let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let dropped_bits = (u64::BITS - micros.leading_zeros()).saturating_sub(STEP_BITS);
         let bucket = Duration::from_micros(micros >> dropped_bits << dropped_bits);
         *self.steps.entry(bucket).or_default() += 1;

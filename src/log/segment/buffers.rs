@@ -2,28 +2,34 @@
 
 use corelog_rt::AlignedBuf;
 
-/// Buffers that are kept: one for each run that may be under way.
-const SPARE_MAX: usize = 64;
-/// Of one of them, and of all together.
-const SPARE_BYTES_MAX: usize = 16 << 20;
-const SPARES_BYTES_MAX: usize = 64 << 20;
+/// The most buffers that the pool keeps: one for each bulk write that may be in flight.
+const SPARE_MAX/*>POOLED_BUFFERS_MAX*/: usize = 64;
+/// The capacity of the largest buffer that the pool keeps.
+const SPARE_BYTES_MAX/*>POOLED_BUFFER_BYTES_MAX*/: usize = 16 << 20;
+/// The limit on the total capacity of the buffers in the pool.
+const SPARES_BYTES_MAX/*>POOL_BYTES_MAX*/: usize = 64 << 20;
 
+/// A pool of aligned buffers for writes to segments.
 #[derive(Default)]
-pub(crate) struct Buffers {
+pub(crate) struct Buffers/*>BufferPool*/ {
+    /// The unused buffers, with the most recently returned one last.
     spare: Vec<AlignedBuf>,
 }
 
 impl Buffers {
+    /// Returns a buffer with a capacity of at least `bytes`, from the pool if possible. It is not
+    /// cleared.
     pub(crate) fn take(&mut self, bytes: usize) -> AlignedBuf {
         let bytes = bytes.max(1);
-        // The last one given back is the likeliest to be in the cache.
+        // The most recently returned buffer is the likeliest to be in the CPU's cache.
         match self.spare.iter().rposition(|b| b.capacity() >= bytes) {
-            Some(at) => self.spare.remove(at),
+            Some(index) => self.spare.remove(index),
             None => AlignedBuf::uncleared(bytes.next_power_of_two()),
         }
     }
 
-    pub(crate) fn give(&mut self, buf: AlignedBuf) {
+    /// Returns a buffer to the pool, and drops the oldest ones if the pool exceeds its limits.
+    pub(crate) fn give/*>recycle*/(&mut self, buf: AlignedBuf) {
         if buf.capacity() > SPARE_BYTES_MAX {
             return;
         }

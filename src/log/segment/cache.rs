@@ -1,4 +1,4 @@
-//! What a core keeps of its segments between reads: maps, open files, blocks.
+//! A core's caches of segment maps, open segment files and segment data.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,18 +14,23 @@ use super::meta::SegmentId;
 use super::write_files::Written;
 use crate::codec::{count, index};
 
-/// The smallest share of the budget that a block takes, so that their number is bounded.
+/// The least that a cached block counts against the budget. This bounds the number of blocks.
 const BLOCK_BYTES_MIN: u64 = 64 << 10;
 
-struct Item<V> {
+/// A cached value, with the segment that it belongs to.
+struct Item/*>LruEntry*/<V> {
     id: SegmentId,
     value: V,
+    /// The value's cost against the cache's budget.
     bytes: u64,
 }
 
-/// The most recently used last. Searched one by one: its budget keeps it short.
-struct Recent<V> {
+/// A cache of values per segment that evicts the least recently used. It is searched linearly,
+/// because its budget keeps it short.
+struct Recent/*>LruCache*/<V> {
+    /// The entries, with the most recently used last.
     items: VecDeque<Item<V>>,
+    /// The total cost of the entries.
     bytes: u64,
     bytes_max: u64,
 }
@@ -39,16 +44,18 @@ impl<V: Clone> Recent<V> {
         }
     }
 
-    fn find(&mut self, id: SegmentId, fits: impl Fn(&V) -> bool) -> Option<&mut V> {
-        let at = self
+    /// Returns the most recently used value of a segment that `matches`, and marks it as used.
+    fn find(&mut self, id: SegmentId, matches: impl Fn(&V) -> bool) -> Option<&mut V> {
+        let item_index = self
             .items
             .iter()
-            .rposition(|item| item.id == id && fits(&item.value))?;
-        let item = self.items.remove(at)?;
+            .rposition(|item| item.id == id && matches(&item.value))?;
+        let item = self.items.remove(item_index)?;
         self.items.push_back(item);
         self.items.back_mut().map(|item| &mut item.value)
     }
 
+    /// Inserts a value that costs `bytes`, and evicts the oldest values until the budget is met.
     fn put(&mut self, id: SegmentId, value: V, bytes: u64) {
         self.bytes += bytes;
         self.items.push_back(Item { id, value, bytes });
@@ -59,33 +66,36 @@ impl<V: Clone> Recent<V> {
         }
     }
 
-    fn forget(&mut self, gone: impl Fn(SegmentId) -> bool) {
-        self.forget_values(|id, _| gone(id));
+    /// Removes all values of the segments that `should_evict` selects.
+    fn forget/*>evict_segments*/(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
+        self.forget_values(|id, _| should_evict(id));
     }
 
-    fn forget_values(&mut self, gone: impl Fn(SegmentId, &V) -> bool) {
+    /// Removes the values that `should_evict` selects.
+    fn forget_values/*>evict_values*/(&mut self, should_evict: impl Fn(SegmentId, &V) -> bool) {
         let bytes = &mut self.bytes;
         self.items.retain(|item| {
-            let goes = gone(item.id, &item.value);
-            if goes {
+            let is_evicted = should_evict(item.id, &item.value);
+            if is_evicted {
                 *bytes -= item.bytes;
             }
-            !goes
+            !is_evicted
         });
     }
 }
 
-/// Sound bytes of a segment, from the start of a chunk on.
+/// Verified bytes of a segment, beginning at a chunk boundary.
 #[derive(Clone)]
-pub(crate) struct Block {
+pub(crate) struct Block/*>CachedBlock*/ {
+    /// The position of the first byte in the segment.
     pub position: u64,
     pub bytes: Bytes,
-    /// Read ahead of a reader who has not come yet.
-    is_ahead: bool,
+    /// Whether the block was read ahead, and no reader has used it yet.
+    is_ahead/*>is_read_ahead*/: bool,
 }
 
 impl Block {
-    /// That was asked for.
+    /// Creates a block that a reader has requested.
     pub(crate) fn new(position: u64, bytes: Bytes) -> Self {
         Self {
             position,
@@ -94,18 +104,20 @@ impl Block {
         }
     }
 
-    pub(crate) fn ahead(position: u64, bytes: Bytes) -> Self {
+    /// Creates a block that was read before any reader requested it.
+    pub(crate) fn ahead/*>read_ahead*/(position: u64, bytes: Bytes) -> Self {
         Self {
             is_ahead: true,
             ..Self::new(position, bytes)
         }
     }
 
-    /// The bytes from a position inside on.
-    pub(crate) fn from(&self, position: u64) -> Bytes {
+    /// Returns the bytes from the segment position `position` on, which must lie in the block.
+    pub(crate) fn from/*>slice_from*/(&self, position: u64) -> Bytes {
         self.bytes.slice(index(position - self.position)..)
     }
 
+    /// Returns the segment position after the block's last byte.
     fn end(&self) -> u64 {
         self.position + count(self.bytes.len())
     }
@@ -115,9 +127,9 @@ impl Block {
     }
 }
 
-/// The first bytes of what was read. A part is copied: a view would keep all in memory, and the budget
-/// counts what is cached only.
-pub(crate) fn start_of(read: &Bytes, bytes: usize) -> Bytes {
+/// Returns the first `bytes` of `read`. A proper prefix is copied, because a slice would keep the
+/// whole buffer in memory while the budget counts only the prefix.
+pub(crate) fn start_of/*>detached_prefix*/(read: &Bytes, bytes: usize) -> Bytes {
     if bytes == read.len() {
         read.clone()
     } else {
@@ -125,30 +137,34 @@ pub(crate) fn start_of(read: &Bytes, bytes: usize) -> Bytes {
     }
 }
 
-pub(crate) struct Cache {
+/// One core's caches of segment maps, open files and verified data.
+pub(crate) struct Cache/*>SegmentCache*/ {
     maps: Recent<Arc<SegmentMap>>,
-    /// For reads.
-    files: Recent<File>,
-    pub written: Written<File>,
+    /// The segment files that are open for reading. Each costs 1.
+    files/*>read_files*/: Recent<File>,
+    /// The segment and map files that are open for writing.
+    pub written/*>write_files*/: Written<File>,
     blocks: Recent<Block>,
-    /// What will be blocks.
-    pub flights: Flights,
+    /// The reads in flight whose data will become cached blocks.
+    pub flights/*>inflight_reads*/: Flights,
 }
 
 impl Cache {
-    /// A quarter of the bytes is for maps, the rest for blocks; a quarter of the files for reads,
-    /// the rest for writes.
+    /// Creates empty caches. A quarter of the bytes is for maps, the rest for blocks; a quarter of
+    /// the files for reads, the rest for writes.
     pub(crate) fn new(bytes_max: u64, files_max: u32) -> Self {
         let files_max = u64::from(files_max);
         Self {
             maps: Recent::new(bytes_max / 4),
             files: Recent::new(files_max / 4),
+            // Three quarters of the files, at two files per segment.
             written: Written::new(files_max / 8 * 3),
             blocks: Recent::new(bytes_max / 4 * 3),
             flights: Flights::default(),
         }
     }
 
+    /// Returns a segment's map, if it is cached.
     pub(crate) fn map(&mut self, id: SegmentId) -> Option<Arc<SegmentMap>> {
         self.maps.find(id, |_| true).cloned()
     }
@@ -159,6 +175,7 @@ impl Cache {
         self.maps.put(id, map, bytes);
     }
 
+    /// Returns a segment's file, if it is open for reading.
     pub(crate) fn file(&mut self, id: SegmentId) -> Option<File> {
         self.files.find(id, |_| true).cloned()
     }
@@ -168,15 +185,15 @@ impl Cache {
         self.files.put(id, file, 1);
     }
 
-    /// A block with the byte at `position`, for a reader.
+    /// Returns the cached block that contains `position`, and marks it as used by a reader.
     pub(crate) fn block(&mut self, id: SegmentId, position: u64) -> Option<Block> {
         let block = self.blocks.find(id, |block| block.covers(position))?;
         block.is_ahead = false;
         Some(block.clone())
     }
 
-    /// Where the bytes end that are in memory, or on their way to it, from `position` on.
-    pub(crate) fn held_to(&self, id: SegmentId, position: u64) -> u64 {
+    /// Returns the end of the contiguous bytes from `position` on that are cached or being read.
+    pub(crate) fn held_to/*>buffered_end*/(&self, id: SegmentId, position: u64) -> u64 {
         let mut end = position;
         loop {
             let mut blocks = self.blocks.items.iter().filter(|item| item.id == id);
@@ -189,65 +206,78 @@ impl Cache {
         }
     }
 
-    /// What is to be read next for one who reads on at `position`, of a segment of `end` bytes, so
-    /// that what is in memory reaches to `upto`: it counts as on its way from now on. None if it
-    /// does, or if memory is short: half is for what was not asked for yet.
-    pub(crate) fn begin_flight(
+    /// Chooses the next range to read ahead of a reader at `position`, and registers it as in
+    /// flight.
+    ///
+    /// Returns `None` if all bytes up to `target_end` are cached or in flight, or if memory is
+    /// short. Read-ahead may use half of the memory for blocks.
+    pub(crate) fn begin_flight/*>begin_read_ahead*/(
         &mut self,
         id: SegmentId,
-        (position, upto, end): (u64, u64, u64),
+        position: u64,
+        target_end: u64,
+        segment_bytes: u64,
     ) -> Option<Range<u64>> {
         let from = self.held_to(id, position);
-        if from >= upto.min(end) {
+        if from >= target_end.min(segment_bytes) {
             return None;
         }
+        // Checksums cover whole chunks, so a read begins at a chunk boundary.
         let from = from / CHUNK_BYTES * CHUNK_BYTES;
         let unread = self.blocks.items.iter().filter(|item| item.value.is_ahead);
         let unread: u64 = unread.map(|item| item.bytes).sum();
         let budget = self.blocks.bytes_max / 2;
+        // One read takes a quarter of the budget, within these bounds.
         let bytes = (budget / 4).clamp(CHUNK_BYTES, FLIGHT_BYTES_MAX);
         let bytes = bytes / CHUNK_BYTES * CHUNK_BYTES;
         if unread + self.flights.bytes() + bytes > budget {
             return None;
         }
-        Some(self.flights.begin(id, from..end.min(from + bytes)))
+        Some(self.flights.begin(id, from..segment_bytes.min(from + bytes)))
     }
 
-    /// Takes the place of blocks that have nothing else: they are read again for what is behind them,
-    /// again and again if that is corrupt.
+    /// Caches a block, and evicts the blocks that it fully covers.
+    ///
+    /// A block is read again for the bytes after it, repeatedly if those are corrupt. Duplicates
+    /// would otherwise fill the cache.
     pub(crate) fn put_block(&mut self, id: SegmentId, block: Block) {
         let covers = |old: &Block| old.position >= block.position && old.end() <= block.end();
-        self.blocks.forget_values(|of, old| of == id && covers(old));
+        self.blocks.forget_values(|segment, old| segment == id && covers(old));
         let bytes = count(block.bytes.len()).max(BLOCK_BYTES_MIN);
         self.blocks.put(id, block, bytes);
     }
 
-    /// A follower that catches up has come to this position, and never goes back. It reads far more than the cache
-    /// holds, so the blocks just behind it go now, and don't push out those of consumers.
-    pub(crate) fn forget_passed(&mut self, id: SegmentId, position: u64) {
+    /// Evicts the blocks just before `position`, which a follower that catches up has passed.
+    ///
+    /// Such a follower never goes back, and reads far more than the cache holds. Its blocks would
+    /// otherwise push out those of consumers.
+    pub(crate) fn forget_passed/*>evict_passed_blocks*/(&mut self, id: SegmentId, position: u64) {
         let passed = position.saturating_sub(FLIGHT_BYTES_MAX)..=position;
         self.blocks
-            .forget_values(|of, block| of == id && passed.contains(&block.end()));
+            .forget_values(|segment, block| segment == id && passed.contains(&block.end()));
     }
 
+    /// Returns the total cost of the cached blocks.
     pub(crate) fn block_bytes(&self) -> u64 {
         self.blocks.bytes
     }
 
-    /// A segment was unlinked.
-    pub(crate) fn forget(&mut self, id: SegmentId) {
+    /// Drops the map, the open files and the blocks of a segment that was deleted.
+    pub(crate) fn forget/*>evict_segment*/(&mut self, id: SegmentId) {
         self.forget_all(|other| other == id);
     }
 
-    pub(crate) fn forget_group(&mut self, group: GroupId) {
+    /// Drops the maps, the open files and the blocks of all segments of a group.
+    pub(crate) fn forget_group/*>evict_group*/(&mut self, group: GroupId) {
         self.forget_all(|other| other.group == group);
     }
 
-    fn forget_all(&mut self, gone: impl Fn(SegmentId) -> bool) {
-        self.maps.forget(&gone);
-        self.files.forget(&gone);
-        self.written.forget(&gone);
-        self.blocks.forget(&gone);
+    /// Drops everything that is cached of the segments that `should_evict` selects.
+    fn forget_all/*>evict_where*/(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
+        self.maps.forget(&should_evict);
+        self.files.forget(&should_evict);
+        self.written.forget(&should_evict);
+        self.blocks.forget(&should_evict);
     }
 }
 
@@ -269,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_blocks_go_first_and_use_keeps() {
+    fn the_oldest_blocks_go_first_and_use_keeps/*>the_least_recently_used_block_is_evicted_first*/() {
         let mut cache: Cache = Cache::new(512 * KIB, 8);
         for kib in [0, 128, 256] {
             cache.put_block(ID, Block::new(kib * KIB, bytes(128)));
@@ -290,9 +320,9 @@ mod tests {
             cache.put_block(ID, Block::new(kib * KIB, bytes(1024)));
         }
         cache.forget_passed(ID, 3200 * KIB);
-        let held = [0, 1024, 2048, 3072].map(|kib| cache.block(ID, kib * KIB).is_some());
+        let is_cached = [0, 1024, 2048, 3072].map(|kib| cache.block(ID, kib * KIB).is_some());
         assert_eq!(
-            held,
+            is_cached,
             [true, true, false, true],
             "others may read further back"
         );
@@ -304,8 +334,8 @@ mod tests {
         let part = start_of(&read, 1000);
         drop(read);
         assert!(part.try_into_mut().is_ok_and(|part| part.capacity() < 2000));
-        let whole = start_of(&bytes(1024), index(1024 * KIB));
-        assert_eq!(whole.len(), index(1024 * KIB));
+        let entire = start_of(&bytes(1024), index(1024 * KIB));
+        assert_eq!(entire.len(), index(1024 * KIB));
     }
 
     #[test]
@@ -314,7 +344,7 @@ mod tests {
         for kib in [64, 64, 128, 64] {
             cache.put_block(ID, Block::new(64 * KIB, bytes(kib)));
         }
-        // The last one is held beside the longer one: nothing is lost by a shorter read.
+        // The last block is cached beside the longer one, so a shorter read loses nothing.
         assert_eq!(cache.block_bytes(), 192 * KIB);
         cache.put_block(ID, Block::new(0, bytes(256)));
         assert_eq!(cache.block_bytes(), 256 * KIB);
@@ -322,22 +352,22 @@ mod tests {
 
     #[test]
     fn what_is_read_ahead_follows_what_is_held_and_is_bounded() {
-        // 768 KiB for blocks, half of it for those that nobody has read.
+        // Blocks get 768 KiB, and read-ahead gets half of that.
         let mut cache: Cache = Cache::new(1024 * KIB, 8);
         // Ends inside a chunk, which is read again.
         cache.put_block(ID, Block::new(0, bytes(100)));
-        let mut begin = |kib| cache.begin_flight(ID, (0, kib * KIB, 900 * KIB));
+        let mut begin = |kib| cache.begin_flight(ID, 0, kib * KIB, 900 * KIB);
         assert_eq!(begin(100), None);
         for from in [64, 128, 192, 256, 320, 384] {
             let flight = from * KIB..(from + 64) * KIB;
             assert_eq!(begin(from + 50), Some(flight));
-            assert_eq!(begin(from + 64), None, "it is on its way");
+            assert_eq!(begin(from + 64), None, "the read is in flight");
         }
-        assert_eq!(begin(900), None, "nobody has read these six");
+        assert_eq!(begin(900), None, "six unused reads fill the budget");
         cache.flights.land(ID, 64 * KIB);
         cache.put_block(ID, Block::ahead(64 * KIB, bytes(64)));
-        let begin = |cache: &mut Cache| cache.begin_flight(ID, (0, 900 * KIB, 500 * KIB));
-        assert_eq!(begin(&mut cache), None, "nor now that one has landed");
+        let begin = |cache: &mut Cache| cache.begin_flight(ID, 0, 900 * KIB, 500 * KIB);
+        assert_eq!(begin(&mut cache), None, "a completed read is still unused");
         assert!(cache.block(ID, 120 * KIB).is_some());
         assert_eq!(begin(&mut cache), Some(448 * KIB..500 * KIB));
         assert!(cache.block(ID, 500 * KIB).is_none());

@@ -1,4 +1,5 @@
-//! The owner of a partition's segment files: where they lie, which there are, and what is due on them.
+//! Tracks a partition's segment files: their directory, their list, and the work that is due on
+//! them.
 //!
 //! A task that changes the files holds the group, and reports here once its change is durable. Nothing here does I/O.
 
@@ -12,38 +13,44 @@ use super::meta::{SegmentMeta, compacted_upto};
 use crate::Position;
 use crate::disk::layout::{map_path, segment_path};
 
-/// The folder of a partition's segments. A task keeps a clone while it waits for the disk.
+/// The directory of a partition's segments. A task keeps a clone while it waits for the disk.
 #[derive(Clone, Debug)]
-pub(crate) struct Folder(Arc<Path>);
+pub(crate) struct Folder/*>PartitionDir*/(Arc<Path>);
 
+/// The in-memory state of one partition's segments.
 pub(crate) struct SegmentFiles {
-    folder: Folder,
-    /// Ascending by base offset.
+    folder/*>dir*/: Folder,
+    /// The segments, ascending by base offset.
     list: Vec<SegmentMeta>,
-    /// The map of the last one.
-    newest: Option<Arc<SegmentMap>>,
-    /// Some if a start has found the newest files, which may not be flushed beyond this.
-    flushed_upto: Option<Position>,
-    /// Segments below the flushed log start are to be unlinked.
+    /// The map of the last segment.
+    newest/*>newest_map*/: Option<Arc<SegmentMap>>,
+    /// The last position that is known to be durable, if recovery found later data in the newest
+    /// segment or its map. `None` if all is flushed.
+    flushed_upto/*>flushed_through*/: Option<Position>,
+    /// Whether the segments below the flushed log start should be deleted.
     trim_due: bool,
-    /// The newest one is to be sealed by the next cycle, whatever its size.
+    /// Whether the next settle cycle should seal the newest segment, whatever its size.
     seal_due: bool,
-    /// Then the next one begins, also with nothing in it: the newest is never compacted, and no segment
-    /// says when it ended but by the begin of the next.
-    next_due: bool,
-    /// How often files were replaced: a read that sees it change is repeated.
-    replaced: u64,
-    /// Compaction has looked at every record below.
-    clean: Offset,
+    /// Whether a new segment should be created, even if it stays empty. The newest segment is never
+    /// compacted, and only its successor's creation time shows when a segment ended.
+    next_due/*>new_segment_due*/: bool,
+    /// The number of times that files were replaced. A read is retried if this changes meanwhile.
+    replaced/*>replacement_count*/: u64,
+    /// The offset below which compaction has processed every record.
+    clean/*>clean_offset*/: Offset,
 }
 
-/// Segments that a start has found, or that a snapshot brings.
+/// The segments with which a log begins, from recovery or from a snapshot.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct Found/*>InitialSegments*/ {
+    /// The segments, ascending by base offset.
     pub list: Vec<SegmentMeta>,
-    pub newest: Option<Arc<SegmentMap>>,
-    pub flushed_upto: Option<Position>,
-    pub clean: Offset,
+    /// The map of the last segment.
+    pub newest/*>newest_map*/: Option<Arc<SegmentMap>>,
+    /// The last position that is known to be durable. `None` if all is flushed.
+    pub flushed_upto/*>flushed_through*/: Option<Position>,
+    /// The offset below which compaction has processed every record.
+    pub clean/*>clean_offset*/: Offset,
 }
 
 impl Folder {
@@ -51,15 +58,16 @@ impl Folder {
         Self(path.into())
     }
 
-    pub(crate) fn segment(&self, base_offset: Offset, generation: u32) -> PathBuf {
+    pub(crate) fn segment/*>segment_path*/(&self, base_offset: Offset, generation: u32) -> PathBuf {
         segment_path(self, base_offset, generation)
     }
 
-    pub(crate) fn segment_of(&self, map: &SegmentMap) -> PathBuf {
+    /// Returns the path of the segment file that `map` describes.
+    pub(crate) fn segment_of/*>segment_path_for*/(&self, map: &SegmentMap) -> PathBuf {
         self.segment(map.base_offset, map.generation)
     }
 
-    pub(crate) fn map(&self, base_offset: Offset) -> PathBuf {
+    pub(crate) fn map/*>map_path*/(&self, base_offset: Offset) -> PathBuf {
         map_path(self, base_offset)
     }
 }
@@ -72,11 +80,11 @@ impl std::ops::Deref for Folder {
     }
 }
 
-/// What there is.
+/// Queries.
 impl SegmentFiles {
-    pub(crate) fn new(folder: Folder) -> Self {
+    pub(crate) fn new(dir: Folder) -> Self {
         Self {
-            folder,
+            folder: dir,
             list: Vec::new(),
             newest: None,
             flushed_upto: None,
@@ -88,101 +96,111 @@ impl SegmentFiles {
         }
     }
 
-    /// Other files in the same folder.
-    pub(crate) fn replaced_by(&self, found: Found) -> Self {
+    /// Returns the state for another set of segments in the same directory, and counts that as a
+    /// replacement.
+    pub(crate) fn replaced_by(&self, segments: Found) -> Self {
         Self {
-            list: found.list,
-            newest: found.newest,
-            flushed_upto: found.flushed_upto,
-            clean: found.clean,
+            list: segments.list,
+            newest: segments.newest,
+            flushed_upto: segments.flushed_upto,
+            clean: segments.clean,
             replaced: self.replaced + 1,
             ..Self::new(self.folder())
         }
     }
 
-    pub(crate) fn folder(&self) -> Folder {
+    pub(crate) fn folder/*>dir*/(&self) -> Folder {
         self.folder.clone()
     }
 
+    /// Returns all segments, ascending by base offset.
     pub(crate) fn list(&self) -> &[SegmentMeta] {
         &self.list
     }
 
-    /// All but the newest. They are sealed.
+    /// Returns all segments but the newest. They are sealed.
     pub(crate) fn older(&self) -> &[SegmentMeta] {
         &self.list[..self.list.len().saturating_sub(1)]
     }
 
-    pub(crate) fn newest(&self) -> Option<&Arc<SegmentMap>> {
+    /// Returns the map of the last segment.
+    pub(crate) fn newest/*>newest_map*/(&self) -> Option<&Arc<SegmentMap>> {
         self.newest.as_ref()
     }
 
-    /// The newest, unless it is sealed.
-    pub(crate) fn active(&self) -> Option<&SegmentMap> {
+    /// Returns the map of the last segment, unless that is sealed.
+    pub(crate) fn active/*>active_map*/(&self) -> Option<&SegmentMap> {
         self.newest.as_deref().filter(|map| !map.sealed)
     }
 
+    /// Returns the segment with exactly this base offset.
     pub(crate) fn find(&self, base_offset: Offset) -> Option<&SegmentMeta> {
         self.list.get(self.place(base_offset)?)
     }
 
-    fn place(&self, base_offset: Offset) -> Option<usize> {
+    /// Returns the index in the list of the segment with this base offset.
+    fn place/*>index_of*/(&self, base_offset: Offset) -> Option<usize> {
         self.list
             .binary_search_by_key(&base_offset, |s| s.base_offset)
             .ok()
     }
 
-    /// The segment that would hold `offset`.
-    pub(crate) fn holding(&self, offset: Offset) -> Option<SegmentMeta> {
+    /// Returns the segment that would contain `offset`: the last one that begins at or before it.
+    pub(crate) fn holding/*>containing*/(&self, offset: Offset) -> Option<SegmentMeta> {
         let after = self.list.partition_point(|s| s.base_offset <= offset);
         self.list.get(after.checked_sub(1)?).copied()
     }
 
-    /// The segment behind the one at `base_offset`.
-    pub(crate) fn after(&self, base_offset: Offset) -> Option<Offset> {
-        let at = self.list.partition_point(|s| s.base_offset <= base_offset);
-        self.list.get(at).map(|s| s.base_offset)
+    /// Returns the base offset of the first segment after `base_offset`.
+    pub(crate) fn after/*>next_base_offset*/(&self, base_offset: Offset) -> Option<Offset> {
+        let index = self.list.partition_point(|s| s.base_offset <= base_offset);
+        self.list.get(index).map(|s| s.base_offset)
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes/*>total_bytes*/(&self) -> u64 {
         self.list.iter().map(|s| s.bytes).sum()
     }
 
-    /// The end of the segments that are compacted, from the first on.
-    pub(crate) fn compacted_upto(&self) -> Offset {
+    /// Returns the end offset of the leading compacted segments, or 0 if there are none.
+    pub(crate) fn compacted_upto/*>compacted_end*/(&self) -> Offset {
         compacted_upto(&self.list)
     }
 
-    pub(crate) fn clean(&self) -> Offset {
+    /// Returns the offset below which compaction has processed every record.
+    pub(crate) fn clean/*>clean_offset*/(&self) -> Offset {
         self.clean
     }
 
-    pub(crate) fn replaced(&self) -> u64 {
+    /// Returns how many times compaction or a snapshot has replaced segment files.
+    pub(crate) fn replaced/*>replacement_count*/(&self) -> u64 {
         self.replaced
     }
 
-    /// None if all is flushed.
-    pub(crate) fn flushed_upto(&self) -> Option<Position> {
+    /// Returns the last position that is known to be durable, or `None` if all is flushed.
+    pub(crate) fn flushed_upto/*>flushed_through*/(&self) -> Option<Position> {
         self.flushed_upto
     }
 
-    pub(crate) fn is_unsure(&self) -> bool {
+    /// Returns whether recovery found data in the newest segment or its map that may not be
+    /// durable.
+    pub(crate) fn is_unsure/*>needs_reflush*/(&self) -> bool {
         self.flushed_upto.is_some()
     }
 }
 
-/// What is due.
+/// Requests for work on the files.
 impl SegmentFiles {
-    /// Has the newest segment sealed, and the next one begun.
-    pub(crate) fn roll(&mut self) {
+    /// Requests that the newest segment be sealed and a new one be created.
+    pub(crate) fn roll/*>request_roll*/(&mut self) {
         match self.newest.as_deref() {
             Some(map) if map.sealed => self.next_due = true,
             _ => self.seal_due = true,
         }
     }
 
-    /// The same if the active segment has bytes and meets a condition. Says whether it does.
-    pub(crate) fn roll_if(&mut self, condition: impl FnOnce(&SegmentMap) -> bool) -> bool {
+    /// Requests a roll if the active segment is not empty and meets `condition`. Returns whether it
+    /// did.
+    pub(crate) fn roll_if/*>request_roll_if*/(&mut self, condition: impl FnOnce(&SegmentMap) -> bool) -> bool {
         let rolls = self
             .active()
             .is_some_and(|map| map.whole > 0 && condition(map));
@@ -190,38 +208,44 @@ impl SegmentFiles {
         rolls
     }
 
-    /// Whatever is added to a corrupt chunk can't be read, so the active segment takes no more.
-    pub(crate) fn roll_corrupt(&mut self) {
+    /// Requests a roll of the active segment, because bytes that are appended to a corrupt chunk
+    /// could not be read.
+    pub(crate) fn roll_corrupt/*>request_roll_after_corruption*/(&mut self) {
         self.roll_if(|_| true);
     }
 
+    /// Returns whether the next settle cycle should seal the newest segment.
     pub(crate) fn is_seal_due(&self) -> bool {
         self.seal_due
     }
 
-    pub(crate) fn is_next_due(&self) -> bool {
+    /// Returns whether a new segment should be created, even if it stays empty.
+    pub(crate) fn is_next_due/*>is_new_segment_due*/(&self) -> bool {
         self.next_due
     }
 
-    pub(crate) fn ask_to_trim(&mut self) {
+    /// Requests the deletion of the segments below the flushed log start.
+    pub(crate) fn ask_to_trim/*>request_trim*/(&mut self) {
         self.trim_due = true;
     }
 
+    /// Returns whether the deletion of segments below the log start was requested.
     pub(crate) fn is_trim_due(&self) -> bool {
         self.trim_due
     }
 
-    /// False if none is due. A trim that fails asks again.
+    /// Clears the request for a trim, and returns whether there was one. A trim that fails must
+    /// request another.
     pub(crate) fn begin_trim(&mut self) -> bool {
         std::mem::take(&mut self.trim_due)
     }
 }
 
-/// What has happened on disk.
+/// Reports of changes on disk.
 impl SegmentFiles {
-    /// A settle cycle has extended the newest segment, or has begun the next one.
-    pub(crate) fn settled(&mut self, map: SegmentMap) {
-        assert!(!self.is_unsure(), "made sure before the cycle");
+    /// Records that a settle cycle has extended the newest segment, or has created the next one.
+    pub(crate) fn settled/*>on_settled*/(&mut self, map: SegmentMap) {
+        assert!(!self.is_unsure(), "the segment is reflushed before a cycle");
         let meta = SegmentMeta::of(&map);
         match self.list.last_mut() {
             Some(last) if last.base_offset == map.base_offset => *last = meta,
@@ -236,44 +260,45 @@ impl SegmentFiles {
         self.newest = Some(Arc::new(map));
     }
 
-    /// The newest map says the same as before, in another file.
-    pub(crate) fn map_rewritten(&mut self, map: Arc<SegmentMap>) {
+    /// Records that the newest map was written to a new file, with the same contents.
+    pub(crate) fn map_rewritten/*>on_map_rewritten*/(&mut self, map: Arc<SegmentMap>) {
         self.newest = Some(map);
     }
 
-    /// The same, and the segment is flushed too.
-    pub(crate) fn reflushed(&mut self, map: SegmentMap) {
+    /// Records that the newest segment and its map were written again, and are now durable.
+    pub(crate) fn reflushed/*>on_reflushed*/(&mut self, map: SegmentMap) {
         self.flushed_upto = None;
         self.map_rewritten(Arc::new(map));
     }
 
-    /// A map was read. Gives what was known of its segment before; None if that was replaced or trimmed meanwhile.
-    pub(crate) fn map_read(&mut self, map: &SegmentMap) -> Option<SegmentMeta> {
-        let at = self.place(map.base_offset)?;
-        if self.list[at].end.is_none() && self.list[at].generation < map.generation {
-            // The compacted file is gone, and the start has listed the one that it replaced.
+    /// Completes a segment's metadata from its map, which was just read. Returns the previous
+    /// metadata, or `None` if the segment was replaced or deleted meanwhile.
+    pub(crate) fn map_read/*>on_map_read*/(&mut self, map: &SegmentMap) -> Option<SegmentMeta> {
+        let index = self.place(map.base_offset)?;
+        if self.list[index].end.is_none() && self.list[index].generation < map.generation {
+            // The compacted file is missing, so recovery has listed the file that it replaced.
             self.compacted(map);
         }
-        let known = Some(self.list[at]).filter(|meta| meta.is_of(map))?;
-        if known.end.is_none() {
-            self.list[at] = SegmentMeta::of(map);
+        let previous = Some(self.list[index]).filter(|meta| meta.is_of(map))?;
+        if previous.end.is_none() {
+            self.list[index] = SegmentMeta::of(map);
         }
-        Some(known)
+        Some(previous)
     }
 
-    /// One segment has taken the place of all that it covers.
-    pub(crate) fn compacted(&mut self, map: &SegmentMap) {
+    /// Records that a compacted segment has replaced all segments that it covers.
+    pub(crate) fn compacted/*>on_compacted*/(&mut self, map: &SegmentMap) {
         let later_parts = map.base_offset.plus(1)..map.settled.next_offset;
         self.list.retain(|s| !later_parts.contains(&s.base_offset));
-        if let Some(at) = self.place(map.base_offset) {
-            self.list[at] = SegmentMeta::of(map);
+        if let Some(index) = self.place(map.base_offset) {
+            self.list[index] = SegmentMeta::of(map);
         }
         self.clean = self.clean.max(map.clean);
         self.replaced += 1;
     }
 
-    /// Its files are about to be unlinked.
-    pub(crate) fn trimmed(&mut self, base_offset: Offset) {
+    /// Removes a segment from the list, before its files are deleted.
+    pub(crate) fn trimmed/*>on_trimmed*/(&mut self, base_offset: Offset) {
         self.list.retain(|s| s.base_offset != base_offset);
     }
 }

@@ -1,35 +1,41 @@
-//! Which of the fillers in a mirror's log a read gives.
+//! Selects the fillers that a read returns. A filler is an empty batch that takes up offsets in a
+//! mirror's log.
 
 use corelog_base::Offset;
 use corelog_record::BatchHeader;
 
-/// Some clients panic at two empty batches in a row, and all pass over a gap. So a client gets a filler only to reach
-/// the end.
+/// Selects which fillers, the empty batches that only take up offsets, a read returns.
+///
+/// Some clients panic at two empty batches in a row, and all clients skip a gap. So a client gets a
+/// filler only to reach the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fillers {
-    /// A repair needs every byte.
+pub(crate) enum Fillers/*>FillerPolicy*/ {
+    /// Returns every filler. A repair needs every byte.
     All,
-    /// The one that reaches the end of the range, if the read has nothing else.
+    /// Returns only the filler that reaches the end of the range, and only if the read has nothing
+    /// else.
     Last,
+    /// Returns no filler.
     Never,
 }
 
 impl Fillers {
-    /// For the rest of a read that has found so many bytes.
-    pub(crate) fn after(self, found_bytes: u64) -> Self {
+    /// Returns the policy for the rest of a read that has collected `read_bytes` so far.
+    pub(crate) fn after/*>after_reading*/(self, read_bytes: u64) -> Self {
         match self {
-            Self::Last if found_bytes > 0 => Self::Never,
+            Self::Last if read_bytes > 0 => Self::Never,
             _ => self,
         }
     }
 
-    /// Whether a read that ends before `upto` leaves out this batch. One with records is told by its length alone.
-    pub(crate) fn skips(self, batch: &[u8], upto: Offset) -> bool {
+    /// Returns whether a read that ends before `end` omits this batch.
+    pub(crate) fn skips(self, batch: &[u8], end: Offset) -> bool {
         let is_skipped = |header: BatchHeader| match self {
             Self::All => false,
-            Self::Last => header.is_filler() && header.next_offset() < upto,
+            Self::Last => header.is_filler() && header.next_offset() < end,
             Self::Never => header.is_filler(),
         };
+        // A batch with records is recognized by its length, without parsing it.
         batch.len() == BatchHeader::BYTES && BatchHeader::parse(batch).is_ok_and(is_skipped)
     }
 }

@@ -1,4 +1,5 @@
-//! Reads of segments that have started and have not finished. A second reader of the same bytes waits for the first.
+//! Tracks the segment reads that are in flight, so that a second reader of the same bytes waits for
+//! the first.
 
 use std::ops::Range;
 
@@ -6,31 +7,32 @@ use corelog_rt::Notify;
 
 use super::meta::SegmentId;
 
-/// Read at once.
-pub(crate) const FLIGHT_BYTES_MAX: u64 = 1 << 20;
+/// The largest single read ahead of a reader.
+pub(crate) const FLIGHT_BYTES_MAX/*>INFLIGHT_READ_BYTES_MAX*/: u64 = 1 << 20;
 
-/// Bytes of a segment on their way to memory.
-struct Flight {
+/// A read of a segment's byte range that has not completed yet.
+struct Flight/*>InflightRead*/ {
     id: SegmentId,
     range: Range<u64>,
+    /// The readers to notify when the read completes.
     waiters: Vec<Notify>,
 }
 
 impl Flight {
-    /// Whether it brings the byte at `position`.
-    fn brings(&self, id: SegmentId, position: u64) -> bool {
+    /// Returns whether this read includes the byte at `position` of the segment `id`.
+    fn brings/*>covers*/(&self, id: SegmentId, position: u64) -> bool {
         self.id == id && self.range.contains(&position)
     }
 }
 
-/// What a core reads ahead. Short: bounded by the memory for blocks.
+/// The read-ahead that a core has in flight. The memory for cached blocks keeps the list short.
 #[derive(Default)]
-pub(crate) struct Flights {
-    list: Vec<Flight>,
+pub(crate) struct Flights/*>InflightReads*/ {
+    list/*>reads*/: Vec<Flight>,
 }
 
 impl Flights {
-    /// The range counts as on its way until it lands.
+    /// Registers a read of `range` as in flight, and returns the range.
     pub(crate) fn begin(&mut self, id: SegmentId, range: Range<u64>) -> Range<u64> {
         self.list.push(Flight {
             id,
@@ -40,37 +42,40 @@ impl Flights {
         range
     }
 
-    /// Where the flight ends that brings the byte at `position`.
-    pub(crate) fn end_of(&self, id: SegmentId, position: u64) -> Option<u64> {
-        let mut flights = self.list.iter();
-        let flight = flights.find(|flight| flight.brings(id, position))?;
-        Some(flight.range.end)
+    /// Returns the end of the read in flight that includes `position`.
+    pub(crate) fn end_of/*>end_of_read_at*/(&self, id: SegmentId, position: u64) -> Option<u64> {
+        let mut reads = self.list.iter();
+        let read = reads.find(|read| read.brings(id, position))?;
+        Some(read.range.end)
     }
 
-    /// Notified when the flight that brings the byte at `position` lands; None if there is none.
-    pub(crate) fn landing(&mut self, id: SegmentId, position: u64) -> Option<Notify> {
-        let mut flights = self.list.iter_mut();
-        let flight = flights.find(|flight| flight.brings(id, position))?;
-        let landed = Notify::new();
-        flight.waiters.push(landed.clone());
-        Some(landed)
+    /// Returns a notification for the completion of the read that includes `position`, or `None` if
+    /// there is no such read.
+    pub(crate) fn landing/*>subscribe*/(&mut self, id: SegmentId, position: u64) -> Option<Notify> {
+        let mut reads = self.list.iter_mut();
+        let read = reads.find(|read| read.brings(id, position))?;
+        let completed = Notify::new();
+        read.waiters.push(completed.clone());
+        Some(completed)
     }
 
-    /// Ends the flight that began there; these wait for it.
-    pub(crate) fn land(&mut self, id: SegmentId, from: u64) -> Vec<Notify> {
-        let is_it = |flight: &Flight| flight.id == id && flight.range.start == from;
-        match self.list.iter().position(is_it) {
-            Some(at) => self.list.swap_remove(at).waiters,
+    /// Removes the read that begins at `start`, and returns its waiters for the caller to notify.
+    pub(crate) fn land/*>complete*/(&mut self, id: SegmentId, start: u64) -> Vec<Notify> {
+        let matches = |read: &Flight| read.id == id && read.range.start == start;
+        match self.list.iter().position(matches) {
+            Some(index) => self.list.swap_remove(index).waiters,
             None => Vec::new(),
         }
     }
 
+    /// Returns the number of reads in flight for a segment.
     pub(crate) fn count(&self, id: SegmentId) -> usize {
-        self.list.iter().filter(|flight| flight.id == id).count()
+        self.list.iter().filter(|read| read.id == id).count()
     }
 
+    /// Returns the total size of all reads in flight.
     pub(crate) fn bytes(&self) -> u64 {
-        let flights = self.list.iter();
-        flights.map(|f| f.range.end - f.range.start).sum()
+        let reads = self.list.iter();
+        reads.map(|read| read.range.end - read.range.start).sum()
     }
 }

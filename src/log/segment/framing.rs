@@ -1,40 +1,65 @@
-//! How entries lie in a segment: Kafka's batches as they are, or metadata behind 32 bytes.
+//! The layout of entries in a segment: Kafka's batches unchanged, or metadata after a 32-byte
+//! header.
 
 use corelog_base::{Entry, GroupId, Offset, TimestampMs, crc32c, crc32c_append};
 use corelog_record::{BatchHeader, verify};
 
 use crate::codec::{count_u32, get, get_i64, get_u32, put};
 
-/// Of a whole segment. The numbers are on disk.
+/// The way in which all entries of a segment are delimited. The discriminants are stored on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub(crate) enum Framing {
+pub(crate) enum Framing/*>SegmentFraming*/ {
+    /// Kafka's record batches, back to back.
     Kafka = 0,
+    /// Opaque metadata entries, each after a header with its length and offsets.
     Metadata = 1,
 }
 
+/// The first bytes of the header of a metadata entry.
 const METADATA_MAGIC: &[u8; 4] = b"CLGM";
-pub(crate) const METADATA_BYTES: usize = 32;
-/// Enough of a batch to know its length and offsets and its largest timestamp.
-const KAFKA_BYTES: usize = 61;
-/// Base offset and length, which the length of a batch does not count.
-const KAFKA_PREFIX: usize = 12;
+/// The size of the header before each metadata entry in a segment.
+pub(crate) const METADATA_BYTES/*>METADATA_HEADER_BYTES*/: usize = 32;
+/// The size of a Kafka batch's header, which has its length, offsets and largest timestamp.
+const KAFKA_BYTES/*>BATCH_HEADER_BYTES*/: usize = 61;
+/// The size of a batch's base offset and length fields, which its length does not include.
+const KAFKA_PREFIX/*>BATCH_PREFIX_BYTES*/: usize = 12;
 
-/// One entry's place in a segment.
+/// The byte positions of the fields that are read from the header of a Kafka batch.
+mod batch_field {
+    pub(super) const BASE_OFFSET: usize = 0;
+    pub(super) const LENGTH: usize = 8;
+    pub(super) const LAST_OFFSET_DELTA: usize = 23;
+    pub(super) const MAX_TIMESTAMP: usize = 35;
+    pub(super) const RECORD_COUNT: usize = 57;
+}
+
+/// The byte positions of the fields in the header of a metadata entry.
+mod metadata_field {
+    pub(super) const MAGIC: usize = 0;
+    pub(super) const DATA_BYTES: usize = 4;
+    pub(super) const BASE_OFFSET: usize = 8;
+    pub(super) const NEXT_OFFSET: usize = 16;
+    pub(super) const CRC: usize = 24;
+}
+
+/// The size, offsets and timestamp of one entry in a segment, parsed from its header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Unit {
-    /// With its framing.
+pub(crate) struct Unit/*>FramedEntry*/ {
+    /// The entry's size in the segment, including its header.
     pub bytes: u64,
     pub base_offset: Offset,
     pub next_offset: Offset,
-    /// None if compaction has left no record.
+    /// The largest timestamp of the records. `TimestampMs::NONE` for metadata, or if compaction has
+    /// left no record.
     pub max_timestamp: TimestampMs,
-    /// Where the entry's data begin.
-    pub data_at: usize,
+    /// The number of framing bytes before the entry's data.
+    pub data_at/*>data_start*/: usize,
 }
 
 impl Framing {
-    pub(crate) fn of(group: GroupId) -> Self {
+    /// Returns the framing of a group's segments.
+    pub(crate) fn of/*>for_group*/(group: GroupId) -> Self {
         if group == GroupId::METADATA {
             Self::Metadata
         } else {
@@ -42,6 +67,7 @@ impl Framing {
         }
     }
 
+    /// Decodes the framing byte of a map. Returns `None` for an unknown value.
     pub(crate) fn from_u8(byte: u8) -> Option<Self> {
         match byte {
             0 => Some(Self::Kafka),
@@ -50,7 +76,7 @@ impl Framing {
         }
     }
 
-    /// How many bytes `parse` needs.
+    /// Returns how many bytes [`Self::parse`] needs.
     pub(crate) fn header_bytes(self) -> usize {
         match self {
             Self::Kafka => KAFKA_BYTES,
@@ -58,34 +84,34 @@ impl Framing {
         }
     }
 
-    /// What an entry takes in the segment: 0 for one that takes no offset.
-    pub(crate) fn bytes_of(self, entry: &Entry) -> u64 {
+    /// Returns an entry's size in the segment. It is 0 for an entry that takes no offset.
+    pub(crate) fn bytes_of/*>framed_bytes*/(self, entry: &Entry) -> u64 {
         if is_bare(entry) {
             return 0;
         }
-        let data = entry.data.len() as u64;
+        let data_bytes = entry.data.len() as u64;
         match self {
-            Self::Kafka => data,
-            Self::Metadata => data + METADATA_BYTES as u64,
+            Self::Kafka => data_bytes,
+            Self::Metadata => data_bytes + METADATA_BYTES as u64,
         }
     }
 
-    /// The bytes that stand before an entry's data.
+    /// Returns the header to write before an entry's data, or `None` if the entry needs none.
     pub(crate) fn prefix(self, entry: &Entry) -> Option<[u8; METADATA_BYTES]> {
         if self == Self::Kafka || is_bare(entry) {
             return None;
         }
         let mut bytes = [0u8; METADATA_BYTES];
-        put(&mut bytes, 0, *METADATA_MAGIC);
-        put(&mut bytes, 4, count_u32(entry.data.len()).to_le_bytes());
-        put(&mut bytes, 8, entry.base_offset.0.to_le_bytes());
-        put(&mut bytes, 16, entry.next_offset.0.to_le_bytes());
-        let sum = crc32c_append(crc32c(&bytes[..24]), &entry.data);
-        put(&mut bytes, 24, sum.to_le_bytes());
+        put(&mut bytes, metadata_field::MAGIC, *METADATA_MAGIC);
+        put(&mut bytes, metadata_field::DATA_BYTES, count_u32(entry.data.len()).to_le_bytes());
+        put(&mut bytes, metadata_field::BASE_OFFSET, entry.base_offset.0.to_le_bytes());
+        put(&mut bytes, metadata_field::NEXT_OFFSET, entry.next_offset.0.to_le_bytes());
+        let crc = crc32c_append(crc32c(&bytes[..metadata_field::CRC]), &entry.data);
+        put(&mut bytes, metadata_field::CRC, crc.to_le_bytes());
         Some(bytes)
     }
 
-    /// The unit that begins here; None if these bytes are not one's beginning.
+    /// Parses the header at the start of `bytes`. Returns `None` if no entry begins there.
     pub(crate) fn parse(self, bytes: &[u8]) -> Option<Unit> {
         match self {
             Self::Kafka => parse_batch(bytes),
@@ -94,19 +120,21 @@ impl Framing {
     }
 }
 
-/// Whether an entry is kept in the map instead of the segment.
+/// Returns whether an entry takes no offset. Such a *bare* entry is stored in the map instead of
+/// the segment.
 pub(crate) fn is_bare(entry: &Entry) -> bool {
     entry.base_offset == entry.next_offset
 }
 
+/// Parses the header of a Kafka batch, without verifying its checksum.
 fn parse_batch(bytes: &[u8]) -> Option<Unit> {
-    let base_offset = i64::from_be_bytes(get(bytes, 0)?);
-    let length = i32::from_be_bytes(get(bytes, 8)?);
-    let last_delta = i32::from_be_bytes(get(bytes, 23)?);
-    let records = i32::from_be_bytes(get(bytes, 57)?);
+    let base_offset = i64::from_be_bytes(get(bytes, batch_field::BASE_OFFSET)?);
+    let length = i32::from_be_bytes(get(bytes, batch_field::LENGTH)?);
+    let last_delta = i32::from_be_bytes(get(bytes, batch_field::LAST_OFFSET_DELTA)?);
+    let records = i32::from_be_bytes(get(bytes, batch_field::RECORD_COUNT)?);
     let max_timestamp = match records {
         0 => TimestampMs::NONE.0,
-        _ => i64::from_be_bytes(get(bytes, 35)?),
+        _ => i64::from_be_bytes(get(bytes, batch_field::MAX_TIMESTAMP)?),
     };
     let length = u64::try_from(length).ok()?;
     if last_delta < 0 || base_offset < 0 || length < (KAFKA_BYTES - KAFKA_PREFIX) as u64 {
@@ -124,29 +152,31 @@ fn parse_batch(bytes: &[u8]) -> Option<Unit> {
     })
 }
 
+/// Parses the header of a metadata entry, without verifying its checksum.
 fn parse_metadata(bytes: &[u8]) -> Option<Unit> {
-    if get::<4>(bytes, 0)? != *METADATA_MAGIC {
+    if get::<4>(bytes, metadata_field::MAGIC)? != *METADATA_MAGIC {
         return None;
     }
     Some(Unit {
-        bytes: u64::from(get_u32(bytes, 4)?) + METADATA_BYTES as u64,
-        base_offset: Offset(get_i64(bytes, 8)?),
-        next_offset: Offset(get_i64(bytes, 16)?),
+        bytes: u64::from(get_u32(bytes, metadata_field::DATA_BYTES)?) + METADATA_BYTES as u64,
+        base_offset: Offset(get_i64(bytes, metadata_field::BASE_OFFSET)?),
+        next_offset: Offset(get_i64(bytes, metadata_field::NEXT_OFFSET)?),
         max_timestamp: TimestampMs::NONE,
         data_at: METADATA_BYTES,
     })
 }
 
-/// The largest timestamp that a batch claims; none for anything else.
+/// Returns the largest timestamp in a batch's header, or `TimestampMs::NONE` for any other entry.
 pub(crate) fn max_timestamp(framing: Framing, entry: &Entry) -> TimestampMs {
     if framing == Framing::Metadata || is_bare(entry) {
         return TimestampMs::NONE;
     }
-    parse_batch(&entry.data).map_or(TimestampMs::NONE, |unit| unit.max_timestamp)
+    parse_batch(&entry.data).map_or(TimestampMs::NONE, |framed| framed.max_timestamp)
 }
 
-/// The batch at the front, if every bit of it that its checksum covers is right.
-pub(crate) fn sound_batch(bytes: &[u8]) -> Option<(BatchHeader, &[u8])> {
+/// Returns the header and the bytes of the batch at the start of `bytes`, if it is complete and
+/// passes its checksum.
+pub(crate) fn sound_batch/*>parse_valid_batch*/(bytes: &[u8]) -> Option<(BatchHeader, &[u8])> {
     let header = BatchHeader::parse(bytes).ok()?;
     let batch = bytes.get(..header.batch_bytes as usize)?;
     verify(batch).ok()?;
@@ -160,7 +190,7 @@ mod tests {
     use corelog_base::{EntryKind, LogIndex, Term};
 
     #[test]
-    fn metadata_units_are_found_again() {
+    fn metadata_units_are_found_again/*>a_metadata_header_round_trips*/() {
         let entry = Entry {
             index: LogIndex(4),
             term: Term(1),
@@ -171,10 +201,10 @@ mod tests {
         };
         let mut bytes = Framing::Metadata.prefix(&entry).unwrap().to_vec();
         bytes.extend_from_slice(&entry.data);
-        let unit = Framing::Metadata.parse(&bytes).unwrap();
-        assert_eq!(unit.bytes, Framing::Metadata.bytes_of(&entry));
-        assert_eq!((unit.base_offset, unit.next_offset), (Offset(8), Offset(9)));
-        assert_eq!(&bytes[unit.data_at..], b"records");
+        let framed = Framing::Metadata.parse(&bytes).unwrap();
+        assert_eq!(framed.bytes, Framing::Metadata.bytes_of(&entry));
+        assert_eq!((framed.base_offset, framed.next_offset), (Offset(8), Offset(9)));
+        assert_eq!(&bytes[framed.data_at..], b"records");
         assert_eq!(Framing::Metadata.parse(&bytes[..10]), None);
     }
 

@@ -1,4 +1,5 @@
-//! The map of a segment: what lies where, the sums that reads check, the producer checkpoint.
+//! The map of a segment: its indexes, the checksums that reads verify, and the producers'
+//! checkpoint.
 
 use std::ops::Range;
 
@@ -13,80 +14,89 @@ use super::meta::SegmentId;
 use crate::codec::{count, index};
 use crate::{Checkpoint, Position, TermStart};
 
-/// Bytes of a segment that share one CRC.
+/// The size of a *chunk*, the part of a segment that one CRC covers.
 pub(crate) const CHUNK_BYTES: u64 = 64 << 10;
 
-/// Entries with consecutive indexes and one term, back to back.
+/// The estimated memory of a map without its lists.
+const MAP_OVERHEAD_BYTES: usize = 512;
+/// The estimated memory of a bare entry without its data.
+const BARE_ENTRY_OVERHEAD_BYTES: usize = 96;
+
+/// The start of a run of entries that have consecutive indexes and one term, and lie back to back
+/// in a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Run {
+pub(crate) struct Run/*>EntryRun*/ {
     pub index: LogIndex,
     pub term: Term,
     pub offset: Offset,
     pub position: u64,
 }
 
-/// The first entry that begins in a chunk.
+/// An element of a segment's sparse offset and time index. It locates the first entry that begins
+/// in a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct Mark/*>IndexMark*/ {
     pub position: u64,
     pub offset: Offset,
     pub index: LogIndex,
-    /// Of all entries of the segment before this one.
+    /// The largest timestamp of all earlier entries of the segment.
     pub max_timestamp_before: TimestampMs,
 }
 
-/// CRC32C of a chunk's bytes up to `end`, a position in the segment.
+/// The CRC32C of a chunk's bytes up to `end`, a position in the segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ChunkSum {
+pub(crate) struct ChunkSum/*>ChunkCrc*/ {
     pub end: u64,
     pub crc: u32,
 }
 
-/// Some of the bytes that are added to a segment, and their CRC32C.
-pub(crate) struct KnownSum {
+/// The precomputed CRC32C of a range of the bytes that are appended to a segment.
+pub(crate) struct KnownSum/*>KnownCrc*/ {
     pub range: Range<usize>,
     pub crc: u32,
 }
 
-/// How far a segment's bytes are summed.
-struct Summed {
+/// Computes the CRC of each chunk while bytes are appended to a segment.
+struct Summed/*>ChunkHasher*/ {
+    /// The segment position up to which bytes are hashed.
     end: u64,
-    /// Of the chunk that `end` is in; that of nothing at a chunk's begin.
+    /// The CRC of the current chunk up to `end`. At a chunk boundary, it is the CRC of no bytes.
     crc: u32,
-    sums: Vec<ChunkSum>,
+    /// The CRC of the current chunk after each step so far.
+    sums/*>chunk_crcs*/: Vec<ChunkSum>,
 }
 
 impl Summed {
-    /// Sums the bytes at `end`, chunk by chunk.
+    /// Hashes the next bytes of the segment, chunk by chunk.
     fn advance(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let (here, rest) = bytes.split_at(bytes.len().min(self.room()));
-            self.step(here.len(), crc32c_append(self.crc, here));
+            let (in_chunk, rest) = bytes.split_at(bytes.len().min(self.room()));
+            self.step(in_chunk.len(), crc32c_append(self.crc, in_chunk));
             bytes = rest;
         }
     }
 
-    /// The same for bytes with this CRC32C. Those in the last chunk are not read.
+    /// Advances over bytes whose CRC32C is `crc`. The part in their last chunk is not read, because
+    /// its CRC can be derived.
     fn advance_known(&mut self, mut bytes: &[u8], crc: u32) {
-        let mut read = crc32c(&[]);
+        let mut prefix_crc = crc32c(&[]);
         while bytes.len() > self.room() {
-            let (here, rest) = bytes.split_at(self.room());
-            let sum = crc32c_append(self.crc, here);
-            // A CRC is linear, so one prefix of a sum can be exchanged for another.
-            read = crc32c_combine(read ^ self.crc, sum, count(here.len()));
-            self.step(here.len(), sum);
+            let (in_chunk, rest) = bytes.split_at(self.room());
+            let chunk_crc = crc32c_append(self.crc, in_chunk);
+            // A CRC is linear, so the prefix that it covers can be exchanged for another.
+            prefix_crc = crc32c_combine(prefix_crc ^ self.crc, chunk_crc, count(in_chunk.len()));
+            self.step(in_chunk.len(), chunk_crc);
             bytes = rest;
         }
-        let sum = crc32c_combine(read ^ self.crc, crc, count(bytes.len()));
-        self.step(bytes.len(), sum);
+        let chunk_crc = crc32c_combine(prefix_crc ^ self.crc, crc, count(bytes.len()));
+        self.step(bytes.len(), chunk_crc);
     }
 
-    /// Bytes up to the end of the chunk.
-    fn room(&self) -> usize {
+    fn room/*>bytes_left_in_chunk*/(&self) -> usize {
         index(CHUNK_BYTES - self.end % CHUNK_BYTES)
     }
 
-    /// With so many more bytes, the chunk has this sum.
+    /// Advances by `bytes` within one chunk, after which that chunk has the checksum `crc`.
     fn step(&mut self, bytes: usize, crc: u32) {
         self.end += count(bytes);
         self.sums.push(ChunkSum { end: self.end, crc });
@@ -98,54 +108,70 @@ impl Summed {
     }
 }
 
-/// All that is known of one segment. Describes only what is durable, but for the moment between
-/// a settle's writes and its end, when a copy of it runs ahead.
+/// The index, checksums and checkpoint of one segment, as stored in its `.map` file.
+///
+/// A map describes only durable data. A settle cycle works on a copy, which runs ahead until the
+/// cycle ends.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SegmentMap {
     pub group: GroupId,
     pub framing: Framing,
     pub base_offset: Offset,
+    /// The index of the first entry that the segment covers.
     pub base_index: LogIndex,
-    pub begun: TimestampMs,
+    /// The time at which the segment was created.
+    pub begun/*>created_at*/: TimestampMs,
+    /// Whether the segment has its final length.
     pub sealed: bool,
-    /// Which file is the segment's; above 0 if it is compacted.
+    /// The number that selects the segment's file. It is above 0 if the segment is compacted.
     pub generation: u32,
-    /// Compaction has looked at every record below; 0 if this one is not compacted.
-    pub clean: Offset,
-    /// Bytes in the segment's file: whole blocks, exact when sealed.
-    pub bytes: u64,
-    /// Bytes of settled entries: those in the file and the tail.
-    pub whole: u64,
-    /// What does not fill a block yet: kept here, so that no block is written twice.
+    /// The offset below which compaction has processed every record. 0 if this segment is not
+    /// compacted.
+    pub clean/*>clean_offset*/: Offset,
+    /// The number of durable bytes in the segment's file: whole blocks, or the exact length once it
+    /// is sealed.
+    pub bytes/*>file_bytes*/: u64,
+    /// The size of all settled entries: the bytes in the file plus the tail.
+    pub whole/*>settled_bytes*/: u64,
+    /// The last settled bytes, which do not fill a block yet. The map stores them so that no block
+    /// is written twice.
     pub tail: Bytes,
+    /// The position of the last settled entry.
     pub settled: Position,
     pub max_timestamp: TimestampMs,
+    /// The start of each run of entries with consecutive indexes and one term.
     pub runs: Vec<Run>,
+    /// The sparse offset and time index, with at most one mark per chunk.
     pub marks: Vec<Mark>,
+    /// The start of each term, from the log start through the last settled entry.
     pub terms: Vec<TermStart>,
-    pub chunks: Vec<u32>,
-    pub bare: Vec<Entry>,
+    /// The CRC32C of each chunk of the file. The last chunk may be partial.
+    pub chunks/*>chunk_crcs*/: Vec<u32>,
+    /// The entries that take no offset, which are stored here instead of in the segment.
+    pub bare/*>bare_entries*/: Vec<Entry>,
+    /// The encoded state of the partition's producers and transactions.
     pub checkpoint: Option<Checkpoint>,
+    /// The part of this map that its file already holds.
     pub file: MapFile,
 }
 
-/// What the map's file holds already.
+/// Tracks how much of a map its file already holds, so that the next record adds only the rest.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct MapFile {
-    /// Records, each in two copies.
-    pub records: u32,
-    /// Where the next record goes.
+pub(crate) struct MapFile/*>MapFileState*/ {
+    /// The number of records in the file. Each is stored twice.
+    pub records/*>record_count*/: u32,
+    /// The file position of the next record.
     pub end: u64,
-    pub runs: usize,
-    pub marks: usize,
-    pub bare: usize,
-    /// The first chunk whose CRC may differ from the file's.
-    pub chunk: usize,
+    pub runs/*>run_count*/: usize,
+    pub marks/*>mark_count*/: usize,
+    pub bare/*>bare_entry_count*/: usize,
+    /// The first chunk whose CRC may differ from the one in the file.
+    pub chunk/*>first_dirty_chunk*/: usize,
 }
 
 impl SegmentMap {
-    /// An empty segment that begins after `settled`.
-    pub(crate) fn begin(
+    /// Creates the map of an empty segment that begins after `settled`.
+    pub(crate) fn begin/*>new*/(
         group: GroupId,
         settled: Position,
         terms: Vec<TermStart>,
@@ -183,17 +209,23 @@ impl SegmentMap {
         }
     }
 
-    /// About what it takes in memory.
+    /// Returns an estimate of the map's size in memory.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        let bare: usize = self.bare.iter().map(|e| e.data.len() + 96).sum();
-        let fixed = (self.runs.len() + self.marks.len()) * 32 + self.terms.len() * 24;
+        let bare_bytes = |entry: &Entry| entry.data.len() + BARE_ENTRY_OVERHEAD_BYTES;
+        let bare: usize = self.bare.iter().map(bare_bytes).sum();
+        let lists = self.runs.len() * size_of::<Run>()
+            + self.marks.len() * size_of::<Mark>()
+            + self.terms.len() * size_of::<TermStart>()
+            + self.chunks.len() * size_of::<u32>();
         let checkpoint = self.checkpoint.as_ref().map_or(0, |c| c.data.len());
-        count(fixed + self.chunks.len() * 4 + bare + checkpoint + self.tail.len() + 512)
+        count(lists + bare + checkpoint + self.tail.len() + MAP_OVERHEAD_BYTES)
     }
 
-    /// A segment without entries yet in the place of those from `first` to `last`. Its marks' indexes
-    /// are those of its begin: consensus asks for none of its entries.
-    pub(crate) fn begin_compacted(
+    /// Creates the empty map of a compacted segment that will replace the segments from `first`
+    /// through `last`.
+    ///
+    /// All its marks get its base index, because consensus reads none of its entries.
+    pub(crate) fn begin_compacted/*>new_compacted*/(
         first: &Self,
         last: &Self,
         generation: u32,
@@ -211,15 +243,16 @@ impl SegmentMap {
         }
     }
 
-    /// Adds a batch that compaction has left.
-    pub(crate) fn add_left(&mut self, unit: &Unit) {
-        self.mark(unit.base_offset, self.base_index);
-        self.whole += unit.bytes;
-        self.max_timestamp = self.max_timestamp.max(unit.max_timestamp);
+    /// Adds a batch that compaction has retained.
+    pub(crate) fn add_left/*>add_compacted_batch*/(&mut self, framed: &Unit) {
+        self.mark(framed.base_offset, self.base_index);
+        self.whole += framed.bytes;
+        self.max_timestamp = self.max_timestamp.max(framed.max_timestamp);
     }
 
-    /// Notes what begins at the end, if it is the first that begins in its chunk.
-    fn mark(&mut self, offset: Offset, index: LogIndex) {
+    /// Adds an index mark for the entry that is about to be appended, if it is the first to begin
+    /// in its chunk.
+    fn mark/*>add_mark_if_first*/(&mut self, offset: Offset, index: LogIndex) {
         let chunk = self.whole / CHUNK_BYTES;
         let last = self.marks.last();
         if last.is_none_or(|m| m.position / CHUNK_BYTES < chunk) {
@@ -232,11 +265,12 @@ impl SegmentMap {
         }
     }
 
-    /// Adds the next entry as settled. Its bytes are covered by `extend`.
+    /// Adds the next entry as settled. The caller adds the checksums of its bytes with
+    /// [`Self::extend`].
     ///
     /// # Panics
-    /// If it is not the next one.
-    pub(crate) fn add(&mut self, entry: &Entry) {
+    /// If the entry's index or base offset does not follow the last settled entry.
+    pub(crate) fn add/*>add_entry*/(&mut self, entry: &Entry) {
         assert_eq!(entry.index, self.settled.index.next());
         assert_eq!(entry.base_offset, self.settled.next_offset);
         let new_term = self.terms.last().is_none_or(|t| t.term < entry.term);
@@ -259,7 +293,8 @@ impl SegmentMap {
         };
     }
 
-    fn add_unit(&mut self, entry: &Entry) {
+    /// Updates the runs, marks, size and timestamp for an entry that has bytes in the segment.
+    fn add_unit/*>index_stored_entry*/(&mut self, entry: &Entry) {
         let after_bare = self
             .bare
             .last()
@@ -278,69 +313,70 @@ impl SegmentMap {
         self.max_timestamp = self.max_timestamp.max(max_timestamp(self.framing, entry));
     }
 
-    /// Sums bytes that were written at `bytes`.
+    /// Adds bytes that were appended to the segment's file, and updates the chunk checksums.
     pub(crate) fn extend(&mut self, data: &[u8]) {
         self.extend_known(data, &[]);
     }
 
-    /// The same, without a second pass over parts whose sums are known. These ascend and are not empty.
-    pub(crate) fn extend_known(&mut self, data: &[u8], known: &[KnownSum]) {
-        let mut summed = Summed {
+    /// Adds appended bytes like [`Self::extend`], but avoids hashing ranges whose CRC is known. The
+    /// ranges must ascend and must not be empty.
+    pub(crate) fn extend_known/*>extend_with_known_crcs*/(&mut self, data: &[u8], known_crcs: &[KnownSum]) {
+        let mut hasher = Summed {
             end: self.bytes,
             crc: self.open_sum(),
             sums: Vec::new(),
         };
         let mut done = 0;
-        for KnownSum { range, crc } in known.iter().take_while(|k| k.range.end <= data.len()) {
-            summed.advance(&data[done..range.start]);
-            summed.advance_known(&data[range.clone()], *crc);
+        for KnownSum { range, crc } in known_crcs.iter().take_while(|k| k.range.end <= data.len()) {
+            hasher.advance(&data[done..range.start]);
+            hasher.advance_known(&data[range.clone()], *crc);
             done = range.end;
         }
-        summed.advance(&data[done..]);
-        self.extend_summed(&summed.sums);
+        hasher.advance(&data[done..]);
+        self.extend_summed(&hasher.sums);
     }
 
-    /// The CRC of the last chunk's bytes, if more of it may follow; that of nothing otherwise.
-    pub(crate) fn open_sum(&self) -> u32 {
+    /// Returns the CRC of the last chunk if that is partial, or else the CRC of no bytes.
+    pub(crate) fn open_sum/*>partial_chunk_crc*/(&self) -> u32 {
         if self.bytes.is_multiple_of(CHUNK_BYTES) {
             crc32c(&[])
         } else {
-            *self.chunks.last().expect("a chunk was begun")
+            *self.chunks.last().expect("a partial chunk has a CRC")
         }
     }
 
-    /// Adds bytes that were written and summed: at least once in each chunk, and to its end before
-    /// another one.
-    pub(crate) fn extend_summed(&mut self, sums: &[ChunkSum]) {
-        for sum in sums {
-            assert!(self.bytes < sum.end);
+    /// Adds appended bytes by their precomputed checksums. Each chunk needs at least one, and must
+    /// be complete before the next begins.
+    pub(crate) fn extend_summed/*>extend_with_chunk_crcs*/(&mut self, chunk_crcs: &[ChunkSum]) {
+        for chunk_crc in chunk_crcs {
+            assert!(self.bytes < chunk_crc.end);
             let chunk = index(self.bytes / CHUNK_BYTES);
-            assert_eq!(index((sum.end - 1) / CHUNK_BYTES), chunk);
+            assert_eq!(index((chunk_crc.end - 1) / CHUNK_BYTES), chunk);
             match self.chunks.get_mut(chunk) {
-                Some(last) => *last = sum.crc,
-                None => self.chunks.push(sum.crc),
+                Some(last) => *last = chunk_crc.crc,
+                None => self.chunks.push(chunk_crc.crc),
             }
-            self.bytes = sum.end;
+            self.bytes = chunk_crc.end;
         }
     }
 
-    /// How many bytes chunk `number` has; 0 behind the end.
-    pub(crate) fn chunk_bytes(&self, number: u64) -> u64 {
-        let start = number * CHUNK_BYTES;
+    /// Returns the size of a chunk, or 0 if it lies beyond the end of the file.
+    pub(crate) fn chunk_bytes(&self, chunk_index: u64) -> u64 {
+        let start = chunk_index * CHUNK_BYTES;
         self.bytes.saturating_sub(start).min(CHUNK_BYTES)
     }
 
-    /// Whether a chunk's bytes are what was written.
-    pub(crate) fn is_sound(&self, number: u64, bytes: &[u8]) -> bool {
+    /// Returns whether `bytes` have the length and the checksum that the map records for a chunk.
+    pub(crate) fn is_sound/*>is_chunk_valid*/(&self, chunk_index: u64, bytes: &[u8]) -> bool {
         #[cfg(debug_assertions)]
         if crate::planted::is_awake(crate::planted::Bug::IgnoresChecksums) {
             return true;
         }
-        count(bytes.len()) == self.chunk_bytes(number)
-            && self.chunks.get(index(number)) == Some(&crc32c(bytes))
+        count(bytes.len()) == self.chunk_bytes(chunk_index)
+            && self.chunks.get(index(chunk_index)) == Some(&crc32c(bytes))
     }
 
-    /// The offsets of entries that have bytes in `from..to` of the segment.
+    /// Returns an offset range that includes every entry with bytes in `from..to` of the segment.
     pub(crate) fn offsets_in(&self, from: u64, to: u64) -> Range<Offset> {
         let first = self.marks.partition_point(|m| m.position <= from);
         let start = first
@@ -355,49 +391,50 @@ impl SegmentMap {
         start..end
     }
 
-    /// Where to begin a walk to `offset`: the last mark at or before it.
+    /// Returns the last mark at or before `offset`, from which a search for that offset starts.
     pub(crate) fn mark_for_offset(&self, offset: Offset) -> Option<Mark> {
         let after = self.marks.partition_point(|m| m.offset <= offset);
         self.marks.get(after.checked_sub(1)?).copied()
     }
 
-    /// Where to begin a walk to the entry `index`, which has bytes in this segment.
+    /// Returns the last mark at or before the entry `index`, which must have bytes in this segment.
     pub(crate) fn mark_for_index(&self, index: LogIndex) -> Option<Mark> {
         let after = self.marks.partition_point(|m| m.index <= index);
         self.marks.get(after.checked_sub(1)?).copied()
     }
 
-    /// The mark from which the first entry with a timestamp of at least `time` is found, if the
-    /// segment has one.
+    /// Returns the mark from which to search for the first entry with a timestamp of at least
+    /// `time`, or `None` if the segment has no such entry.
     pub(crate) fn mark_for_time(&self, time: TimestampMs) -> Option<Mark> {
         if self.max_timestamp < time {
             return None;
         }
-        let behind = self
+        let after = self
             .marks
             .partition_point(|m| m.max_timestamp_before < time);
-        self.marks.get(behind.checked_sub(1)?).copied()
+        self.marks.get(after.checked_sub(1)?).copied()
     }
 
-    /// The term of an entry that this segment covers.
+    /// Returns the term of an entry that this segment covers.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
         term_at(&self.terms, index)
     }
 
-    /// The entry without offset at `index`.
-    pub(crate) fn bare_at(&self, index: LogIndex) -> Option<&Entry> {
-        let at = self.bare.binary_search_by_key(&index, |e| e.index).ok()?;
-        self.bare.get(at)
+    /// Returns the entry at `index`, if it takes no offset and so is stored in the map.
+    pub(crate) fn bare_at/*>bare_entry_at*/(&self, index: LogIndex) -> Option<&Entry> {
+        let slot = self.bare.binary_search_by_key(&index, |e| e.index).ok()?;
+        self.bare.get(slot)
     }
 }
 
-/// The term of an index by a list of where terms begin.
+/// Returns the term of the entry `index`, given the start of each term. Returns `None` before the
+/// first term.
 pub(crate) fn term_at(terms: &[TermStart], index: LogIndex) -> Option<Term> {
     let after = terms.partition_point(|t| t.index <= index);
     terms.get(after.checked_sub(1)?).map(|t| t.term)
 }
 
-/// A bare entry from its parts.
+/// Builds an entry that takes no offset.
 pub(crate) fn bare_entry(
     index: LogIndex,
     term: Term,
@@ -415,13 +452,14 @@ pub(crate) fn bare_entry(
     }
 }
 
-/// Forgets terms that end before the log start; the one that holds it stays. The start's index may
-/// lie behind its offset: those of records that are still there stay, too.
+/// Removes the terms that end before the log start, and keeps the one that contains it.
+///
+/// The start's index may be ahead of its offset. Terms whose records still exist are kept too.
 pub(crate) fn prune_terms(terms: &mut Vec<TermStart>, start: LogStart) {
     if term_at(terms, start.index).is_some() {
-        let begun = |t: &TermStart| t.index <= start.index && t.offset <= start.offset;
-        let keep = terms.partition_point(begun).saturating_sub(1);
-        terms.drain(..keep);
+        let has_begun = |t: &TermStart| t.index <= start.index && t.offset <= start.offset;
+        let first_kept = terms.partition_point(has_begun).saturating_sub(1);
+        terms.drain(..first_kept);
     }
 }
 

@@ -1,4 +1,5 @@
-//! A map's records on disk: each written twice, the newest on top of those before.
+//! Encodes and decodes the records of a map file. Each record is written twice, and updates those
+//! before it. See *Map* in `docs/internals/formats.md`.
 
 use bytes::Bytes;
 use corelog_base::{
@@ -11,41 +12,90 @@ use super::map::{Mark, Run, SegmentMap, bare_entry};
 use crate::codec::{count, count_u32, get, get_i64, get_u16, get_u32, get_u64, index, put};
 use crate::{Checkpoint, Position, TermStart};
 
+/// The first bytes of every map record.
 const MAGIC: &[u8; 8] = b"CLGSGMAP";
+/// The format version of map records.
 const VERSION: u16 = 1;
+/// The size of a map record's fixed header.
 const HEADER_BYTES: usize = 160;
+/// The encoded size of a run of entries.
 const RUN_BYTES: usize = 32;
+/// The encoded size of an index mark.
 const MARK_BYTES: usize = 32;
+/// The encoded size of the start of a term.
 const TERM_BYTES: usize = 24;
-const BARE_BYTES: usize = 40;
+/// The encoded size of a bare entry without its data.
+const BARE_BYTES/*>BARE_HEADER_BYTES*/: usize = 40;
+/// The data of a bare entry is padded to a multiple of this.
+const BARE_ALIGNMENT: usize = 8;
+const CRC_BYTES: usize = 4;
 const FLAG_SEALED: u8 = 1;
 const FLAG_COMPACTED: u8 = 2;
+/// The checkpoint length that means that the map has no checkpoint.
 const NO_CHECKPOINT: u32 = u32::MAX;
-/// Records are found at multiples of this, whatever the file's alignment is.
-const STEP: usize = 4096;
+/// The step at which a map file is searched for records, whatever the file's alignment is.
+const STEP/*>RECORD_ALIGNMENT*/: usize = 4096;
+/// The multiple of its content that a map file may reach before it is rewritten: four times, in
+/// two copies.
+const BLOAT_FACTOR: u64 = 8;
+/// The bytes that a map file may have beyond `BLOAT_FACTOR` times its content.
+const BLOAT_SLACK_BYTES: u64 = 256 << 10;
 
-/// Both copies of one record, ready to be written.
-pub(crate) struct Encoded {
+/// The byte positions of the fields in the header of a map record.
+mod field {
+    pub(super) const MAGIC: usize = 0;
+    pub(super) const CRC: usize = 8;
+    pub(super) const LENGTH: usize = 12;
+    pub(super) const VERSION: usize = 16;
+    pub(super) const FRAMING: usize = 18;
+    pub(super) const FLAGS: usize = 19;
+    pub(super) const RECORD_NUMBER: usize = 20;
+    pub(super) const GROUP: usize = 24;
+    pub(super) const BASE_OFFSET: usize = 32;
+    pub(super) const BASE_INDEX: usize = 40;
+    pub(super) const FILE_BYTES: usize = 48;
+    pub(super) const SETTLED_BYTES: usize = 56;
+    pub(super) const SETTLED_INDEX: usize = 64;
+    pub(super) const SETTLED_TERM: usize = 72;
+    pub(super) const NEXT_OFFSET: usize = 80;
+    pub(super) const MAX_TIMESTAMP: usize = 88;
+    pub(super) const CREATED_AT: usize = 96;
+    pub(super) const FIRST_CHUNK: usize = 104;
+    /// The position of five `u32`: the numbers of runs, marks, terms, chunks and bare entries.
+    pub(super) const COUNTS: usize = 108;
+    pub(super) const CHECKPOINT_INDEX: usize = 128;
+    pub(super) const CHECKPOINT_BYTES: usize = 136;
+    /// The position of the size of one copy of the record, including its padding.
+    pub(super) const STRIDE: usize = 140;
+    pub(super) const TAIL_BYTES: usize = 144;
+    pub(super) const GENERATION: usize = 148;
+    pub(super) const CLEAN_OFFSET: usize = 152;
+}
+
+/// Both copies of one map record, ready to be written.
+pub(crate) struct Encoded/*>EncodedMapRecord*/ {
     pub buf: AlignedBuf,
-    /// Where it goes: the end of the file so far, or 0 for a whole map.
+    /// The file position to write at: the current end, or 0 for a whole map.
     pub position: u64,
 }
 
 impl SegmentMap {
-    /// The record that brings the file up to date. `file` moves when it is durable.
-    pub(crate) fn encode_delta(&self, block: u32) -> Encoded {
-        self.encode(block, self.file.runs, self.file.marks, self.file.bare)
+    /// Encodes the record that brings the map's file up to date. Call [`Self::written`] once it is
+    /// durable.
+    pub(crate) fn encode_delta(&self, block_bytes: u32) -> Encoded {
+        self.encode(block_bytes, self.file.runs, self.file.marks, self.file.bare)
     }
 
-    /// The whole map as record 0 of a new file.
-    pub(crate) fn encode_whole(&self, block: u32) -> Encoded {
+    /// Encodes the whole map as record 0 of a new file.
+    pub(crate) fn encode_whole/*>encode_full*/(&self, block_bytes: u32) -> Encoded {
         let mut fresh = self.clone();
         fresh.file = Default::default();
-        fresh.encode_delta(block)
+        fresh.encode_delta(block_bytes)
     }
 
-    /// The file's state once what `encode_delta` returned is durable.
-    pub(crate) fn written(&mut self, encoded_bytes: u64, position: u64) {
+    /// Records that an encoded record is durable at `position`, so that the next delta begins after
+    /// it.
+    pub(crate) fn written/*>on_record_written*/(&mut self, encoded_bytes: u64, position: u64) {
         self.file.records = if position == 0 {
             1
         } else {
@@ -59,25 +109,27 @@ impl SegmentMap {
         self.file.chunk = self.chunks.len().saturating_sub(1);
     }
 
-    /// Whether the file holds so many outdated records that it should be rewritten.
+    /// Returns whether the map's file holds so many outdated records that it should be rewritten.
     pub(crate) fn is_bloated(&self) -> bool {
         let content = self.runs.len() * RUN_BYTES
             + self.marks.len() * MARK_BYTES
             + self.terms.len() * TERM_BYTES
-            + self.chunks.len() * 4
+            + self.chunks.len() * CRC_BYTES
             + self
                 .bare
                 .iter()
                 .map(|b| BARE_BYTES + b.data.len())
                 .sum::<usize>()
             + self.checkpoint.as_ref().map_or(0, |c| c.data.len());
-        self.file.end > 8 * count(content) + (256 << 10)
+        self.file.end > BLOAT_FACTOR * count(content) + BLOAT_SLACK_BYTES
     }
 
-    fn encode(&self, block: u32, runs: usize, marks: usize, bare: usize) -> Encoded {
-        let runs = &self.runs[runs..];
-        let marks = &self.marks[marks..];
-        let bare = &self.bare[bare..];
+    /// Encodes one record twice, each copy padded to whole blocks. It has the runs, marks and bare
+    /// entries from the given indexes on.
+    fn encode(&self, block_bytes: u32, first_run: usize, first_mark: usize, first_bare: usize) -> Encoded {
+        let runs = &self.runs[first_run..];
+        let marks = &self.marks[first_mark..];
+        let bare = &self.bare[first_bare..];
         let chunks = &self.chunks[self.file.chunk.min(self.chunks.len())..];
         let mut bytes = vec![0u8; HEADER_BYTES];
         for run in runs {
@@ -97,8 +149,8 @@ impl SegmentMap {
             bytes.extend_from_slice(&term.index.0.to_le_bytes());
             bytes.extend_from_slice(&term.offset.0.to_le_bytes());
         }
-        for sum in chunks {
-            bytes.extend_from_slice(&sum.to_le_bytes());
+        for crc in chunks {
+            bytes.extend_from_slice(&crc.to_le_bytes());
         }
         for entry in bare {
             let mut head = [0u8; BARE_BYTES];
@@ -109,7 +161,7 @@ impl SegmentMap {
             put(&mut head, 28, count_u32(entry.data.len()).to_le_bytes());
             bytes.extend_from_slice(&head);
             bytes.extend_from_slice(&entry.data);
-            let padding = entry.data.len().next_multiple_of(8) - entry.data.len();
+            let padding = entry.data.len().next_multiple_of(BARE_ALIGNMENT) - entry.data.len();
             bytes.resize(bytes.len() + padding, 0);
         }
         bytes.extend_from_slice(&self.tail);
@@ -123,15 +175,15 @@ impl SegmentMap {
             chunks.len(),
             bare.len(),
         ];
-        let stride = bytes.len().next_multiple_of(block as usize);
+        let stride = bytes.len().next_multiple_of(block_bytes as usize);
         self.put_header(&mut bytes, counts);
-        put(&mut bytes, 140, count_u32(stride).to_le_bytes());
-        let sum = crc32c(&bytes);
-        put(&mut bytes, 8, sum.to_le_bytes());
+        put(&mut bytes, field::STRIDE, count_u32(stride).to_le_bytes());
+        let crc = crc32c(&bytes);
+        put(&mut bytes, field::CRC, crc.to_le_bytes());
         let mut buf = AlignedBuf::with_capacity(2 * stride);
         for _ in 0..2 {
             buf.extend_from_slice(&bytes);
-            buf.pad_to(block as usize);
+            buf.pad_to(block_bytes as usize);
         }
         Encoded {
             buf,
@@ -139,186 +191,197 @@ impl SegmentMap {
         }
     }
 
+    /// Fills in the header of a record, except for its stride and CRC. `counts` has the numbers of
+    /// runs, marks, terms, chunks and bare entries.
     fn put_header(&self, bytes: &mut [u8], counts: [usize; 5]) {
         let length = count_u32(bytes.len());
-        put(bytes, 0, *MAGIC);
-        put(bytes, 12, length.to_le_bytes());
-        put(bytes, 16, VERSION.to_le_bytes());
-        put(bytes, 18, [self.framing as u8]);
+        put(bytes, field::MAGIC, *MAGIC);
+        put(bytes, field::LENGTH, length.to_le_bytes());
+        put(bytes, field::VERSION, VERSION.to_le_bytes());
+        put(bytes, field::FRAMING, [self.framing as u8]);
         let sealed = if self.sealed { FLAG_SEALED } else { 0 };
         let compacted = if self.generation > 0 {
             FLAG_COMPACTED
         } else {
             0
         };
-        put(bytes, 19, [sealed | compacted]);
-        put(bytes, 20, self.file.records.to_le_bytes());
-        put(bytes, 24, self.group.0.to_le_bytes());
-        put(bytes, 32, self.base_offset.0.to_le_bytes());
-        put(bytes, 40, self.base_index.0.to_le_bytes());
-        put(bytes, 48, self.bytes.to_le_bytes());
-        put(bytes, 56, self.whole.to_le_bytes());
-        put(bytes, 64, self.settled.index.0.to_le_bytes());
-        put(bytes, 72, self.settled.term.0.to_le_bytes());
-        put(bytes, 80, self.settled.next_offset.0.to_le_bytes());
-        put(bytes, 88, self.max_timestamp.0.to_le_bytes());
-        put(bytes, 96, self.begun.0.to_le_bytes());
+        put(bytes, field::FLAGS, [sealed | compacted]);
+        put(bytes, field::RECORD_NUMBER, self.file.records.to_le_bytes());
+        put(bytes, field::GROUP, self.group.0.to_le_bytes());
+        put(bytes, field::BASE_OFFSET, self.base_offset.0.to_le_bytes());
+        put(bytes, field::BASE_INDEX, self.base_index.0.to_le_bytes());
+        put(bytes, field::FILE_BYTES, self.bytes.to_le_bytes());
+        put(bytes, field::SETTLED_BYTES, self.whole.to_le_bytes());
+        put(bytes, field::SETTLED_INDEX, self.settled.index.0.to_le_bytes());
+        put(bytes, field::SETTLED_TERM, self.settled.term.0.to_le_bytes());
+        put(bytes, field::NEXT_OFFSET, self.settled.next_offset.0.to_le_bytes());
+        put(bytes, field::MAX_TIMESTAMP, self.max_timestamp.0.to_le_bytes());
+        put(bytes, field::CREATED_AT, self.begun.0.to_le_bytes());
         let chunk = self.file.chunk.min(self.chunks.len());
-        put(bytes, 104, count_u32(chunk).to_le_bytes());
-        for (n, at) in counts.into_iter().zip((108..).step_by(4)) {
-            put(bytes, at, count_u32(n).to_le_bytes());
+        put(bytes, field::FIRST_CHUNK, count_u32(chunk).to_le_bytes());
+        for (item_count, position) in counts.into_iter().zip((field::COUNTS..).step_by(4)) {
+            put(bytes, position, count_u32(item_count).to_le_bytes());
         }
-        let (at, size) = match &self.checkpoint {
+        let (checkpoint_index, checkpoint_bytes) = match &self.checkpoint {
             Some(c) => (c.index.0, count_u32(c.data.len())),
             None => (0, NO_CHECKPOINT),
         };
-        put(bytes, 128, at.to_le_bytes());
-        put(bytes, 136, size.to_le_bytes());
-        put(bytes, 144, count_u32(self.tail.len()).to_le_bytes());
-        put(bytes, 148, self.generation.to_le_bytes());
-        put(bytes, 152, self.clean.0.to_le_bytes());
+        put(bytes, field::CHECKPOINT_INDEX, checkpoint_index.to_le_bytes());
+        put(bytes, field::CHECKPOINT_BYTES, checkpoint_bytes.to_le_bytes());
+        put(bytes, field::TAIL_BYTES, count_u32(self.tail.len()).to_le_bytes());
+        put(bytes, field::GENERATION, self.generation.to_le_bytes());
+        put(bytes, field::CLEAN_OFFSET, self.clean.0.to_le_bytes());
     }
 }
 
-/// A map that was read, and what is wrong with its file.
-pub(crate) struct MapRead {
+/// The result of parsing a map file.
+pub(crate) struct MapRead/*>ParsedMap*/ {
+    /// The map, or `None` if the file has no valid record.
     pub map: Option<SegmentMap>,
-    /// Copies that did not pass, as positions in the file; the torn end is not among them.
-    pub bad_copies: Vec<u64>,
+    /// The file positions of record copies that are invalid. A torn last record is not listed.
+    pub bad_copies/*>corrupt_copies*/: Vec<u64>,
 }
 
-/// Reads a map's file. Each record counts if one of its copies passes.
+/// Parses a map file. A record is applied if at least one of its two copies is valid.
 pub(crate) fn parse_map(file: &[u8]) -> MapRead {
-    let mut out = MapRead {
+    let mut parsed = MapRead {
         map: None,
         bad_copies: Vec::new(),
     };
-    // Where the next record's first copy is expected.
+    // The position at which the next record's first copy is expected.
     let mut end = 0;
-    let mut number = 0;
-    let mut at = 0;
-    while at < file.len() {
-        let Some((record, stride)) = parse_record(&file[at..]) else {
-            at += STEP;
+    let mut next_number = 0;
+    let mut position = 0;
+    while position < file.len() {
+        let Some((record, stride)) = parse_record(&file[position..]) else {
+            position += STEP;
             continue;
         };
-        let found = get_u32(record, 20).unwrap_or(u32::MAX);
-        if found.checked_add(1) == Some(number) && at + stride == end {
-            at += stride;
+        let record_number = get_u32(record, field::RECORD_NUMBER).unwrap_or(u32::MAX);
+        // Skip the second copy of the record that was just applied.
+        if record_number.checked_add(1) == Some(next_number) && position + stride == end {
+            position += stride;
             continue;
         }
-        if found != number {
+        // A record without a valid copy ends the map.
+        if record_number != next_number {
             break;
         }
-        let Some(map) = apply(out.map.take(), record) else {
+        let Some(map) = apply(parsed.map.take(), record) else {
             break;
         };
-        if at == end {
-            end = at + 2 * stride;
-            if parse_record(file.get(at + stride..).unwrap_or_default()).map(|r| r.0)
+        if position == end {
+            end = position + 2 * stride;
+            if parse_record(file.get(position + stride..).unwrap_or_default()).map(|r| r.0)
                 != Some(record)
             {
-                out.bad_copies.push(count(at + stride));
+                parsed.bad_copies.push(count(position + stride));
             }
         } else {
-            out.bad_copies.push(count(end));
-            end = at + stride;
+            // This is the second copy, so the first is corrupt.
+            parsed.bad_copies.push(count(end));
+            end = position + stride;
         }
-        number += 1;
-        at += stride;
-        out.map = Some(map);
+        next_number += 1;
+        position += stride;
+        parsed.map = Some(map);
     }
-    if let Some(map) = &mut out.map {
+    if let Some(map) = &mut parsed.map {
         map.written(count(end), 0);
-        map.file.records = number;
+        map.file.records = next_number;
     }
-    out
+    parsed
 }
 
-/// The record at the start of `bytes`, exactly, and from its one copy to the next, if its sum is
-/// right.
+/// Returns the record at the start of `bytes` without its padding, and the distance to its next
+/// copy. Returns `None` if the record is invalid.
 fn parse_record(bytes: &[u8]) -> Option<(&[u8], usize)> {
-    if &get::<8>(bytes, 0)? != MAGIC {
+    if &get::<8>(bytes, field::MAGIC)? != MAGIC {
         return None;
     }
-    let length = index(u64::from(get_u32(bytes, 12)?));
+    let length = index(u64::from(get_u32(bytes, field::LENGTH)?));
     let record = bytes.get(..length)?;
     if length < HEADER_BYTES {
         return None;
     }
-    let sum = get_u32(record, 8)?;
-    let rest = record.get(12..)?;
-    let mut head: [u8; 12] = get(record, 0)?;
-    put(&mut head, 8, [0; 4]);
-    let all = crc32c_append(crc32c(&head), rest);
-    let stride = index(u64::from(get_u32(record, 140)?));
-    let sound = all == sum
-        && get_u16(record, 16)? == VERSION
+    let crc = get_u32(record, field::CRC)?;
+    let rest = record.get(field::LENGTH..)?;
+    // The CRC was computed with its own field set to zero.
+    let mut head: [u8; field::LENGTH] = get(record, 0)?;
+    put(&mut head, field::CRC, [0; CRC_BYTES]);
+    let actual_crc = crc32c_append(crc32c(&head), rest);
+    let stride = index(u64::from(get_u32(record, field::STRIDE)?));
+    let is_valid = actual_crc == crc
+        && get_u16(record, field::VERSION)? == VERSION
         && stride >= length
         && stride.is_multiple_of(STEP);
-    sound.then_some((record, stride))
+    is_valid.then_some((record, stride))
 }
 
-fn apply(before: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMap> {
-    let group = GroupId(get_u64(record, 24)?);
+/// Applies a record to the map that the earlier records gave. Returns `None` if the record is
+/// malformed.
+fn apply/*>apply_record*/(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMap> {
+    let group = GroupId(get_u64(record, field::GROUP)?);
     let settled = Position {
-        index: LogIndex(get_u64(record, 64)?),
-        term: Term(get_u64(record, 72)?),
-        next_offset: Offset(get_i64(record, 80)?),
+        index: LogIndex(get_u64(record, field::SETTLED_INDEX)?),
+        term: Term(get_u64(record, field::SETTLED_TERM)?),
+        next_offset: Offset(get_i64(record, field::NEXT_OFFSET)?),
     };
     let mut map =
-        before.unwrap_or_else(|| SegmentMap::begin(group, settled, Vec::new(), TimestampMs::NONE));
+        previous.unwrap_or_else(|| SegmentMap::begin(group, settled, Vec::new(), TimestampMs::NONE));
     map.group = group;
-    map.framing = Framing::from_u8(*record.get(18)?)?;
-    map.sealed = record.get(19)? & FLAG_SEALED != 0;
-    map.base_offset = Offset(get_i64(record, 32)?);
-    map.base_index = LogIndex(get_u64(record, 40)?);
-    map.bytes = get_u64(record, 48)?;
-    map.whole = get_u64(record, 56)?;
+    map.framing = Framing::from_u8(*record.get(field::FRAMING)?)?;
+    map.sealed = record.get(field::FLAGS)? & FLAG_SEALED != 0;
+    map.base_offset = Offset(get_i64(record, field::BASE_OFFSET)?);
+    map.base_index = LogIndex(get_u64(record, field::BASE_INDEX)?);
+    map.bytes = get_u64(record, field::FILE_BYTES)?;
+    map.whole = get_u64(record, field::SETTLED_BYTES)?;
     map.settled = settled;
-    map.max_timestamp = TimestampMs(get_i64(record, 88)?);
-    map.begun = TimestampMs(get_i64(record, 96)?);
-    map.generation = get_u32(record, 148)?;
-    map.clean = Offset(get_i64(record, 152)?);
+    map.max_timestamp = TimestampMs(get_i64(record, field::MAX_TIMESTAMP)?);
+    map.begun = TimestampMs(get_i64(record, field::CREATED_AT)?);
+    map.generation = get_u32(record, field::GENERATION)?;
+    map.clean = Offset(get_i64(record, field::CLEAN_OFFSET)?);
     let mut counts = [0usize; 5];
-    for (n, at) in counts.iter_mut().zip((108..).step_by(4)) {
-        *n = index(u64::from(get_u32(record, at)?));
+    for (item_count, position) in counts.iter_mut().zip((field::COUNTS..).step_by(4)) {
+        *item_count = index(u64::from(get_u32(record, position)?));
     }
+    let [runs, marks, terms, chunks, bare_entries] = counts;
     let mut rest = record.get(HEADER_BYTES..)?;
-    apply_places(&mut map, &mut rest, counts[0], counts[1])?;
+    apply_places(&mut map, &mut rest, runs, marks)?;
     map.terms.clear();
-    for bytes in take(&mut rest, counts[2], TERM_BYTES)?.chunks_exact(TERM_BYTES) {
+    for bytes in take(&mut rest, terms, TERM_BYTES)?.chunks_exact(TERM_BYTES) {
         map.terms.push(TermStart {
             term: Term(get_u64(bytes, 0)?),
             index: LogIndex(get_u64(bytes, 8)?),
             offset: Offset(get_i64(bytes, 16)?),
         });
     }
-    let first_chunk = index(u64::from(get_u32(record, 104)?));
+    let first_chunk = index(u64::from(get_u32(record, field::FIRST_CHUNK)?));
     if first_chunk > map.chunks.len() {
         return None;
     }
     map.chunks.truncate(first_chunk);
-    for bytes in take(&mut rest, counts[3], 4)?.chunks_exact(4) {
+    for bytes in take(&mut rest, chunks, CRC_BYTES)?.chunks_exact(CRC_BYTES) {
         map.chunks.push(get_u32(bytes, 0)?);
     }
-    apply_bare(&mut map, &mut rest, counts[4])?;
-    let tail = index(u64::from(get_u32(record, 144)?));
-    map.tail = Bytes::copy_from_slice(take(&mut rest, 1, tail)?);
-    if map.bytes.checked_add(count(tail))? != map.whole {
+    apply_bare(&mut map, &mut rest, bare_entries)?;
+    let tail_bytes = index(u64::from(get_u32(record, field::TAIL_BYTES)?));
+    map.tail = Bytes::copy_from_slice(take(&mut rest, 1, tail_bytes)?);
+    if map.bytes.checked_add(count(tail_bytes))? != map.whole {
         return None;
     }
-    map.checkpoint = match get_u32(record, 136)? {
+    map.checkpoint = match get_u32(record, field::CHECKPOINT_BYTES)? {
         NO_CHECKPOINT => None,
         size => Some(Checkpoint {
-            index: LogIndex(get_u64(record, 128)?),
+            index: LogIndex(get_u64(record, field::CHECKPOINT_INDEX)?),
             data: Bytes::copy_from_slice(rest.get(..size as usize)?),
         }),
     };
     Some(map)
 }
 
-fn apply_places(map: &mut SegmentMap, rest: &mut &[u8], runs: usize, marks: usize) -> Option<()> {
+/// Decodes the given numbers of runs and marks from the front of `rest`, and appends them to `map`.
+fn apply_places/*>decode_runs_and_marks*/(map: &mut SegmentMap, rest: &mut &[u8], runs: usize, marks: usize) -> Option<()> {
     for bytes in take(rest, runs, RUN_BYTES)?.chunks_exact(RUN_BYTES) {
         map.runs.push(Run {
             index: LogIndex(get_u64(bytes, 0)?),
@@ -338,11 +401,12 @@ fn apply_places(map: &mut SegmentMap, rest: &mut &[u8], runs: usize, marks: usiz
     Some(())
 }
 
-fn apply_bare(map: &mut SegmentMap, rest: &mut &[u8], entries: usize) -> Option<()> {
+/// Decodes the given number of bare entries from the front of `rest`, and appends them to `map`.
+fn apply_bare/*>decode_bare_entries*/(map: &mut SegmentMap, rest: &mut &[u8], entries: usize) -> Option<()> {
     for _ in 0..entries {
         let head = take(rest, 1, BARE_BYTES)?;
         let size = index(u64::from(get_u32(head, 28)?));
-        let data = take(rest, 1, size.checked_next_multiple_of(8)?)?;
+        let data = take(rest, 1, size.checked_next_multiple_of(BARE_ALIGNMENT)?)?;
         map.bare.push(bare_entry(
             LogIndex(get_u64(head, 0)?),
             Term(get_u64(head, 8)?),
@@ -354,9 +418,9 @@ fn apply_bare(map: &mut SegmentMap, rest: &mut &[u8], entries: usize) -> Option<
     Some(())
 }
 
-/// Cuts `n` items of `size` bytes off the front.
-fn take<'a>(rest: &mut &'a [u8], n: usize, size: usize) -> Option<&'a [u8]> {
-    let (taken, behind) = rest.split_at_checked(n.checked_mul(size)?)?;
-    *rest = behind;
+/// Splits `item_count` items off the front of `rest`. Returns `None` if it is too short.
+fn take/*>take_items*/<'a>(rest: &mut &'a [u8], item_count: usize, item_bytes: usize) -> Option<&'a [u8]> {
+    let (taken, remaining) = rest.split_at_checked(item_count.checked_mul(item_bytes)?)?;
+    *rest = remaining;
     Some(taken)
 }

@@ -15,13 +15,14 @@ use crate::disk::files::open_or_create;
 use crate::disk::layout::map_path;
 use crate::error::is_lost;
 
-/// One map; None if it has no good record, or not of this segment.
+/// Reads a segment's map. Returns `None` if the file has no valid record, or belongs to another
+/// segment.
 pub(crate) async fn read_map(
     rt: &Runtime,
-    folder: &Path,
+    dir: &Path,
     base_offset: Offset,
 ) -> Result<Option<SegmentMap>, Error> {
-    let path = map_path(folder, base_offset);
+    let path = map_path(dir, base_offset);
     let read = read_map_file(rt, &path).await;
     let bytes = read.map_err(|e| Error::io("read segment map", &path, e))?;
     Ok(parse_map(&bytes)
@@ -29,55 +30,58 @@ pub(crate) async fn read_map(
         .filter(|map| map.base_offset == base_offset))
 }
 
-/// A map's file, with zeros where the disk has lost a block: it has each record twice, in blocks of their own.
+/// Returns the bytes of a map file, with zeros for unreadable blocks. The two copies of a record
+/// lie in different blocks, so one may survive.
 pub(crate) async fn read_map_file(rt: &Runtime, path: &Path) -> io::Result<Vec<u8>> {
     match rt.read_small(path).await {
         Err(error) if is_lost(&error) => {}
         read => return read,
     }
     let file = rt.open(path, OpenMode::Read).await?;
-    let room = round_up(file.bytes().await?.max(1), u64::from(file.alignment()));
-    let buf = AlignedBuf::uncleared(index(room));
+    let capacity = round_up(file.bytes().await?.max(1), u64::from(file.alignment()));
+    let buf = AlignedBuf::uncleared(index(capacity));
     let (read, buf) = read_around(&file, buf, 0, &mut Vec::new()).await;
     read.map(|()| buf.to_vec())
 }
 
-/// The same at a start: what the disk has lost of one partition is no reason not to start.
-pub(crate) async fn find_map(
+/// Reads a map like [`read_map`], but logs a missing or unreadable file and returns `None`. A loss
+/// in one partition must not prevent the node from starting.
+pub(crate) async fn find_map/*>read_map_unless_lost*/(
     rt: &Runtime,
-    folder: &Path,
+    dir: &Path,
     base_offset: Offset,
 ) -> Result<Option<SegmentMap>, Error> {
-    match read_map(rt, folder, base_offset).await {
+    match read_map(rt, dir, base_offset).await {
         Err(error) if error.is_lost() => {
-            tracing::error!("{}: {error}", folder.display());
+            tracing::error!("{}: {error}", dir.display());
             Ok(None)
         }
-        found => found,
+        result => result,
     }
 }
 
-/// Writes a whole new map; it replaces the old one once it is durable.
+/// Writes the whole map to a new file, which then atomically replaces the old one. Returns the open
+/// file.
 pub(crate) async fn replace_map(
     rt: &Runtime,
     map: &mut SegmentMap,
     path: &Path,
-    block: u32,
+    block_bytes: u32,
 ) -> io::Result<File> {
-    let file = write_beside(rt, map, path, block).await?;
+    let file = write_beside(rt, map, path, block_bytes).await?;
     put_in_place(rt, path).await?;
     Ok(file)
 }
 
-/// Writes a whole new map beside the old one, durably. The old one counts.
-pub(crate) async fn write_beside(
+/// Writes the whole map durably to a temporary file beside `path`. The old map stays in effect.
+pub(crate) async fn write_beside/*>write_replacement_map*/(
     rt: &Runtime,
     map: &mut SegmentMap,
     path: &Path,
-    block: u32,
+    block_bytes: u32,
 ) -> io::Result<File> {
     let file = open_or_create(rt, &replacement_path(path), true).await?;
-    let encoded = map.encode_whole(block.max(file.alignment()));
+    let encoded = map.encode_whole(block_bytes.max(file.alignment()));
     let bytes = count(encoded.buf.len());
     file.write(encoded.buf, 0).await.0?;
     file.sync_all().await?;
@@ -85,16 +89,17 @@ pub(crate) async fn write_beside(
     Ok(file)
 }
 
-/// What was written beside a map replaces it. After an error nobody knows which one counts.
-pub(crate) async fn put_in_place(rt: &Runtime, path: &Path) -> io::Result<()> {
+/// Renames the temporary map file to `path`, and flushes the directory. After an error, either map
+/// may be in effect.
+pub(crate) async fn put_in_place/*>install_replacement_map*/(rt: &Runtime, path: &Path) -> io::Result<()> {
     rt.rename(&replacement_path(path), path).await?;
     match path.parent() {
-        Some(folder) => rt.sync_dir(folder).await,
+        Some(dir) => rt.sync_dir(dir).await,
         None => Ok(()),
     }
 }
 
-/// Where a map is rewritten before it replaces the old one.
+/// Returns the temporary path to which a map is written before it replaces the one at `path`.
 fn replacement_path(path: &Path) -> PathBuf {
     path.with_extension("map-new")
 }

@@ -1,9 +1,9 @@
-//! Maps: what is written record by record is read back, whichever copy survives.
+//! Tests that a map that is written record by record can be read back, whichever copy survives.
 
 use super::*;
 use crate::segment::map_codec::parse_map;
 
-const BLOCK: u32 = 4096;
+const BLOCK/*>BLOCK_BYTES*/: u32 = 4096;
 
 fn entry(index: u64, base: i64, size: usize) -> Entry {
     let bare = index.is_multiple_of(4);
@@ -17,8 +17,8 @@ fn entry(index: u64, base: i64, size: usize) -> Entry {
     }
 }
 
-/// A map after each of some cycles, and its file after the last.
-fn build() -> (Vec<SegmentMap>, Vec<u8>) {
+/// Returns the map after each of five settle cycles, and its file after the last.
+fn build/*>settle_five_cycles*/() -> (Vec<SegmentMap>, Vec<u8>) {
     let mut map = SegmentMap::begin(GroupId(9), Position::default(), Vec::new(), TimestampMs(5));
     let mut states = Vec::new();
     let mut file = Vec::new();
@@ -59,9 +59,9 @@ fn deltas_and_the_whole_give_the_same_map() {
     let read = parse_map(&file);
     assert_eq!(read.bad_copies, Vec::<u64>::new());
     assert_eq!(read.map.as_ref(), Some(last));
-    let mut whole = parse_map(&last.encode_whole(BLOCK).buf).map.unwrap();
-    whole.file = last.file;
-    assert_eq!(&whole, last);
+    let mut full = parse_map(&last.encode_whole(BLOCK).buf).map.unwrap();
+    full.file = last.file;
+    assert_eq!(&full, last);
 }
 
 #[test]
@@ -85,9 +85,9 @@ fn one_copy_of_each_record_is_enough_and_without_both_the_map_ends() {
         let mut broken = file.clone();
         broken[begin + 40] ^= 1;
         broken[begin + half + 40] ^= 1;
-        let found = parse_map(&broken).map.map(|m| m.settled);
+        let settled = parse_map(&broken).map.map(|m| m.settled);
         let before = number.checked_sub(1).map(|n| states[n].settled);
-        assert_eq!(found, before, "record {number}");
+        assert_eq!(settled, before, "record {number}");
         begin = end;
     }
 }
@@ -96,21 +96,21 @@ fn one_copy_of_each_record_is_enough_and_without_both_the_map_ends() {
 fn a_cut_file_gives_an_earlier_state() {
     let (states, file) = build();
     for cut in (0..file.len()).step_by(1000) {
-        let found = parse_map(&file[..cut]).map.map(|m| m.settled);
+        let settled = parse_map(&file[..cut]).map.map(|m| m.settled);
         let ends = states.iter().filter(|s| {
             let begin = s.file.end as usize;
             begin <= cut
         });
-        let sure = ends.last().map(|s| s.settled);
+        let last_complete = ends.last().map(|s| s.settled);
         let index = |p: Option<Position>| p.map(|p| p.index);
-        assert!(index(found) >= index(sure), "cut at {cut}");
-        let known = states.iter().any(|s| Some(s.settled) == found);
-        assert!(known || found.is_none(), "cut at {cut}");
+        assert!(index(settled) >= index(last_complete), "cut at {cut}");
+        let is_earlier_state = states.iter().any(|s| Some(s.settled) == settled);
+        assert!(is_earlier_state || settled.is_none(), "cut at {cut}");
     }
 }
 
 #[test]
-fn chunks_name_the_damage() {
+fn chunks_name_the_damage/*>a_corrupt_chunk_maps_to_its_offsets*/() {
     let (states, _) = build();
     let map = states.last().unwrap();
     let first = vec![1u8; 9_001];
@@ -129,16 +129,16 @@ fn sums_that_are_known_give_the_same_chunks() {
     corelog_base::Random::new(1).fill(&mut data);
     // Within a chunk, up to its end, across two ends, and beyond the bytes.
     let ranges = [10..500, 500..65_536, 70_000..200_000, 250_000..300_000];
-    let known = ranges.map(|range| KnownSum {
+    let known_crcs = ranges.map(|range| KnownSum {
         crc: crc32c(&data[range.clone()]),
         range,
     });
-    let mut plain = SegmentMap::begin(GroupId(9), Position::default(), Vec::new(), TimestampMs(5));
-    let mut quick = plain.clone();
-    // The second time begins within a chunk.
+    let mut hashed = SegmentMap::begin(GroupId(9), Position::default(), Vec::new(), TimestampMs(5));
+    let mut combined = hashed.clone();
+    // The second round begins within a chunk.
     for _ in 0..2 {
-        plain.extend(&data[..299_008]);
-        quick.extend_known(&data[..299_008], &known);
-        assert_eq!((quick.bytes, &quick.chunks), (plain.bytes, &plain.chunks));
+        hashed.extend(&data[..299_008]);
+        combined.extend_known(&data[..299_008], &known_crcs);
+        assert_eq!((combined.bytes, &combined.chunks), (hashed.bytes, &hashed.chunks));
     }
 }

@@ -1,11 +1,11 @@
-//! What is known of a segment without opening its files.
+//! The metadata of a segment that is available without opening its files.
 
 use corelog_base::{GroupId, LogIndex, Offset, TimestampMs};
 
 use super::map::SegmentMap;
 use crate::Position;
 
-/// A segment of a group, as it is in one file.
+/// Identifies one file of a segment. Compaction gives the segment a new generation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SegmentId {
     pub group: GroupId,
@@ -13,28 +13,33 @@ pub(crate) struct SegmentId {
     pub generation: u32,
 }
 
-/// One segment, as far as it is known without opening its files.
+/// The metadata of a segment that is kept in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SegmentMeta {
     pub base_offset: Offset,
-    /// Of its file; above 0 if it is compacted.
+    /// The generation of the segment's file. It is above 0 if the segment is compacted.
     pub generation: u32,
+    /// The size of the settled entries, or the file's length until the map is read.
     pub bytes: u64,
-    /// Known once the map was read or the segment was sealed.
-    pub end: Option<SegmentEnd>,
+    /// The values from the segment's map. `None` until the map has been read or written.
+    pub end/*>summary*/: Option<SegmentEnd>,
 }
 
+/// The bounds and the timestamps of a segment, taken from its map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct SegmentEnd {
-    /// Of its first entry. It tells where the segment before it ends, if that one has lost its map.
+pub(crate) struct SegmentEnd/*>SegmentSummary*/ {
+    /// The index of the first entry. It shows where the previous segment ends, if that one has lost
+    /// its map.
     pub base_index: LogIndex,
+    /// The position of the last settled entry.
     pub last: Position,
     pub max_timestamp: TimestampMs,
-    pub begun: TimestampMs,
+    /// The time at which the segment was created.
+    pub begun/*>created_at*/: TimestampMs,
 }
 
 impl SegmentMeta {
-    pub(crate) fn of(map: &SegmentMap) -> Self {
+    pub(crate) fn of/*>from_map*/(map: &SegmentMap) -> Self {
         Self {
             base_offset: map.base_offset,
             generation: map.generation,
@@ -51,15 +56,15 @@ impl SegmentMeta {
         }
     }
 
-    /// Whether this is the segment of a map that was read before an await: it may have been replaced,
-    /// or its group removed and created again, with files of the same names.
-    pub(crate) fn is_of(&self, map: &SegmentMap) -> bool {
+    /// Returns whether `map` still describes this segment. During an await, the segment may have
+    /// been replaced, or its group removed and created again with files of the same names.
+    pub(crate) fn is_of/*>matches_map*/(&self, map: &SegmentMap) -> bool {
         self.generation == map.generation && self.end.is_none_or(|end| end.begun == map.begun)
     }
 }
 
 impl SegmentEnd {
-    pub(crate) fn of(map: &SegmentMap) -> Self {
+    pub(crate) fn of/*>from_map*/(map: &SegmentMap) -> Self {
         Self {
             base_index: map.base_index,
             last: map.settled,
@@ -69,8 +74,8 @@ impl SegmentEnd {
     }
 }
 
-/// The end of the segments that are compacted, from the first on.
-pub(crate) fn compacted_upto(segments: &[SegmentMeta]) -> Offset {
+/// Returns the end offset of the leading compacted segments, or 0 if there are none.
+pub(crate) fn compacted_upto/*>compacted_end_offset*/(segments: &[SegmentMeta]) -> Offset {
     let compacted = segments.iter().take_while(|s| s.generation > 0);
     let ends = compacted.filter_map(|s| s.end);
     ends.last().map_or(Offset(0), |end| end.last.next_offset)

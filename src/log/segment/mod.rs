@@ -1,13 +1,14 @@
 //! The format of segments and their maps, and a core's caches of them.
 //!
-//! A segment holds the committed batches of one partition. Its map holds an index, checksums and the producers'
-//! checkpoint. Nothing here knows of groups or of the journal.
+//! A segment holds the committed batches of one partition. Its map holds an index, checksums and
+//! the producers' checkpoint. This module depends neither on the state of groups nor on the
+//! journal.
 
 pub(crate) mod buffers;
 pub(crate) mod cache;
 pub(crate) mod files;
 pub(crate) mod fillers;
-pub(crate) mod flights;
+pub(crate) mod flights/*>inflight_reads*/;
 pub(crate) mod framing;
 pub(crate) mod map;
 pub(crate) mod map_codec;

@@ -5,38 +5,41 @@ use std::path::{Path, PathBuf};
 
 use corelog_base::Offset;
 
-/// So many segments are remembered in which batches were found.
-const WALKED_MAX: usize = 16;
+/// The most segments whose batch positions are cached.
+const WALKED_MAX/*>SEGMENTS_MAX*/: usize = 16;
 
-/// Where batches begin in segments without a map, as far as somebody has walked through them: whoever asks for a hole
-/// asks for the next one, too.
+/// A cache of the positions at which batches begin in segments without a map, filled by earlier
+/// scans. A replica that requests one corrupt range usually requests the next one too.
 #[derive(Default)]
 pub(crate) struct BatchPositions(VecDeque<(PathBuf, Marks)>);
 
-/// Ascending, about one for each window.
-pub(crate) type Marks = BTreeMap<Offset, u64>;
+/// A sparse index from the offset of a batch to its position in a segment, with about one entry per
+/// read window.
+pub(crate) type Marks/*>PositionsByOffset*/ = BTreeMap<Offset, u64>;
 
 impl BatchPositions {
-    /// The last place that is known at or before an offset.
-    pub(crate) fn before(&self, path: &Path, offset: Offset) -> u64 {
-        let marks = self.0.iter().find(|(known, _)| known == path);
+    /// Returns the position of the last known batch at or before `offset`, or 0 if there is none.
+    pub(crate) fn before/*>position_at_or_before*/(&self, path: &Path, offset: Offset) -> u64 {
+        let marks = self.0.iter().find(|(cached_path, _)| cached_path == path);
         let mark = marks.and_then(|(_, marks)| marks.range(..=offset).next_back());
         mark.map_or(0, |(_, position)| *position)
     }
 
-    pub(crate) fn note(&mut self, path: &Path, marks: Marks) {
-        let at = self.0.iter().position(|(known, _)| known == path);
-        let known = at.and_then(|at| self.0.remove(at));
-        let mut all = known.map_or_else(Marks::new, |(_, marks)| marks);
-        all.extend(marks);
-        self.0.push_back((path.to_path_buf(), all));
+    /// Adds batch positions of the segment at `path`. Evicts the least recently updated segment if
+    /// the cache is full.
+    pub(crate) fn note/*>insert*/(&mut self, path: &Path, marks: Marks) {
+        let index = self.0.iter().position(|(cached_path, _)| cached_path == path);
+        let cached = index.and_then(|index| self.0.remove(index));
+        let mut merged = cached.map_or_else(Marks::new, |(_, marks)| marks);
+        merged.extend(marks);
+        self.0.push_back((path.to_path_buf(), merged));
         if self.0.len() > WALKED_MAX {
             self.0.pop_front();
         }
     }
 
-    /// Files of the same names may be others now.
-    pub(crate) fn forget(&mut self) {
+    /// Clears the cache, for when its paths may refer to other files.
+    pub(crate) fn forget/*>clear*/(&mut self) {
         self.0.clear();
     }
 }

@@ -1,5 +1,5 @@
-//! The segments that are written to, kept open between cycles and runs: opening, locking and closing two
-//! files costs more than a small cycle's writes.
+//! Keeps the files of active segments open between settle cycles and bulk writes. Opening, locking
+//! and closing two files costs more than the writes of a small cycle.
 
 use std::collections::VecDeque;
 
@@ -8,23 +8,32 @@ use corelog_base::IdMap;
 use super::meta::SegmentId;
 use crate::codec::index;
 
+/// The stale entries that the order of use may have, beyond one per cached segment.
+const STALE_ORDER_SLACK: usize = 16;
+
 /// A segment's files, open for writing.
 pub(crate) struct WriteFiles<F> {
     pub segment: Option<F>,
     pub map: Option<F>,
 }
 
-struct Kept<F> {
+/// The open files of one segment in the cache.
+struct Kept/*>CachedWriteFiles*/<F> {
     files: WriteFiles<F>,
+    /// The value of the cache's counter when the files were last used.
     stamp: u64,
 }
 
-/// Those whose last cycle went well and that are not sealed; the least recently used go first.
-/// Never those of a group with `unsure` files: nobody else may have them open for writing.
-pub(crate) struct Written<F> {
-    kept: IdMap<SegmentId, Kept<F>>,
-    /// Oldest first. One whose stamp is not the kept one's was used again or forgotten.
+/// A cache of segment and map files that are open for writing. It evicts the least recently used.
+///
+/// It holds only unsealed segments whose last cycle succeeded. It never holds files that need a
+/// reflush, which requires that they are not open for writing elsewhere.
+pub(crate) struct Written/*>WriteFileCache*/<F> {
+    kept/*>entries*/: IdMap<SegmentId, Kept<F>>,
+    /// The uses of segments with their stamps, oldest first. A use is stale if its segment was used
+    /// again or removed.
     order: VecDeque<(SegmentId, u64)>,
+    /// A counter that increases with each use.
     stamp: u64,
     segments_max: usize,
 }
@@ -39,21 +48,24 @@ impl<F> Written<F> {
         }
     }
 
-    /// The caller gives them back when all went well.
+    /// Removes a segment's open files from the cache, and returns them. The caller puts them back
+    /// if its writes succeed.
     pub(crate) fn take(&mut self, id: SegmentId) -> WriteFiles<F> {
         let none = WriteFiles {
             segment: None,
             map: None,
         };
-        self.kept.remove(&id).map_or(none, |kept| kept.files)
+        self.kept.remove(&id).map_or(none, |cached| cached.files)
     }
 
-    /// The same of the map alone: runs may need the segment meanwhile.
+    /// Takes only the map's file out of the cache. Bulk writes may need the segment's file
+    /// meanwhile.
     pub(crate) fn take_map(&mut self, id: SegmentId) -> Option<F> {
         self.kept.get_mut(&id)?.files.map.take()
     }
 
-    /// The segment's file, which stays open as long as a clone of it lives.
+    /// Returns a clone of the segment's file, and marks it as used. The file stays open as long as
+    /// a clone lives.
     pub(crate) fn use_segment(&mut self, id: SegmentId) -> Option<F>
     where
         F: Clone,
@@ -76,6 +88,8 @@ impl<F> Written<F> {
         self.put(id, files);
     }
 
+    /// Caches a segment's files as the most recently used, and evicts the oldest segments beyond
+    /// the limit.
     fn put(&mut self, id: SegmentId, files: WriteFiles<F>) {
         self.stamp += 1;
         let stamp = self.stamp;
@@ -88,18 +102,22 @@ impl<F> Written<F> {
                 self.kept.remove(&oldest);
             }
         }
-        if self.order.len() > 2 * self.kept.len() + 16 {
-            let kept = &self.kept;
+        // Each use leaves a stale entry. Drop them in bulk, so that a use takes constant time on
+        // average.
+        if self.order.len() > 2 * self.kept.len() + STALE_ORDER_SLACK {
+            let cached = &self.kept;
             self.order
-                .retain(|(id, stamp)| kept.get(id).is_some_and(|k| k.stamp == *stamp));
+                .retain(|(id, stamp)| cached.get(id).is_some_and(|k| k.stamp == *stamp));
         }
     }
 
-    pub(crate) fn forget(&mut self, gone: impl Fn(SegmentId) -> bool) {
-        self.kept.retain(|id, _| !gone(*id));
+    /// Drops the files of the segments that `should_evict` selects.
+    pub(crate) fn forget/*>evict_segments*/(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
+        self.kept.retain(|id, _| !should_evict(*id));
     }
 
-    fn is_kept(&self, id: SegmentId, stamp: u64) -> bool {
+    /// Returns whether the segment is cached and was last used at `stamp`.
+    fn is_kept/*>is_latest_use*/(&self, id: SegmentId, stamp: u64) -> bool {
         self.kept.get(&id).is_some_and(|k| k.stamp == stamp)
     }
 }
@@ -120,29 +138,29 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_go_first() {
-        let mut written = Written::new(2);
-        written.put_segment(id(1), 1);
-        written.put_map(id(1), 10);
-        written.put_segment(id(2), 2);
-        assert_eq!(written.take_map(id(1)), Some(10));
-        assert_eq!(written.take_map(id(1)), None, "taken");
-        assert_eq!(written.use_segment(id(1)), Some(1), "it stays");
-        written.put_segment(id(3), 3);
-        assert_eq!(written.use_segment(id(2)), None, "the oldest went");
-        assert_eq!(written.take(id(1)).segment, Some(1));
-        assert_eq!(written.take(id(1)).segment, None, "taken");
-        written.forget(|other| other.group == GroupId(3));
-        assert!(written.use_segment(id(3)).is_none(), "forgotten");
+        let mut cache = Written::new(2);
+        cache.put_segment(id(1), 1);
+        cache.put_map(id(1), 10);
+        cache.put_segment(id(2), 2);
+        assert_eq!(cache.take_map(id(1)), Some(10));
+        assert_eq!(cache.take_map(id(1)), None, "taken");
+        assert_eq!(cache.use_segment(id(1)), Some(1), "it stays");
+        cache.put_segment(id(3), 3);
+        assert_eq!(cache.use_segment(id(2)), None, "the oldest was evicted");
+        assert_eq!(cache.take(id(1)).segment, Some(1));
+        assert_eq!(cache.take(id(1)).segment, None, "taken");
+        cache.forget(|other| other.group == GroupId(3));
+        assert!(cache.use_segment(id(3)).is_none(), "evicted");
     }
 
     #[test]
     fn use_after_use_keeps_the_order_short() {
-        let mut written = Written::new(4);
+        let mut cache = Written::new(4);
         let id = id(1);
         for n in 0..1000 {
-            written.put_map(id, n);
-            assert!(written.order.len() < 32);
+            cache.put_map(id, n);
+            assert!(cache.order.len() < 32);
         }
-        assert_eq!(written.take_map(id), Some(999));
+        assert_eq!(cache.take_map(id), Some(999));
     }
 }

@@ -1,4 +1,5 @@
-//! What `corelog log` does with the files of a stopped node. A running broker uses none of this.
+//! The `corelog log` tools, which work on the files of a stopped node. A running broker uses none
+//! of them.
 
 mod aside_check;
 pub(crate) mod offline;

@@ -1,4 +1,4 @@
-//! What a tool does with the logs of a stopped node, and a broker never does.
+//! Log operations that only tools use, on a stopped node.
 
 use std::path::PathBuf;
 
@@ -12,14 +12,15 @@ use crate::settle::job::SettleJob;
 use crate::state::core::Core;
 use crate::{Error, JournalId, Kind, Log, NoCheckpoints, Options, RestoredGroup};
 
-/// Of the files that are only read.
+/// The block size that is assumed for a log that is only read.
 const BLOCK_BYTES: u32 = 4096;
 
-/// The groups, the log, and whether its scan is incomplete.
-pub(crate) type Peeked = (Vec<RestoredGroup>, Log, bool);
+/// The result of opening a log for reading only: the restored groups, the log, and whether the scan
+/// is incomplete.
+pub(crate) type Peeked/*>ReadOnlyLog*/ = (Vec<RestoredGroup>, Log, bool);
 
 /// Opens the logs of a stopped node for reading only. See [`Log::peek`].
-pub(crate) async fn peek(
+pub(crate) async fn peek/*>open_read_only*/(
     rt: Runtime,
     options: Options,
     journals: &[JournalId],
@@ -27,10 +28,10 @@ pub(crate) async fn peek(
     let scan = look(&rt, &options.dir, journals, &|_| ()).await?;
     let groups = scan.groups().to_vec();
     let is_incomplete = scan.is_incomplete();
-    // It has no files, and no task that writes any.
-    let none = JournalId(0);
-    let journal = Journal::new(none, PathBuf::new(), options.journal.clone(), 0);
-    let mut shares = scan.share_out(&[none], 0, |_| CoreId(0));
+    // A placeholder journal: it has no files, and no task writes any.
+    let placeholder_id = JournalId(0);
+    let journal = Journal::new(placeholder_id, PathBuf::new(), options.journal.clone(), 0);
+    let mut shares = scan.share_out(&[placeholder_id], 0, |_| CoreId(0));
     let share = shares.remove(0);
     let mut core = Core::new(
         options,
@@ -40,8 +41,8 @@ pub(crate) async fn peek(
         BLOCK_BYTES,
     );
     core.disk.begin_close();
-    for (restored, kept) in share.groups.into_iter().zip(share.kept) {
-        adopt(&mut core, restored, kept, true);
+    for (restored, scanned) in share.groups.into_iter().zip(share.kept) {
+        adopt(&mut core, restored, scanned, true);
     }
     let log = Log::new(rt, core, Box::new(NoCheckpoints));
     Ok((groups, log, is_incomplete))
@@ -53,12 +54,12 @@ pub(crate) async fn settle_all(log: &Log, group: GroupId) -> Result<(), Error> {
         let hold = log.hold(group).await;
         SettleJob::awaited(log).settle(&hold).await;
         log.release_hold(hold);
-        let failed = log.with(|c| match (c.disk.is_fenced(), c.disk.is_settle_stalled()) {
+        let error_kind = log.with(|c| match (c.disk.is_fenced(), c.disk.is_settle_stalled()) {
             (true, _) => Some(Kind::Fenced),
             (_, true) => Some(Kind::DiskFull),
             _ => None,
         });
-        if let Some(kind) = failed {
+        if let Some(kind) = error_kind {
             return Err(Error::new(kind, "settle").group(group));
         }
         if log.with(|c| c.group(group).map(|g| g.settled.index >= g.committed))? {

@@ -1,9 +1,10 @@
-//! `corelog log salvage`: copies what is sound in a stopped node's files to plain Kafka segments.
+//! `corelog log salvage`: copies the valid batches in a stopped node's files to plain Kafka
+//! segments.
 //!
-//! Nothing but a batch's own checksum is trusted, so that a lost map costs nothing: a segment is
-//! walked batch by batch, and behind corruption the next batch that is sound is looked for. What a
-//! segment does not hold yet comes from its map's tail and from the journals. Where those have lost
-//! entries, large batches are looked for in the segment's file, behind what its map names.
+//! Only a batch's own checksum is trusted, so a lost map costs nothing. A segment is read batch by
+//! batch, and after corruption the next valid batch is searched for. Batches that are not in a
+//! segment yet come from its map's tail and from the journals. If the journals have lost entries,
+//! bulk batches are searched for in the segment's file, after the bytes that its map covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -26,147 +27,169 @@ use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::read_map_file;
 use crate::{Error, KeptLog, RestoredGroup};
 
-/// Read at once.
+/// The size of one read from a segment.
 const WINDOW_BYTES: u64 = 4 << 20;
-/// Where a batch says its format, and which one counts.
-const MAGIC_AT: usize = 16;
-const MAGIC: u8 = 2;
-/// Of a corrupt range whose end nobody knows.
-const NO_END: Offset = Offset(i64::MAX);
+/// The position of the magic byte, the format version, in a Kafka batch.
+const MAGIC_AT/*>BATCH_MAGIC_POSITION*/: usize = 16;
+/// The only supported format version of a batch.
+const MAGIC/*>BATCH_MAGIC*/: u8 = 2;
+/// The end offset of a corrupt range whose end is unknown.
+const NO_END/*>UNKNOWN_END*/: Offset = Offset(i64::MAX);
 
-/// What was saved of one partition.
+/// The report of what was salvaged from one log of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Salvaged {
-    /// Of its folder.
+pub struct Salvaged/*>SalvagedLog*/ {
+    /// The name of the output directory.
     pub name: String,
     pub topic: TopicId,
     pub partition: PartitionIndex,
+    /// The number of batches that were copied.
     pub batches: u64,
+    /// The total size of the copied batches.
     pub bytes: u64,
-    /// From the first batch to the end of the last one; both 0 if there is none.
+    /// The offsets from the first copied batch to the end of the last. `0..0` if there is none.
     pub offsets: Range<Offset>,
-    /// Offsets that no sound batch has.
+    /// The offset ranges for which no valid batch was found.
     pub lost: Vec<Range<Offset>>,
-    /// Records may have followed, of which only a lost part of a journal knew.
+    /// Whether later records may have existed, in a part of a journal that is lost.
     pub may_lack_end: bool,
+    /// The segment files that were written.
     pub files: Vec<PathBuf>,
 }
 
-/// Copies every partition's sound batches to `out/TOPIC_ID-PARTITION/BASE_OFFSET.log`; those of earlier logs that are
-/// still there to `TOPIC_ID-PARTITION.old` and `.kept`. `dir` is only read. Records that were never committed may be
-/// among those of the journals.
+/// Copies every partition's valid batches to `out_dir/TOPIC_ID-PARTITION/BASE_OFFSET.log`.
+///
+/// Earlier logs that still exist go to `TOPIC_ID-PARTITION.old` and `.kept`. `data_dir` is only
+/// read. Records from the journals may include some that were never committed.
 ///
 /// # Errors
-/// `Io` if a file cannot be read or written at all. Corruption is no error.
+/// `Io` if a file cannot be read or written at all. Corruption is not an error.
 pub fn salvage<'a>(
     rt: &'a Runtime,
-    dir: &'a Path,
-    out: &'a Path,
+    data_dir: &'a Path,
+    out_dir: &'a Path,
 ) -> BoxFuture<'a, Result<Vec<Salvaged>, Error>> {
     Box::pin(async move {
-        let ids = journals(rt, dir).await?;
-        let restored = look(rt, dir, &ids, &|_| ()).await?;
-        let mut all = Vec::new();
-        for (group, from) in restored.folders(dir) {
+        let journal_ids = journals(rt, data_dir).await?;
+        let restored = look(rt, data_dir, &journal_ids, &|_| ()).await?;
+        let mut reports = Vec::new();
+        for (group, log_dir) in restored.folders(data_dir) {
             if group.group == GroupId::METADATA {
                 continue;
             }
-            let name = format!("{}-{}", group.topic, group.partition);
-            let place = (group.topic, group.partition);
-            let saved = Saved::new(group.start.offset);
-            all.push(salvage_log(rt, &from, (out, name, place), saved, Some(group)).await?);
+            let target = SalvageTarget {
+                name: format!("{}-{}", group.topic, group.partition),
+                topic: group.topic,
+                partition: group.partition,
+            };
+            let collector = Saved::new(group.start.offset);
+            reports.push(salvage_log(rt, &log_dir, out_dir, target, collector, Some(group)).await?);
         }
         let unknown = restored
             .unknown
             .iter()
             .filter(|log| log.topic != TopicId::METADATA);
-        let mut others = earlier_logs(rt, dir, None).await?;
-        others.extend(unknown.cloned());
+        let mut other_logs = earlier_logs(rt, data_dir, None).await?;
+        other_logs.extend(unknown.cloned());
         for KeptLog {
             topic,
             partition,
-            path: from,
-        } in others
+            path: log_dir,
+        } in other_logs
         {
-            let files = newest(&list(rt, &from).await?);
-            let (Some((first, _)), Some(name)) = (files.first_key_value(), from.file_name()) else {
+            let files = newest(&list(rt, &log_dir).await?);
+            let (Some((first, _)), Some(name)) = (files.first_key_value(), log_dir.file_name()) else {
                 continue;
             };
-            let name = format!("{topic}-{}", name.display());
-            let place = (topic, partition);
-            let saved = Saved::new(*first);
-            let mut saved = salvage_log(rt, &from, (out, name, place), saved, None).await?;
-            saved.may_lack_end = restored.unknown.iter().any(|log| log.path == from);
-            all.push(saved);
+            let target = SalvageTarget {
+                name: format!("{topic}-{}", name.display()),
+                topic,
+                partition,
+            };
+            let collector = Saved::new(*first);
+            let mut report = salvage_log(rt, &log_dir, out_dir, target, collector, None).await?;
+            report.may_lack_end = restored.unknown.iter().any(|log| log.path == log_dir);
+            reports.push(report);
         }
-        all.cold_sort_by_key(|s| (s.topic, s.partition));
-        Ok(all)
+        reports.cold_sort_by_key(|s| (s.topic, s.partition));
+        Ok(reports)
     })
 }
 
-/// `group` is what the journals say of this log.
+/// The partition that a salvaged log belongs to, and the name of its output directory.
+struct SalvageTarget {
+    name: String,
+    topic: TopicId,
+    partition: PartitionIndex,
+}
+
+/// Copies the valid batches of the log in `log_dir`. `group` is the log's state from the journals,
+/// if they have any.
 async fn salvage_log(
     rt: &Runtime,
-    from: &Path,
-    (out, name, (topic, partition)): (&Path, String, (TopicId, PartitionIndex)),
-    mut saved: Saved,
+    log_dir: &Path,
+    out_dir: &Path,
+    target: SalvageTarget,
+    mut collector: Saved,
     group: Option<&RestoredGroup>,
 ) -> Result<Salvaged, Error> {
-    let to = out.join(&name);
+    let target_dir = out_dir.join(&target.name);
     let mut files = Vec::new();
-    let listed = list(rt, from).await?;
-    let gone = look_at_compacted(rt, from, &listed).await?.gone;
-    let plain = numbers(&listed, ".log").map(|(base, _)| (base, 0));
-    let maps = numbers(&listed, ".map").map(|(base, _)| base);
+    let dir_entries = list(rt, log_dir).await?;
+    let obsolete = look_at_compacted(rt, log_dir, &dir_entries).await?.gone;
+    let uncompacted = numbers(&dir_entries, ".log").map(|(base, _)| (base, 0));
+    let maps = numbers(&dir_entries, ".map").map(|(base, _)| base);
     let maps: BTreeSet<Offset> = maps
-        .filter(|b| !gone.contains(&map_path(from, *b)))
+        .filter(|b| !obsolete.contains(&map_path(log_dir, *b)))
         .collect();
-    // Of each segment the file that counts, or the newest if nobody says which one that is.
-    let files_of = plain.chain(generations(&listed));
+    // Use each segment's current file, or its highest generation if no map selects one.
+    let segment_files = uncompacted.chain(generations(&dir_entries));
     let mut bases: BTreeMap<Offset, u32> = maps.iter().map(|base| (*base, 0)).collect();
-    for (base, generation) in files_of {
-        if !gone.contains(&segment_path(from, base, generation)) {
+    for (base, generation) in segment_files {
+        if !obsolete.contains(&segment_path(log_dir, base, generation)) {
             let newest = bases.entry(base).or_default();
             *newest = generation.max(*newest);
         }
     }
     let mut unmapped = Vec::new();
     for (base, generation) in bases {
-        // The map before may have lost its last records.
-        saved.walk_upto(&unmapped, base);
+        // The previous map may have lost its last records, so its file may have more batches.
+        collector.walk_upto(&unmapped, base);
         let (bytes, end);
-        (bytes, end, unmapped) = read_segment(rt, from, base, generation).await?;
+        (bytes, end, unmapped) = read_segment(rt, log_dir, base, generation).await?;
         match generation {
-            0 => saved.walk(&bytes),
-            _ => saved.walk_compacted(&bytes, end),
+            0 => collector.walk(&bytes),
+            _ => collector.walk_compacted(&bytes, end),
         }
-        files.extend(write(rt, &to, &mut saved).await?);
+        files.extend(write(rt, &target_dir, &mut collector).await?);
     }
-    saved.unsettled(&unmapped, group);
-    files.extend(write(rt, &to, &mut saved).await?);
+    collector.unsettled(&unmapped, group);
+    files.extend(write(rt, &target_dir, &mut collector).await?);
     let mut corruption = group.iter().flat_map(|group| &group.corruption);
     Ok(Salvaged {
-        name,
-        topic,
-        partition,
-        batches: saved.batches,
-        bytes: saved.bytes,
-        offsets: saved.first.unwrap_or(Offset(0))..saved.next.unwrap_or(Offset(0)),
-        lost: saved.lost,
+        name: target.name,
+        topic: target.topic,
+        partition: target.partition,
+        batches: collector.batches,
+        bytes: collector.bytes,
+        offsets: collector.first.unwrap_or(Offset(0))..collector.next.unwrap_or(Offset(0)),
+        lost: collector.lost,
         may_lack_end: corruption.any(|lost| lost.next_offset == NO_END),
         files,
     })
 }
 
-/// A segment's file as far as it can be read, and its map's tail; where the map says that it
-/// ends; and what the file has behind that.
+/// Reads a segment and its map. Returns the readable bytes that the map covers, including its tail;
+/// the map's end offset; and the file's bytes after those.
+///
+/// Without a map, the first value is the whole file.
 async fn read_segment(
     rt: &Runtime,
-    from: &Path,
+    log_dir: &Path,
     base: Offset,
     generation: u32,
 ) -> Result<(Vec<u8>, Option<Offset>, Vec<u8>), Error> {
-    let path = segment_path(from, base, generation);
+    let path = segment_path(log_dir, base, generation);
     let mut bytes = match rt.open(&path, OpenMode::Read).await {
         Ok(file) => read_file(&file)
             .await
@@ -174,8 +197,8 @@ async fn read_segment(
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(Error::io("open segment", &path, error)),
     };
-    let path = map_path(from, base);
-    // Without it, the tail is all that is missing.
+    let path = map_path(log_dir, base);
+    // Without the map, only the tail is missing.
     let map = read_map_file(rt, &path).await.unwrap_or_default();
     let map = parse_map(&map).map;
     let mut unmapped = Vec::new();
@@ -187,55 +210,64 @@ async fn read_segment(
     Ok((bytes, map.map(|map| map.settled.next_offset), unmapped))
 }
 
-async fn read_file(file: &File) -> std::io::Result<Vec<u8>> {
+/// Reads a whole file, with zeros for the parts that cannot be read.
+async fn read_file/*>read_file_lossy*/(file: &File) -> std::io::Result<Vec<u8>> {
     let length = file.bytes().await?;
-    let block = u64::from(file.alignment());
+    let block_bytes = u64::from(file.alignment());
     let mut bytes = Vec::new();
-    let mut at = 0;
-    while at < length {
-        let room = round_up(WINDOW_BYTES.min(length - at), block);
-        let buf = AlignedBuf::uncleared(index(room));
-        let (result, buf) = read_around(file, buf, at, &mut Vec::new()).await;
+    let mut position = 0;
+    while position < length {
+        let read_bytes = round_up(WINDOW_BYTES.min(length - position), block_bytes);
+        let buf = AlignedBuf::uncleared(index(read_bytes));
+        let (result, buf) = read_around(file, buf, position, &mut Vec::new()).await;
         match result {
             Ok(()) if buf.is_empty() => break,
             Ok(()) => bytes.extend_from_slice(&buf),
-            // What lies behind it still counts.
-            Err(_) => bytes.resize(bytes.len() + index(room), 0),
+            // Continue, because later parts may be readable.
+            Err(_) => bytes.resize(bytes.len() + index(read_bytes), 0),
         }
-        at += room;
+        position += read_bytes;
     }
     bytes.truncate(index(length));
     Ok(bytes)
 }
 
-/// Writes what was collected as one segment; None if there is nothing.
-async fn write(rt: &Runtime, to: &Path, saved: &mut Saved) -> Result<Option<PathBuf>, Error> {
-    let (Some(base), bytes) = (saved.base.take(), std::mem::take(&mut saved.sound)) else {
+/// Writes the batches that were collected since the last call as one segment. Returns its path, or
+/// `None` if there are no batches.
+async fn write/*>write_collected_segment*/(rt: &Runtime, target_dir: &Path, collector: &mut Saved) -> Result<Option<PathBuf>, Error> {
+    let (Some(base), bytes) = (collector.base.take(), std::mem::take(&mut collector.sound)) else {
         return Ok(None);
     };
-    rt.create_dir_all(to)
+    rt.create_dir_all(target_dir)
         .await
-        .map_err(|e| Error::io("create folder", to, e))?;
-    let path = segment_path(to, base, 0);
+        .map_err(|e| Error::io("create directory", target_dir, e))?;
+    let path = segment_path(target_dir, base, 0);
     rt.write_small(&path, bytes)
         .await
         .map_err(|e| Error::io("write segment", &path, e))?;
     Ok(Some(path))
 }
 
-/// What is collected of one partition.
-struct Saved {
-    /// Records below were deleted.
-    start: Offset,
-    /// Sound batches for the next file, and the first one's offset.
-    sound: Vec<u8>,
-    base: Option<Offset>,
-    first: Option<Offset>,
-    next: Option<Offset>,
-    /// The end of the last batch that followed a sound one, and is corrupt or cut short, as its header says.
-    begun: Offset,
+/// Collects the valid batches of one log in offset order, and records the gaps between them.
+struct Saved/*>BatchCollector*/ {
+    /// The log start offset. Records below it were deleted, and are not collected.
+    start/*>log_start*/: Offset,
+    /// The valid batches for the next output file.
+    sound/*>pending*/: Vec<u8>,
+    /// The base offset of the first pending batch.
+    base/*>pending_base_offset*/: Option<Offset>,
+    /// The base offset of the first batch that was collected.
+    first/*>first_offset*/: Option<Offset>,
+    /// The offset at which the next batch is expected. `None` before the first batch.
+    next/*>next_offset*/: Option<Offset>,
+    /// The end offset, according to its header, of the last corrupt or truncated batch that
+    /// followed a valid one.
+    begun/*>corrupt_batch_end*/: Offset,
+    /// The number of batches that were collected.
     batches: u64,
+    /// The total size of the collected batches.
     bytes: u64,
+    /// The offset ranges for which no valid batch was found.
     lost: Vec<Range<Offset>>,
 }
 
@@ -254,36 +286,39 @@ impl Saved {
         }
     }
 
-    fn walk(&mut self, bytes: &[u8]) {
+    /// Collects all valid batches in the bytes of an uncompacted segment.
+    fn walk/*>collect_all*/(&mut self, bytes: &[u8]) {
         self.walk_upto(bytes, NO_END);
     }
 
-    /// Takes the batches below an offset, and gives the bytes from the next one on.
-    fn walk_upto<'a>(&mut self, mut rest: &'a [u8], upto: Offset) -> &'a [u8] {
-        while !rest.is_empty() && self.next.unwrap_or(self.start) < upto {
+    /// Collects the valid batches below the offset `end`, and returns the remaining bytes.
+    fn walk_upto/*>collect_until*/<'a>(&mut self, mut rest: &'a [u8], end: Offset) -> &'a [u8] {
+        while !rest.is_empty() && self.next.unwrap_or(self.start) < end {
             let Some((header, batch)) = sound_batch(rest) else {
-                if let Some(unit) = Framing::Kafka.parse(rest)
-                    && unit.base_offset == self.next.unwrap_or(self.start)
+                if let Some(framed) = Framing::Kafka.parse(rest)
+                    && framed.base_offset == self.next.unwrap_or(self.start)
                 {
-                    self.begun = unit.next_offset;
+                    self.begun = framed.next_offset;
                 }
                 rest = next_sound(rest);
                 continue;
             };
-            let behind = rest.get(batch.len()..).unwrap_or_default();
-            if self.is_in_place(&header, behind) {
-                if header.next_offset() > upto {
+            let following = rest.get(batch.len()..).unwrap_or_default();
+            if self.is_in_place(&header, following) {
+                if header.next_offset() > end {
                     break;
                 }
                 self.batch(&header, batch);
             }
-            rest = behind;
+            rest = following;
         }
         rest
     }
 
-    /// Takes what lies behind the last map. The journal counts first, because the file may have batches that were cut off.
-    fn unsettled(&mut self, mut unmapped: &[u8], group: Option<&RestoredGroup>) {
+    /// Collects the batches after the last map, from the journal and from the segment's `unmapped`
+    /// bytes. The journal takes precedence, because the file may have batches that were truncated
+    /// from the log.
+    fn unsettled/*>collect_unsettled*/(&mut self, mut unmapped: &[u8], group: Option<&RestoredGroup>) {
         let Some(group) = group else {
             return self.walk(unmapped);
         };
@@ -296,19 +331,20 @@ impl Saved {
             unmapped = self.walk_upto(unmapped, lost.next_offset);
             end = end.max(match lost.next_offset {
                 NO_END => self.begun,
-                known => known,
+                lost_end => lost_end,
             });
         }
         self.end(end);
     }
 
-    /// Of a compacted segment, where offsets may jump: only around corruption something is lost.
-    fn walk_compacted(&mut self, bytes: &[u8], end: Option<Offset>) {
+    /// Collects the valid batches of a compacted segment. Gaps in its offsets are normal, so only
+    /// those around corrupt bytes count as lost.
+    fn walk_compacted/*>collect_compacted*/(&mut self, bytes: &[u8], end: Option<Offset>) {
         let mut rest = bytes;
         while !rest.is_empty() {
             match sound_batch(rest) {
                 Some((header, batch)) => {
-                    let is_new = self.next.is_none_or(|known| header.base_offset >= known);
+                    let is_new = self.next.is_none_or(|next| header.base_offset >= next);
                     if is_new && header.next_offset() > self.start {
                         self.next = Some(header.base_offset);
                     }
@@ -316,34 +352,36 @@ impl Saved {
                     self.batch(&header, batch);
                 }
                 None => {
-                    let behind = next_sound(rest);
-                    let from = self.next.unwrap_or(self.start);
-                    let upto = sound_batch(behind).map(|(header, _)| header.base_offset);
-                    if let Some(upto) = upto.or(end).filter(|upto| *upto > from) {
-                        self.lost.push(from..upto);
+                    let following = next_sound(rest);
+                    let lost_start = self.next.unwrap_or(self.start);
+                    let lost_end = sound_batch(following).map(|(header, _)| header.base_offset);
+                    if let Some(lost_end) = lost_end.or(end).filter(|lost_end| *lost_end > lost_start) {
+                        self.lost.push(lost_start..lost_end);
                     }
-                    rest = behind;
+                    rest = following;
                 }
             }
         }
         self.next = self.next.max(end);
     }
 
-    /// The checksum doesn't cover the base offset: where offsets jump, the next batch has to agree.
-    fn is_in_place(&self, header: &BatchHeader, behind: &[u8]) -> bool {
+    /// Returns whether a batch's base offset can be trusted. The checksum does not cover it, so
+    /// after a gap in the offsets the following batch must agree.
+    fn is_in_place/*>has_plausible_offset*/(&self, header: &BatchHeader, following: &[u8]) -> bool {
         let jumps = self.next.is_some_and(|next| header.base_offset > next);
-        !jumps || sound_batch(behind).is_none_or(|(h, _)| h.base_offset == header.next_offset())
+        !jumps || sound_batch(following).is_none_or(|(h, _)| h.base_offset == header.next_offset())
     }
 
-    /// What the log says it had.
-    fn end(&mut self, end: Offset) {
+    /// Records the offsets between the last collected batch and the log's `end` as lost.
+    fn end/*>mark_lost_until*/(&mut self, end: Offset) {
         let next = self.next.unwrap_or(self.start);
         if end > next {
             self.lost.push(next..end);
         }
     }
 
-    fn entry(&mut self, entry: &Entry) {
+    /// Collects a journal entry, if it is a valid batch.
+    fn entry/*>collect_entry*/(&mut self, entry: &Entry) {
         if entry.kind == EntryKind::Batch
             && let Some((header, batch)) = sound_batch(&entry.data)
         {
@@ -351,11 +389,13 @@ impl Saved {
         }
     }
 
-    fn batch(&mut self, header: &BatchHeader, batch: &[u8]) {
+    /// Appends a valid batch to the output, and records a gap before it as lost. Skips deleted
+    /// batches and duplicates.
+    fn batch/*>collect_batch*/(&mut self, header: &BatchHeader, batch: &[u8]) {
         let base = header.base_offset;
         let next = header.next_offset();
-        // Deleted, or the journal has it too.
-        if next <= self.start || self.next.is_some_and(|known| base < known) {
+        // The batch was deleted, or is both in a segment and in the journal.
+        if next <= self.start || self.next.is_some_and(|collected_end| base < collected_end) {
             return;
         }
         let expected = self.next.unwrap_or(self.start);
@@ -371,13 +411,15 @@ impl Saved {
     }
 }
 
-/// The bytes from the next sound batch on, behind the front; empty if there is none.
-fn next_sound(bytes: &[u8]) -> &[u8] {
-    for at in 1..bytes.len() {
-        if bytes.get(at + MAGIC_AT) != Some(&MAGIC) {
+/// Skips at least one byte, and returns the bytes from the next valid batch on. They are empty if
+/// there is none.
+fn next_sound/*>skip_to_valid_batch*/(bytes: &[u8]) -> &[u8] {
+    for position in 1..bytes.len() {
+        // Test the magic byte first, which is far cheaper than the checksum.
+        if bytes.get(position + MAGIC_AT) != Some(&MAGIC) {
             continue;
         }
-        let rest = bytes.get(at..).unwrap_or_default();
+        let rest = bytes.get(position..).unwrap_or_default();
         if sound_batch(rest).is_some() {
             return rest;
         }
@@ -406,41 +448,41 @@ mod tests {
     }
 
     #[test]
-    fn damage_costs_its_own_batch_only() {
+    fn damage_costs_its_own_batch_only/*>corruption_costs_its_own_batch_only*/() {
         let parts = [batch(0, 2), batch(2, 3), batch(5, 1), batch(6, 4)];
-        let sound = parts.concat();
-        // A bit in every byte of the second and the third batch.
+        let intact = parts.concat();
+        // Flip one bit in each byte of the second and the third batch in turn.
         let from = parts[0].len();
-        for at in from..from + parts[1].len() + parts[2].len() {
-            let mut bytes = sound.clone();
-            bytes[at] ^= 0x10;
-            let mut saved = Saved::new(Offset(0));
-            saved.walk(&bytes);
-            let is_second = at < from + parts[1].len();
-            let inside = at - from - if is_second { 0 } else { parts[1].len() };
+        for position in from..from + parts[1].len() + parts[2].len() {
+            let mut bytes = intact.clone();
+            bytes[position] ^= 0x10;
+            let mut collector = Saved::new(Offset(0));
+            collector.walk(&bytes);
+            let is_second = position < from + parts[1].len();
+            let inside = position - from - if is_second { 0 } else { parts[1].len() };
             // The checksum doesn't cover the leader epoch.
             if (12..16).contains(&inside) {
                 continue;
             }
-            let gone = if is_second { 2..5 } else { 5..6 };
+            let lost = if is_second { 2..5 } else { 5..6 };
             assert_eq!(
-                saved.lost,
-                [Offset(gone.start)..Offset(gone.end)],
-                "byte {at}"
+                collector.lost,
+                [Offset(lost.start)..Offset(lost.end)],
+                "byte {position}"
             );
-            assert_eq!((saved.batches, saved.next), (3, Some(Offset(10))));
+            assert_eq!((collector.batches, collector.next), (3, Some(Offset(10))));
         }
     }
 
     #[test]
     fn what_the_journal_holds_too_is_taken_once() {
-        let mut saved = Saved::new(Offset(2));
-        saved.walk(&[batch(0, 2), batch(2, 3)].concat());
-        saved.walk(&batch(2, 3));
-        saved.walk(&batch(5, 2));
-        assert_eq!((saved.batches, saved.first), (2, Some(Offset(2))));
+        let mut collector = Saved::new(Offset(2));
+        collector.walk(&[batch(0, 2), batch(2, 3)].concat());
+        collector.walk(&batch(2, 3));
+        collector.walk(&batch(5, 2));
+        assert_eq!((collector.batches, collector.first), (2, Some(Offset(2))));
         assert!(
-            saved.lost.is_empty(),
+            collector.lost.is_empty(),
             "what lies below the start was deleted"
         );
     }

@@ -1,4 +1,4 @@
-//! The part of `corelog log verify` that is about entries which no map names yet.
+//! The part of `corelog log verify` that checks the entries that no map covers yet.
 
 use std::path::Path;
 
@@ -8,40 +8,42 @@ use crate::disk::layout::{folder, segment_path};
 use crate::journal::reference::{Place, Stored};
 use crate::recovery::scan::ScannedGroup;
 
-/// What a start would miss behind a group's maps.
-pub(super) fn unsettled_findings(
-    dir: &Path,
+/// Adds findings for a group's corrupt bulk batches, and for the entries that recovery would report
+/// as lost.
+pub(super) fn unsettled_findings/*>check_unsettled_entries*/(
+    data_dir: &Path,
     group: &RestoredGroup,
-    kept: &ScannedGroup,
+    scanned: &ScannedGroup,
     findings: &mut Vec<Finding>,
 ) {
-    let folder = folder(dir, group.topic, group.partition);
-    let in_segment = |place: Place, offsets, what: &str| Finding {
-        path: segment_path(&folder, place.base_offset, 0),
-        bytes: place.position..place.written,
+    let dir = folder(data_dir, group.topic, group.partition);
+    let segment_finding = |location: Place, offsets, message: &str| Finding {
+        path: segment_path(&dir, location.base_offset, 0),
+        bytes: location.position..location.written,
         group: Some(group.group),
         offsets,
-        what: what.into(),
+        what: message.into(),
     };
-    let places = kept.places.iter().filter_map(|(_, place)| *place);
-    for place in places.filter(|place| place.stored == Stored::Stale) {
-        findings.push(in_segment(
-            place,
+    let locations = scanned.places.iter().filter_map(|(_, location)| *location);
+    for location in locations.filter(|location| location.stored == Stored::Stale) {
+        findings.push(segment_finding(
+            location,
             None,
-            "a batch is corrupt; its duplicate in the journal is sound",
+            "a batch is corrupt; its duplicate in the journal is intact",
         ));
     }
-    for (entry, _, place) in &kept.corrupt_batches {
+    for (entry, _, location) in &scanned.corrupt_batches {
         let offsets = Some(entry.base_offset..entry.next_offset);
-        findings.push(in_segment(
-            *place,
+        findings.push(segment_finding(
+            *location,
             offsets,
             "bytes are not what was written",
         ));
     }
-    if kept.corrupt_batches.is_empty() {
+    // If there are repairable batches, they are the only corruption, and were reported above.
+    if scanned.corrupt_batches.is_empty() {
         findings.extend(group.corruption.iter().map(|lost| Finding {
-            path: folder.clone(),
+            path: dir.clone(),
             bytes: 0..0,
             group: Some(group.group),
             offsets: Some(lost.base_offset..lost.next_offset),
