@@ -30,11 +30,11 @@ impl Segment {
     }
 
     fn begin_flight(&self, position: u64, upto: u64) -> Option<Range<u64>> {
-        let place = (position, upto, self.map.bytes);
+        let file_bytes = self.map.bytes;
         let id = self.map.id();
         self.log.with(|c| {
             let is_wanted = !c.disk.is_closing() && c.cache.flights.count(id) < FLIGHTS_MAX;
-            is_wanted.then(|| c.cache.begin_flight(id, place))?
+            is_wanted.then(|| c.cache.begin_flight(id, position, upto, file_bytes))?
         })
     }
 
