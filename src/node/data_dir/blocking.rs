@@ -1,16 +1,20 @@
-//! Work on files for the housekeeping thread. A disk may hang for minutes, and that thread must go on answering HTTP
-//! and hearing signals. So another thread does the work.
+//! Runs blocking file I/O on behalf of the housekeeping thread.
+//!
+//! A disk may hang for minutes, while the housekeeping thread must keep serving HTTP and handling
+//! signals.
 
-/// Gives what comes of `work`. A caller that awaits each piece of work before the next one keeps their order. Not
-/// cancel-safe: the work goes on if this is dropped, so only the end of the process may drop it.
-pub(crate) async fn on_disk<O: Send + 'static>(work: impl FnOnce() -> O + Send + 'static) -> O {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.expect("the work does not panic, and the runtime outlives its tasks")
+/// Runs `work` on tokio's blocking thread pool and returns its result.
+///
+/// Calls stay in order if the caller awaits each one before it starts the next. Not cancel-safe:
+/// `work` continues if the future is dropped, so only the exit of the process may drop it.
+pub(crate) async fn on_disk/*>run_blocking*/<O: Send + 'static>(work: impl FnOnce() -> O + Send + 'static) -> O {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.expect("the work does not panic, and the runtime outlives its tasks")
 }
 
-/// A file whose disk hangs, for tests.
+/// Simulates a hanging disk in tests.
 #[cfg(test)]
-pub(crate) mod hung {
+pub(crate) mod hung/*>hanging_file*/ {
     use std::fs::{self, File};
     use std::path::PathBuf;
     use std::process::Command;
@@ -18,17 +22,24 @@ pub(crate) mod hung {
     use std::thread::JoinHandle;
     use std::time::Duration;
 
-    /// After this time the disk goes on by itself, so that a test whose own thread hangs fails.
+    /// The time after which the file unblocks by itself, so that a blocked test fails and doesn't
+    /// hang.
     const HANG_MAX: Duration = Duration::from_secs(120);
 
-    /// A named pipe: a writer can't open it before a reader has. Its flush fails then.
-    pub(crate) struct Hung {
+    /// A file that blocks its writer until it is released.
+    ///
+    /// It is a named pipe, which a writer can't open before a reader has. The writer's fsync then
+    /// fails.
+    pub(crate) struct Hung/*>HangingFile*/ {
         release: Sender<()>,
+        /// The thread that opens the pipe. It returns whether it was released in time, and the open
+        /// pipe.
         reader: JoinHandle<(bool, File)>,
     }
 
     impl Hung {
-        pub(crate) fn at(path: PathBuf) -> Self {
+        /// Replaces the file at `path` with a named pipe.
+        pub(crate) fn at/*>create*/(path: PathBuf) -> Self {
             let _ = fs::remove_file(&path);
             assert!(
                 Command::new("mkfifo")
@@ -45,11 +56,14 @@ pub(crate) mod hung {
             Self { release, reader }
         }
 
-        /// Returns once a writer has opened the file. Panics if the caller's thread has hung with the disk.
+        /// Unblocks the file, and waits until a writer has opened it.
+        ///
+        /// Panics if the file has already timed out, which means that it has blocked the caller's
+        /// thread.
         pub(crate) fn release(self) {
             let _ = self.release.send(());
             let (is_released, _) = self.reader.join().unwrap();
-            assert!(is_released, "this thread has hung with the disk");
+            assert!(is_released, "the hanging file has blocked this thread");
         }
     }
 }

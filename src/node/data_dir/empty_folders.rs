@@ -1,7 +1,8 @@
-//! Removes the folder of a topic once this node has none of its partitions.
+//! Removes a topic's directory once this node has none of its partitions.
 //!
-//! Each core removes the folders of its own partitions, and none knows when it has removed the last one. So one task
-//! looks for all of them. It can never remove data, because the kernel only removes a folder that is empty.
+//! Each core removes the directories of its own partitions, but can't detect that it has removed
+//! the topic's last one. So one task sweeps on behalf of all cores. It can never delete data,
+//! because the kernel only removes an empty directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -10,32 +11,38 @@ use std::time::Duration;
 
 use super::blocking::on_disk;
 
-const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// The time between two scans for empty topic directories.
+const SWEEP_EVERY/*>SWEEP_INTERVAL*/: Duration = Duration::from_secs(5);
 
-/// Runs until the process ends.
-pub(crate) async fn remove_empty_topic_folders(data: PathBuf) {
+/// Periodically removes the empty directories in `topics/`. Never returns.
+pub(crate) async fn remove_empty_topic_folders/*>remove_empty_topic_dirs*/(data_dir: PathBuf) {
     let mut empty = BTreeSet::new();
     loop {
         tokio::time::sleep(SWEEP_EVERY).await;
-        let topics = data.join("topics");
-        empty = on_disk(move || sweep(&topics, &empty)).await;
+        let topics_dir = data_dir.join("topics");
+        empty = on_disk(move || sweep(&topics_dir, &empty)).await;
     }
 }
 
-/// Removes the folders that are empty, and were so `before`. Gives the other empty ones: a core may have just made
-/// them for a new partition. A folder that can't be read or removed does no harm, and is tried again.
-fn sweep(topics: &Path, before: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
-    let folders = fs::read_dir(topics).into_iter().flatten().flatten();
-    let is_empty = |path: &PathBuf| fs::read_dir(path).is_ok_and(|mut all| all.next().is_none());
-    let mut empty: BTreeSet<PathBuf> = folders.map(|entry| entry.path()).filter(is_empty).collect();
-    empty.retain(|path| !before.contains(path) || remove(path).is_err());
+/// Removes the subdirectories that are empty now and were empty at the previous sweep.
+///
+/// Returns the other empty ones, which a core may have just created for a new partition. A
+/// directory that can't be read or removed does no harm, and is retried by the next sweep.
+fn sweep/*>sweep_empty_dirs*/(topics_dir: &Path, previously_empty: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+    let entries = fs::read_dir(topics_dir).into_iter().flatten().flatten();
+    let is_empty = |path: &PathBuf| fs::read_dir(path).is_ok_and(|mut children| children.next().is_none());
+    let mut empty: BTreeSet<PathBuf> = entries.map(|entry| entry.path()).filter(is_empty).collect();
+    empty.retain(|path| !previously_empty.contains(path) || remove(path).is_err());
     empty
 }
 
-/// A core flushes this folder after it has removed a partition, and takes a missing folder for a flushed one.
-fn remove(folder: &Path) -> std::io::Result<()> {
-    File::open(folder)?.sync_all()?;
-    fs::remove_dir(folder)
+/// Syncs an empty topic directory and removes it.
+///
+/// The sync is needed because a core syncs this directory after it has removed a partition, and
+/// treats a missing directory as synced.
+fn remove/*>sync_and_remove_dir*/(dir: &Path) -> std::io::Result<()> {
+    File::open(dir)?.sync_all()?;
+    fs::remove_dir(dir)
 }
 
 #[cfg(test)]
@@ -43,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_folder_that_stays_empty_is_removed() {
+    fn only_a_folder_that_stays_empty_is_removed/*>only_a_directory_that_stays_empty_is_removed*/() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name| dir.path().join(name);
         for name in ["deleted", "new", "used/0"] {
@@ -53,7 +60,7 @@ mod tests {
         assert_eq!(empty, [path("deleted"), path("new")].into());
         fs::create_dir(path("new/0")).unwrap();
         assert_eq!(sweep(dir.path(), &empty), BTreeSet::new());
-        let left = ["deleted", "new/0", "used/0"].map(|name| path(name).exists());
-        assert_eq!(left, [false, true, true]);
+        let exists = ["deleted", "new/0", "used/0"].map(|name| path(name).exists());
+        assert_eq!(exists, [false, true, true]);
     }
 }

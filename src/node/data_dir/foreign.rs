@@ -1,33 +1,35 @@
-//! A data directory that is another program's.
+//! Refuses a data directory that belongs to Apache Kafka.
 
 use std::path::Path;
 
 use crate::error::Error;
 
 /// Files that Apache Kafka keeps beside its partitions.
-const OF_KAFKA: [&str; 3] = [
+const OF_KAFKA/*>KAFKA_FILE_NAMES*/: [&str; 3] = [
     "meta.properties",
     "recovery-point-offset-checkpoint",
     "replication-offset-checkpoint",
 ];
 
-/// Nothing may be written into a folder that holds Kafka's own data: Kafka would take it for a part of it.
+/// Checks that `dir` doesn't hold Apache Kafka's data. Kafka would treat anything written there as
+/// its own.
 ///
 /// # Errors
-/// The folder is Kafka's, and corelog has never served from it; how its topics come over.
-pub(crate) fn check_owner(dir: &Path) -> Result<(), Error> {
-    let is_ours = ["node.json", "placement"]
+/// If the directory is Kafka's and corelog has never served from it. The message explains how to
+/// migrate the topics.
+pub(crate) fn check_owner/*>check_not_kafka_dir*/(dir: &Path) -> Result<(), Error> {
+    let has_corelog_files = ["node.json", "placement"]
         .iter()
         .any(|name| dir.join(name).exists());
-    let Some(found) = OF_KAFKA.iter().find(|name| dir.join(name).exists()) else {
+    let Some(kafka_file) = OF_KAFKA.iter().find(|name| dir.join(name).exists()) else {
         return Ok(());
     };
-    if is_ours {
+    if has_corelog_files {
         return Ok(());
     }
     Err(Error::new(format!(
-        "{} holds Apache Kafka's own data ({found}), which corelog neither reads nor changes. Start with \
-         a new folder (--data DIR), and copy the topics from the running Kafka: all of them with \
+        "{} holds Apache Kafka's own data ({kafka_file}), which corelog neither reads nor changes. Start with \
+         a new directory (--data DIR), and copy the topics from the running Kafka: all of them with \
          'corelog mirror run', or one with 'corelog consume TOPIC -b KAFKA -e --read-committed --format json | \
          corelog produce TOPIC -f json'. docs/from-kafka.md has the steps",
         dir.display()
@@ -45,9 +47,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(check_owner(dir.path()), Ok(()));
         fs::write(dir.path().join("meta.properties"), "version=1\n").unwrap();
-        let refused = check_owner(dir.path()).unwrap_err().to_string();
-        assert!(refused.contains("corelog mirror run"), "{refused}");
-        // An earlier release has served from there: its records stay within reach.
+        let error = check_owner(dir.path()).unwrap_err().to_string();
+        assert!(error.contains("corelog mirror run"), "{error}");
+        // An earlier release has served from this directory, so its records must stay accessible.
         fs::write(dir.path().join("node.json"), "{}").unwrap();
         assert_eq!(check_owner(dir.path()), Ok(()));
     }

@@ -1,9 +1,11 @@
-//! Who this node is, and that nobody else uses its data.
+//! The node's identity (`node.json`) and the lock on its data directory.
 //!
-//! `node.json` in the data directory: `{"version":2,"node_id":N,"cluster_id":"<22 characters>"}`,
-//! written once, durable, and kept, but for [`crate::recover()`]. Version 1 has the same fields; its directories have no
-//! `member.json`, and get both files at their next start. `LOCK` is held by `flock` for as long as the
-//! process lives.
+//! `node.json` is `{"version":2,"node_id":N,"cluster_id":"<22
+//! characters>"}`. It is written once and durably, and only [`crate::recover()`] changes it.
+//! Version 1 has the same fields, but its directories have no `member.json`. Their next start
+//! writes both files.
+//!
+//! The process holds an `flock` on the file `LOCK` for as long as it runs.
 
 use std::fmt::Display;
 use std::fs::{File, TryLockError};
@@ -20,42 +22,47 @@ use crate::data_dir::placement;
 use crate::data_dir::sealed::{FileError, unseal_at, write};
 use crate::error::{Context, Error};
 
-const NAME: &str = "node.json";
-const VERSION: u32 = 2;
-/// The id of a node that is told none.
+/// The file in the data directory that stores the node id and the cluster id.
+const NAME/*>FILE_NAME*/: &str = "node.json";
+/// The version of `node.json` that this release writes.
+const VERSION/*>FORMAT_VERSION*/: u32 = 2;
+/// The id of a single node that starts without `--node-id`.
 const NODE_ID_DEFAULT: NodeId = NodeId(1);
 
+/// The JSON form of `node.json`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored {
+struct Stored/*>StoredIdentity*/ {
     version: u32,
     node_id: i32,
     cluster_id: String,
 }
 
+/// The id of this node and the id of its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Identity {
+pub(crate) struct Identity/*>NodeIdentity*/ {
     pub(crate) node: NodeId,
     pub(crate) cluster: ClusterId,
 }
 
-/// What a start finds in the data directory.
+/// Whether the data directory belongs to a cluster at startup.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum DirState {
-    /// No cluster has this node yet. It may have agreed to form one.
+pub(crate) enum DirState/*>DataDirState*/ {
+    /// The node belongs to no cluster yet, although it may have agreed to form one.
     Blank(Member),
+    /// The node belongs to a cluster. Holds the contents of `node.json` and `member.json`.
     Member(Identity, Member),
 }
 
-/// Held while the process lives.
+/// An exclusive lock on the data directory, which is released on drop.
 #[derive(Debug)]
-pub(crate) struct Lock(#[expect(dead_code, reason = "closing the file gives the lock back")] File);
+pub(crate) struct Lock/*>DataDirLock*/(#[expect(dead_code, reason = "closing the file releases the lock")] File);
 
-/// Takes the data directory for this process.
+/// Locks the data directory against other processes.
 ///
 /// # Errors
-/// Another process has it, or the file cannot be made.
-pub(crate) fn lock(dir: &Path) -> Result<Lock, Error> {
+/// If another process holds the lock, or the lock file can't be created.
+pub(crate) fn lock/*>lock_data_dir*/(dir: &Path) -> Result<Lock, Error> {
     let path = dir.join("LOCK");
     let file = File::options()
         .create(true)
@@ -75,36 +82,40 @@ pub(crate) fn lock(dir: &Path) -> Result<Lock, Error> {
     }
 }
 
-/// Reads who this node is. A directory without a node gets its incarnation.
+/// Loads `node.json` and `member.json` at startup.
+///
+/// A new directory gets a `member.json` with a random incarnation. A directory of the first release
+/// is upgraded to the current format.
 ///
 /// # Errors
-/// A file that is not what this writes; a `wanted` id that differs from the one that is kept.
-pub(crate) async fn read_state(
+/// If a file is corrupt, missing or too new, if a recovery was interrupted, or if `configured_id`
+/// differs from the stored node id.
+pub(crate) async fn read_state/*>load_data_dir_state*/(
     rt: &Runtime,
     dir: &Path,
-    wanted: Option<NodeId>,
+    configured_id: Option<NodeId>,
 ) -> Result<DirState, Error> {
-    let shown = dir.join(NAME);
-    let shown = shown.display();
-    let about = dir.join(member::NAME);
-    let about = about.display();
+    let identity_path = dir.join(NAME);
+    let identity_path = identity_path.display();
+    let member_path = dir.join(member::NAME);
+    let member_path = member_path.display();
     let member = Member::load(rt, dir)
         .await
-        .map_err(|error| load_error(&about, error))?;
+        .map_err(|error| load_error(&member_path, error))?;
     if member
         .as_ref()
         .is_some_and(|member| member.recovers.is_some())
     {
-        return Err(Error::in_file(about, UNDER_WAY));
+        return Err(Error::in_file(member_path, UNDER_WAY));
     }
     let (version, identity) = match load(rt, dir)
         .await
-        .map_err(|error| load_error(&shown, error))?
+        .map_err(|error| load_error(&identity_path, error))?
     {
-        Some(found) => found,
+        Some(stored) => stored,
         None if is_placed(rt, dir).await => {
             return Err(advise_restore(Error::in_file(
-                shown,
+                identity_path,
                 "is gone, and the directory is not empty",
             )));
         }
@@ -112,21 +123,21 @@ pub(crate) async fn read_state(
             let member = match member {
                 Some(member) => member.or_blank(),
                 None => {
-                    let made = Member::blank(rt.random());
-                    made.save(rt, dir).await?;
-                    made
+                    let blank = Member::blank(rt.random());
+                    blank.save(rt, dir).await?;
+                    blank
                 }
             };
             return Ok(DirState::Blank(member));
         }
     };
-    check_id(rt, dir, wanted).await?;
+    check_id(rt, dir, configured_id).await?;
     let member = match member {
         Some(member) if version == VERSION => member,
-        None if version == VERSION => return Err(advise_restore(Error::in_file(about, "is gone"))),
-        // The first release made this directory, and was the only one that has used it.
-        before => {
-            let member = before
+        None if version == VERSION => return Err(advise_restore(Error::in_file(member_path, "is gone"))),
+        // Only the first release has used this directory: upgrade its files.
+        existing => {
+            let member = existing
                 .unwrap_or_else(|| Member::blank(rt.random()))
                 .alone(identity.node);
             store(rt, dir, identity, &member).await?;
@@ -136,19 +147,19 @@ pub(crate) async fn read_state(
     Ok(DirState::Member(identity, member))
 }
 
-/// Changes nothing in the directory.
+/// Checks the configured node id against `node.json`, if that file can be read. Writes nothing.
 ///
 /// # Errors
-/// It belongs to another node than the `wanted` one.
-pub(crate) async fn check_id(
+/// If the directory belongs to a node with another id.
+pub(crate) async fn check_id/*>check_node_id*/(
     rt: &Runtime,
     dir: &Path,
-    wanted: Option<NodeId>,
+    configured_id: Option<NodeId>,
 ) -> Result<(), Error> {
-    match (load(rt, dir).await, wanted) {
-        (Ok(Some((_, identity))), Some(wanted)) if wanted != identity.node => {
+    match (load(rt, dir).await, configured_id) {
+        (Ok(Some((_, identity))), Some(configured_id)) if configured_id != identity.node => {
             Err(Error::new(format!(
-                "{} says that this is node {}, not {wanted}: a node keeps its id; start a new node \
+                "{} belongs to node {}, not {configured_id}: a node keeps its id; start a new node \
                  in a new --data DIR",
                 dir.join(NAME).display(),
                 identity.node
@@ -158,13 +169,15 @@ pub(crate) async fn check_id(
     }
 }
 
-/// What to do about a file that a start cannot do without. The copy of a member has forgotten votes.
-pub(crate) const RESTORE: &str = "restore it from a copy of the data directory; or, if the cluster has more nodes, \
+/// The advice for a missing or corrupt file that the node needs in order to start.
+///
+/// It offers an empty directory as well, because the backup of a member lacks its later votes.
+pub(crate) const RESTORE/*>RESTORE_HINT*/: &str = "restore it from a copy of the data directory; or, if the cluster has more nodes, \
     start with an empty directory";
 
-/// Of `member.json`.
-const UNDER_WAY: &str =
-    "says that `corelog log recover` was cut short: run it again, with the same --lost";
+/// The error text for an unfinished recovery. It follows the path of `member.json`.
+const UNDER_WAY/*>RECOVERY_INTERRUPTED*/: &str =
+    "shows that `corelog log recover` was cut short: run it again, with the same --lost";
 
 /// Returns the error that ends a start because `file` can't be loaded, with the remedy.
 fn load_error(file: impl Display, source: FileError) -> Error {
@@ -180,12 +193,14 @@ fn advise_restore(error: Error) -> Error {
     error.hint(format!(": {RESTORE}"))
 }
 
-/// This node belongs to a cluster from now on. Killed in between, it is as if nothing had been written,
-/// but for what it has agreed to.
+/// Durably records that this node belongs to a cluster: writes `member.json`, then `node.json`.
+///
+/// After a crash between the two writes the node is still blank, but stays bound to the cluster
+/// that it has agreed to form.
 ///
 /// # Errors
-/// What could not be written.
-pub(crate) async fn store(
+/// If a write fails.
+pub(crate) async fn store/*>save_membership*/(
     rt: &Runtime,
     dir: &Path,
     identity: Identity,
@@ -195,7 +210,8 @@ pub(crate) async fn store(
     name(rt, dir, identity).await
 }
 
-async fn name(rt: &Runtime, dir: &Path, identity: Identity) -> Result<(), Error> {
+/// Durably writes `node.json`.
+async fn name/*>save_identity*/(rt: &Runtime, dir: &Path, identity: Identity) -> Result<(), Error> {
     let stored = Stored {
         version: VERSION,
         node_id: identity.node.0,
@@ -206,12 +222,14 @@ async fn name(rt: &Runtime, dir: &Path, identity: Identity) -> Result<(), Error>
         .with_context(|| format!("write {}", dir.join(NAME).display()))
 }
 
-/// This member belongs to another cluster from now on, once its `member.json` says that it is about to. That file is
-/// written last.
+/// Completes a recovery: writes `node.json` and then `member.json` of the new cluster.
+///
+/// The old `member.json` must already record the recovery. That file is replaced last, so the node
+/// can't start after a crash between the two writes.
 ///
 /// # Errors
-/// What could not be written.
-pub(crate) async fn store_recovered(
+/// If a write fails.
+pub(crate) async fn store_recovered/*>save_recovered_membership*/(
     rt: &Runtime,
     dir: &Path,
     identity: Identity,
@@ -221,11 +239,12 @@ pub(crate) async fn store_recovered(
     member.save(rt, dir).await
 }
 
-/// Who this node is, for a tool: nothing is written.
+/// Loads `node.json` and `member.json` for an offline tool. Writes nothing.
 ///
 /// # Errors
-/// It is no member of a cluster that could have others, or a file is corrupt.
-pub(crate) async fn known(rt: &Runtime, dir: &Path) -> Result<(Identity, Member), Error> {
+/// If a file is corrupt, or the directory is blank or from the first release, which had only single
+/// nodes.
+pub(crate) async fn known/*>load_membership*/(rt: &Runtime, dir: &Path) -> Result<(Identity, Member), Error> {
     let in_file = |name: &str, error| Error::in_file(dir.join(name).display(), error);
     let identity = load(rt, dir).await.map_err(|error| in_file(NAME, error))?;
     let member = Member::load(rt, dir)
@@ -240,18 +259,18 @@ pub(crate) async fn known(rt: &Runtime, dir: &Path) -> Result<(Identity, Member)
     }
 }
 
-/// A cluster of one.
+/// Forms a new cluster with this node as its only member, and saves the membership.
 ///
 /// # Errors
-/// What could not be written.
-pub(crate) async fn form_alone(
+/// If a write fails.
+pub(crate) async fn form_alone/*>form_single_node_cluster*/(
     rt: &Runtime,
     dir: &Path,
     member: Member,
-    wanted: Option<NodeId>,
+    configured_id: Option<NodeId>,
 ) -> Result<(Identity, Member), Error> {
     let identity = Identity {
-        node: wanted.unwrap_or(NODE_ID_DEFAULT),
+        node: configured_id.unwrap_or(NODE_ID_DEFAULT),
         cluster: new_cluster(rt),
     };
     let member = member.alone(identity.node);
@@ -259,43 +278,44 @@ pub(crate) async fn form_alone(
     Ok((identity, member))
 }
 
-/// What is wrong with the files of a node that has served, each with its name.
-pub(crate) async fn flaws(rt: &Runtime, dir: &Path) -> Vec<(&'static str, String)> {
-    let known = load(rt, dir).await;
-    let mut flaws = Vec::new();
-    match &known {
-        Ok(None) if is_placed(rt, dir).await => flaws.push((NAME, "is gone".to_owned())),
+/// Checks `node.json` and `member.json`, and returns the file name and description of each problem.
+pub(crate) async fn flaws/*>find_file_problems*/(rt: &Runtime, dir: &Path) -> Vec<(&'static str, String)> {
+    let identity = load(rt, dir).await;
+    let mut problems = Vec::new();
+    match &identity {
+        Ok(None) if is_placed(rt, dir).await => problems.push((NAME, "is gone".to_owned())),
         Ok(_) => {}
-        Err(error) => flaws.push((NAME, error.to_string())),
+        Err(error) => problems.push((NAME, error.to_string())),
     }
     match Member::load(rt, dir).await {
-        // The first release had none.
-        Ok(None) if matches!(known, Ok(Some((VERSION, _)))) => {
-            flaws.push((member::NAME, "is gone".to_owned()));
+        // A missing file is normal for version 1: the first release had no `member.json`.
+        Ok(None) if matches!(identity, Ok(Some((VERSION, _)))) => {
+            problems.push((member::NAME, "is gone".to_owned()));
         }
         Ok(Some(member)) if member.recovers.is_some() => {
-            flaws.push((member::NAME, UNDER_WAY.to_owned()));
+            problems.push((member::NAME, UNDER_WAY.to_owned()));
         }
         Ok(_) => {}
-        Err(error) => flaws.push((member::NAME, error.to_string())),
+        Err(error) => problems.push((member::NAME, error.to_string())),
     }
-    flaws
+    problems
 }
 
-/// Whether a node has served from here, or was about to: the placement is written after `node.json`.
-pub(crate) async fn is_placed(rt: &Runtime, dir: &Path) -> bool {
+/// Returns whether the `placement` file exists, which means that a node has served from this
+/// directory or was about to. That file is written after `node.json`.
+pub(crate) async fn is_placed/*>has_placement_file*/(rt: &Runtime, dir: &Path) -> bool {
     let read = rt.read_small(&dir.join(placement::NAME)).await;
     !read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-pub(crate) fn new_cluster(rt: &Runtime) -> ClusterId {
+pub(crate) fn new_cluster/*>random_cluster_id*/(rt: &Runtime) -> ClusterId {
     let mut bytes = [0u8; 16];
     rt.secret_random(&mut bytes);
     ClusterId::from_random(bytes)
 }
 
-/// The file's version, and what it says. None if there is no such file.
-async fn load(rt: &Runtime, dir: &Path) -> Result<Option<(u32, Identity)>, FileError> {
+/// Returns the format version and the contents of `node.json`, or `None` if the file doesn't exist.
+async fn load/*>load_identity*/(rt: &Runtime, dir: &Path) -> Result<Option<(u32, Identity)>, FileError> {
     let bytes = match rt.read_small(&dir.join(NAME)).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -319,15 +339,15 @@ mod tests {
     use super::*;
     use crate::data_dir::sealed::seal;
 
-    async fn alone(rt: &Runtime, dir: &Path, wanted: Option<NodeId>) -> DirState {
-        let Ok(DirState::Blank(member)) = read_state(rt, dir, wanted).await else {
+    async fn alone/*>start_single_node*/(rt: &Runtime, dir: &Path, configured_id: Option<NodeId>) -> DirState {
+        let Ok(DirState::Blank(member)) = read_state(rt, dir, configured_id).await else {
             panic!("a new directory is blank");
         };
-        let (identity, member) = form_alone(rt, dir, member, wanted).await.unwrap();
+        let (identity, member) = form_alone(rt, dir, member, configured_id).await.unwrap();
         DirState::Member(identity, member)
     }
 
-    /// Its logs may say two things until then.
+    /// The node's logs may contradict each other until the recovery is complete.
     #[tokio::test(flavor = "local")]
     async fn a_node_does_not_start_before_it_is_recovered_to_the_end() {
         let rt = &Runtime::housekeeping();
@@ -337,33 +357,33 @@ mod tests {
             panic!("it is a member");
         };
         let cluster = new_cluster(rt);
-        let under_way = Member {
+        let recovering = Member {
             recovers: Some(cluster),
             ..member.clone()
         };
-        under_way.save(rt, dir).await.unwrap();
-        assert_eq!(known(rt, dir).await, Ok((identity, under_way.clone())));
+        recovering.save(rt, dir).await.unwrap();
+        assert_eq!(known(rt, dir).await, Ok((identity, recovering.clone())));
         let is_refused = async || {
             read_state(rt, dir, None)
                 .await
                 .is_err_and(|error| error.to_string().contains("cut short"))
         };
         assert!(is_refused().await);
-        let next = Identity {
+        let new_identity = Identity {
             cluster,
             ..identity
         };
-        name(rt, dir, next).await.unwrap();
+        name(rt, dir, new_identity).await.unwrap();
         assert!(is_refused().await);
-        store_recovered(rt, dir, next, &member).await.unwrap();
+        store_recovered(rt, dir, new_identity, &member).await.unwrap();
         assert_eq!(
             read_state(rt, dir, None).await,
-            Ok(DirState::Member(next, member))
+            Ok(DirState::Member(new_identity, member))
         );
     }
 
     #[tokio::test(flavor = "local")]
-    async fn decided_once_and_kept() {
+    async fn decided_once_and_kept/*>the_identity_is_decided_once_and_kept*/() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let first = alone(rt, dir.path(), Some(NodeId(4))).await;
@@ -373,29 +393,29 @@ mod tests {
         assert_eq!(identity.node, NodeId(4));
         assert_eq!(member.voters[0].incarnation, member.incarnation);
         assert_eq!(read_state(rt, dir.path(), None).await, Ok(first));
-        let refused = read_state(rt, dir.path(), Some(NodeId(5)))
+        let error = read_state(rt, dir.path(), Some(NodeId(5)))
             .await
             .unwrap_err()
             .to_string();
-        assert!(refused.contains("node 4, not 5"), "{refused}");
+        assert!(error.contains("node 4, not 5"), "{error}");
         for name in [NAME, member::NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), "{").unwrap();
-            let refused = read_state(rt, dir.path(), None)
+            let error = read_state(rt, dir.path(), None)
                 .await
                 .unwrap_err()
                 .to_string();
             assert!(
-                refused.contains("corrupt") && refused.contains(name),
-                "{refused}"
+                error.contains("corrupt") && error.contains(name),
+                "{error}"
             );
             fs::remove_file(dir.path().join(name)).unwrap();
             if name == member::NAME {
-                let refused = read_state(rt, dir.path(), None)
+                let error = read_state(rt, dir.path(), None)
                     .await
                     .unwrap_err()
                     .to_string();
-                assert!(refused.contains("member.json is gone"), "{refused}");
+                assert!(error.contains("member.json is gone"), "{error}");
             }
             fs::write(dir.path().join(name), text).unwrap();
         }
@@ -427,7 +447,7 @@ mod tests {
             read_state(rt, dir.path(), None).await,
             Ok(DirState::Blank(blank.clone()))
         );
-        // An initial member has given its word.
+        // An initial member stays bound by its agreement.
         joining.voters.append(&mut joining.learners);
         joining.save(rt, dir.path()).await.unwrap();
         assert_eq!(
@@ -459,7 +479,7 @@ mod tests {
             (node, 1)
         );
         assert_eq!(load(rt, dir.path()).await.unwrap(), Some((2, identity)));
-        // Killed between the two files: the incarnation stays.
+        // A crash between the two writes keeps the incarnation.
         fs::write(dir.path().join(NAME), seal(&old).unwrap()).unwrap();
         assert_eq!(
             read_state(rt, dir.path(), None).await,
@@ -469,7 +489,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn files_of_a_newer_version_are_no_damage() {
+    async fn files_of_a_newer_version_are_no_damage/*>files_of_a_newer_version_are_not_corrupt*/() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let _ = alone(rt, dir.path(), None).await;
@@ -477,12 +497,12 @@ mod tests {
         for name in [NAME, member::NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), newer).unwrap();
-            let refused = read_state(rt, dir.path(), None)
+            let error = read_state(rt, dir.path(), None)
                 .await
                 .unwrap_err()
                 .to_string();
-            assert!(refused.contains("start the newer version"), "{refused}");
-            assert!(!refused.contains("restore"), "{refused}");
+            assert!(error.contains("start the newer version"), "{error}");
+            assert!(!error.contains("restore"), "{error}");
             fs::write(dir.path().join(name), text).unwrap();
         }
         let Ok(DirState::Member(_, mut member)) = read_state(rt, dir.path(), None).await else {
@@ -490,21 +510,21 @@ mod tests {
         };
         member.level = LEVEL + 1;
         member.save(rt, dir.path()).await.unwrap();
-        let refused = read_state(rt, dir.path(), None)
+        let error = read_state(rt, dir.path(), None)
             .await
             .unwrap_err()
             .to_string();
         let level = format!("level {}", LEVEL + 1);
-        assert!(refused.contains(&level), "{refused}");
+        assert!(error.contains(&level), "{error}");
     }
 
     #[test]
-    fn one_process_a_directory() {
+    fn one_process_a_directory/*>only_one_process_can_lock_a_directory*/() {
         let dir = tempfile::tempdir().unwrap();
-        let held = lock(dir.path()).unwrap();
-        let refused = lock(dir.path()).unwrap_err().to_string();
-        assert!(refused.contains("in use by another process"), "{refused}");
-        drop(held);
+        let guard = lock(dir.path()).unwrap();
+        let error = lock(dir.path()).unwrap_err().to_string();
+        assert!(error.contains("in use by another process"), "{error}");
+        drop(guard);
         lock(dir.path()).unwrap();
     }
 }

@@ -1,12 +1,22 @@
-//! What a data directory is to its cluster.
+//! The file `member.json`: this node's incarnation and peer name, and the members of its cluster.
 //!
-//! `member.json` in the data directory, sealed like `node.json`:
-//! `{"version":1,"incarnation":"<16 hex digits>","level":L,"name":"a:9292","voters":[{"id":1,"node":1,
-//! "name":"a:9292","incarnation":"<16 hex digits>","address":"10.0.0.1:9292"}, …]}`. It is written
-//! before the node says a word to others, so an emptied directory is never taken for its predecessor.
-//! Version 2 has `"replaces":true` too, version 3 `"learners"`, which are like `voters`, and version 4 `"recovers"`, the
-//! id of a cluster. Version 5 has `"tls"`, the stage of TLS between nodes.
-//! Earlier programs don't know what that means, so they must not read it.
+//! It has a checksum like `node.json`. It is written before the node contacts any peer, so an
+//! emptied directory is never mistaken for its predecessor.
+//!
+//! ```text
+//! {"version":1,"incarnation":"<16 hex digits>","level":L,"name":"a:9292","voters":[
+//!  {"id":1,"node":1,"name":"a:9292","incarnation":"<16 hex digits>","address":"10.0.0.1:9292"},…]}
+//! ```
+//!
+//! | version | adds |
+//! |---|---|
+//! | 2 | `"replaces":true` |
+//! | 3 | `"learners"`, in the form of `"voters"` |
+//! | 4 | `"recovers"`, a cluster id |
+//! | 5 | `"tls"`, the stage of TLS between nodes |
+//!
+//! The file gets the lowest version that has all fields in use. So an earlier release refuses it
+//! only if it would not understand one of them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,82 +33,105 @@ use serde::{Deserialize, Serialize};
 use crate::data_dir::sealed::{FileError, unseal_at, write};
 use crate::error::{Context, Error};
 
-pub(crate) const NAME: &str = "member.json";
-const VERSION: u32 = 1;
-const VERSION_THAT_REPLACES: u32 = 2;
+/// The file in the data directory that stores a [`Member`].
+pub(crate) const NAME/*>FILE_NAME*/: &str = "member.json";
+/// The format version of a `member.json` without any optional field.
+const VERSION/*>VERSION_BASE*/: u32 = 1;
+/// The format version of `member.json` that adds the field `replaces`.
+const VERSION_THAT_REPLACES/*>VERSION_WITH_REPLACES*/: u32 = 2;
+/// The format version of `member.json` that adds the field `learners`.
 const VERSION_WITH_LEARNERS: u32 = 3;
-const VERSION_THAT_RECOVERS: u32 = 4;
+/// The format version of `member.json` that adds the field `recovers`.
+const VERSION_THAT_RECOVERS/*>VERSION_WITH_RECOVERS*/: u32 = 4;
+/// The format version of `member.json` that adds the field `tls`. It is the newest one.
 const VERSION_WITH_TLS: u32 = 5;
 
+/// This node's membership state, as stored in `member.json`: its incarnation, its peer name, and
+/// the last known members of its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Member {
-    /// A random number that was made with the directory; never 0.
+pub(crate) struct Member/*>LocalMember*/ {
+    /// The random number that identifies this data directory. Never 0.
     pub(crate) incarnation: u64,
-    /// The highest level of records that may be in the directory.
-    pub(crate) level: u16,
-    /// By which other nodes know this one. None in a cluster of one that nobody names.
+    /// The highest feature level of the records that the directory may hold.
+    pub(crate) level/*>feature_level*/: u16,
+    /// The `host:port` under which peers reach this node. `None` for a single node without a peer
+    /// name.
     pub(crate) name: Option<String>,
-    /// The members of the controller quorum, by node. Without a `node.json`, they are what this node has
-    /// agreed to form; then, and only then, there may be none.
+    /// The members of the controller quorum, sorted by node id.
+    ///
+    /// Before `node.json` exists, they are the cluster that this node has agreed to form. Only then
+    /// may the list be empty.
     pub(crate) voters: Vec<Peer>,
-    /// All other members, by node.
+    /// The members outside the controller quorum, sorted by node id.
     pub(crate) learners: Vec<Peer>,
-    /// The directory took the place of a lost one: what it doesn't have may have been promised to others all the
-    /// same.
-    pub(crate) replaces: bool,
-    /// The node is about to go on alone, as this cluster, and can't start before that is done: see
-    /// [`crate::recover()`].
-    pub(crate) recovers: Option<ClusterId>,
-    /// It is here and not in the metadata, because nodes talk before they have that.
-    pub(crate) tls: Stage,
+    /// Whether this directory has replaced a lost one. If so, the node may have cast votes and
+    /// acknowledged entries that the directory lacks.
+    pub(crate) replaces/*>is_replacement*/: bool,
+    /// The id of the new single-node cluster, while [`crate::recover()`] is in progress. The node
+    /// can't start until the recovery is complete.
+    pub(crate) recovers/*>recovery_target*/: Option<ClusterId>,
+    /// The rollout stage of TLS between nodes. It is stored here because nodes connect before they
+    /// have the metadata.
+    pub(crate) tls/*>tls_stage*/: Stage,
 }
 
-/// A member of the cluster, this one or another.
+/// One node in the stored list of members. It may be the local node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Peer {
-    /// Of the metadata.
+pub(crate) struct Peer/*>ClusterMember*/ {
+    /// The node's id, and the id of its replica in the metadata's Raft group.
     pub(crate) replica: Replica,
-    /// Empty for the only node of a cluster that nobody names.
+    /// The `host:port` under which peers reach the node. Empty for a single node without a peer
+    /// name.
     pub(crate) name: String,
+    /// The random number that identifies the node's data directory.
     pub(crate) incarnation: u64,
-    /// Where its name has led last; it may lead nowhere while everything starts.
+    /// The address to which the name last resolved. The name may fail to resolve while the whole
+    /// cluster starts.
     pub(crate) address: Option<SocketAddr>,
 }
 
-/// All nodes of the cluster, as the metadata has them.
+/// The members of the cluster according to the metadata.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct MemberList {
-    /// An initial member that has not registered yet has neither a name nor an incarnation here.
+    /// All voters and learners. An initial member that has not registered yet has no name and no
+    /// incarnation.
     pub(crate) members: Vec<MemberInfo>,
-    /// Every replica's id below was given out.
+    /// The next replica id to assign. All lower ids have been assigned.
     pub(crate) next_replica: u64,
-    /// Rises with each change of the members.
+    /// The membership epoch, which increases with each change of the members.
     pub(crate) epoch: u32,
-    /// Of the records in the metadata.
-    pub(crate) level: u16,
+    /// The feature level of the metadata's records.
+    pub(crate) level/*>feature_level*/: u16,
 }
 
+/// The JSON form of `member.json`. See [`Member`] for the fields.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored {
+struct Stored/*>StoredLocalMember*/ {
     version: u32,
+    /// The data directory's incarnation, as 16 hex digits.
     incarnation: String,
+    /// The feature level.
     level: u16,
     name: Option<String>,
     voters: Vec<StoredPeer>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     learners: Vec<StoredPeer>,
+    /// Whether this directory has replaced a lost one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     replaces: bool,
+    /// The new cluster id of a recovery that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovers: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tls: Option<Stage>,
 }
 
+/// The JSON form of a voter or learner in `member.json`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct StoredPeer {
+struct StoredPeer/*>StoredClusterMember*/ {
+    /// The id of the node's metadata replica.
     id: u64,
     node: i32,
     name: String,
@@ -107,11 +140,12 @@ struct StoredPeer {
 }
 
 impl Member {
-    /// Of a directory that is made now.
+    /// Returns the state of a new data directory, with `random` as its incarnation.
     pub(crate) fn blank(random: u64) -> Self {
         Self {
             incarnation: random.max(1),
-            // The cluster may stay at it for now, and this node get an earlier version again.
+            // The cluster may stay at the lowest feature level for now, and this node may be
+            // downgraded.
             level: *LEVELS.start(),
             name: None,
             voters: Vec::new(),
@@ -122,13 +156,14 @@ impl Member {
         }
     }
 
+    /// Returns a blank state with a random incarnation.
     #[cfg(test)]
     pub(crate) fn new() -> Self {
         Self::blank(corelog_base::entropy())
     }
 
-    /// The only node of its cluster.
-    pub(crate) fn alone(mut self, node: NodeId) -> Self {
+    /// Makes this node the only voter of its cluster.
+    pub(crate) fn alone/*>with_sole_voter*/(mut self, node: NodeId) -> Self {
         self.voters = vec![Peer {
             replica: Replica { node, id: 1 },
             name: self.name.clone().unwrap_or_default(),
@@ -138,13 +173,14 @@ impl Member {
         self
     }
 
-    /// One of the members of a cluster.
-    pub(crate) fn of(mut self, founded: &ClusterView) -> Self {
-        let mut members = founded.members.clone();
+    /// Replaces the voters and learners with the members of `view`.
+    pub(crate) fn of/*>with_members*/(mut self, view: &ClusterView) -> Self {
+        let mut members = view.members.clone();
         members.sort_by_key(|member| member.node);
-        let numbered = (1..).zip(members).map(|(place, member)| MemberInfo {
+        let numbered = (1..).zip(members).map(|(position, member)| MemberInfo {
             replica: match member.replica {
-                0 => place,
+                // Older releases send no replica ids. The position in the list is the id then.
+                0 => position,
                 replica => replica,
             },
             ..member
@@ -155,27 +191,33 @@ impl Member {
         self.without_twins()
     }
 
-    /// A restored node may give a replica id a second time, and lists of both histories may meet. This node keeps its id.
-    /// Otherwise the first member does, until the metadata decides.
-    fn without_twins(mut self) -> Self {
-        let me = self.incarnation;
-        let own = self.learners.iter().filter(|peer| peer.incarnation == me);
-        let mut ids: BTreeSet<u64> = self
+    /// Drops each learner whose replica id belongs to another member too.
+    ///
+    /// A node that was restored from a backup may assign a replica id a second time, and lists from
+    /// both histories may get merged. The local node keeps its id. Otherwise the first member does,
+    /// until the metadata decides.
+    fn without_twins/*>without_duplicate_replicas*/(mut self) -> Self {
+        let local_incarnation = self.incarnation;
+        let local_learner = self.learners.iter().filter(|peer| peer.incarnation == local_incarnation);
+        let mut replica_ids: BTreeSet<u64> = self
             .voters
             .iter()
-            .chain(own)
+            .chain(local_learner)
             .map(|peer| peer.replica.id)
             .collect();
         self.learners
-            .retain(|peer| peer.incarnation == me || ids.insert(peer.replica.id));
+            .retain(|peer| peer.incarnation == local_incarnation || replica_ids.insert(peer.replica.id));
         self
     }
 
-    /// Without a `node.json`, a node that was joining a cluster has given nobody its word. It asks again, and gets the
-    /// same answer.
-    pub(crate) fn or_blank(mut self) -> Self {
-        let me = self.incarnation;
-        if self.learners.iter().any(|peer| peer.incarnation == me) {
+    /// Discards the members that an interrupted join has saved. Only for a directory without
+    /// `node.json`.
+    ///
+    /// A joining node is a learner, and has promised nothing. It requests admission again, and gets
+    /// the same response.
+    pub(crate) fn or_blank/*>without_unfinished_join*/(mut self) -> Self {
+        let local_incarnation = self.incarnation;
+        if self.learners.iter().any(|peer| peer.incarnation == local_incarnation) {
             self.voters.clear();
             self.learners.clear();
             self.name = None;
@@ -183,23 +225,25 @@ impl Member {
         self
     }
 
-    /// As the metadata says it. `name` is by which others know this node.
-    pub(crate) fn update_from(mut self, member_list: &MemberList, name: Option<String>) -> Self {
-        let founded = ClusterView {
+    /// Adopts the members and the feature level from the metadata. `name` is this node's current
+    /// peer name.
+    pub(crate) fn update_from/*>updated_from_metadata*/(mut self, member_list: &MemberList, name: Option<String>) -> Self {
+        let view = ClusterView {
             cluster: [0; 16],
             members: member_list.members.clone(),
             next_replica: member_list.next_replica,
         };
         let before = self.clone();
-        self = self.of(&founded);
+        self = self.of(&view);
         self.level = self.level.max(member_list.level);
+        // A single node that has no stored name stays without one, so its next start may choose
+        // another.
         if member_list.members.len() > 1 || self.name.is_some() {
             self.name = name.or(self.name);
         }
         for peer in self.all_mut() {
-            let mut known = before.all();
-            // With another replica, it is another node: ids of nodes that were removed may be given out again.
-            let Some(known) = known.find(|known| known.replica == peer.replica) else {
+            // Compare replicas and not only node ids: the id of a removed node may be reused.
+            let Some(known) = before.all().find(|known| known.replica == peer.replica) else {
                 continue;
             };
             if peer.name.is_empty() {
@@ -208,7 +252,8 @@ impl Member {
             if peer.name == known.name {
                 peer.address = known.address;
             }
-            // An initial member that has not registered yet, or a member that has come back and not registered again.
+            // The metadata lags for an initial member that has not registered yet, and for a member
+            // that has not registered since it replaced its directory.
             if peer.incarnation == 0 || succeeds(known.incarnation, peer.incarnation) {
                 peer.incarnation = known.incarnation;
             }
@@ -216,35 +261,37 @@ impl Member {
         self
     }
 
-    /// With those that have joined since this directory was in use, as another member tells them. Which of them
-    /// vote is said by the metadata.
-    pub(crate) fn meet(mut self, founded: &ClusterView) -> Self {
+    /// Adds the members of a peer's `view` that have joined since this directory was last in use.
+    ///
+    /// They are added as learners, because only the metadata decides who votes.
+    pub(crate) fn meet/*>with_new_members_from*/(mut self, view: &ClusterView) -> Self {
         let is_new = |member: &&MemberInfo| {
-            let mut all = self.all();
-            !member.name.is_empty() && all.all(|peer| peer.replica.node.0 != member.node)
+            let mut known = self.all();
+            !member.name.is_empty() && known.all(|peer| peer.replica.node.0 != member.node)
         };
-        let met = founded.members.iter().filter(is_new).cloned().collect();
-        self.learners.extend(peers(met));
+        let new_members = view.members.iter().filter(is_new).cloned().collect();
+        self.learners.extend(peers(new_members));
         self.without_twins()
     }
 
-    /// All members of the cluster, this one among them.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Peer> {
+    /// Returns all voters and learners, including the local node.
+    pub(crate) fn all/*>members*/(&self) -> impl Iterator<Item = &Peer> {
         self.voters.iter().chain(&self.learners)
     }
 
-    pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
+    pub(crate) fn all_mut/*>members_mut*/(&mut self) -> impl Iterator<Item = &mut Peer> {
         self.voters.iter_mut().chain(&mut self.learners)
     }
 
-    /// This directory among them. None before the node belongs to a cluster.
-    pub(crate) fn me(&self) -> Option<&Peer> {
+    /// Returns the member with this directory's incarnation, or `None` before the node belongs to a
+    /// cluster.
+    pub(crate) fn me/*>local_entry*/(&self) -> Option<&Peer> {
         self.all().find(|peer| peer.incarnation == self.incarnation)
     }
 
-    /// The cluster of this id, as others are told of it.
-    pub(crate) fn founded(&self, cluster: [u8; 16]) -> ClusterView {
-        let told = |peer: &Peer, is_learner| MemberInfo {
+    /// Returns the members in the form that is sent to peers, under the given cluster id.
+    pub(crate) fn founded/*>to_cluster_view*/(&self, cluster: [u8; 16]) -> ClusterView {
+        let to_info = |peer: &Peer, is_learner| MemberInfo {
             node: peer.replica.node.0,
             name: peer.name.clone(),
             incarnation: peer.incarnation,
@@ -252,8 +299,8 @@ impl Member {
             is_learner,
             is_new: false,
         };
-        let voters = self.voters.iter().map(|peer| told(peer, false));
-        let learners = self.learners.iter().map(|peer| told(peer, true));
+        let voters = self.voters.iter().map(|peer| to_info(peer, false));
+        let learners = self.learners.iter().map(|peer| to_info(peer, true));
         ClusterView {
             cluster,
             members: voters.chain(learners).collect(),
@@ -261,21 +308,23 @@ impl Member {
         }
     }
 
-    /// None if the directory has no such file.
+    /// Reads `member.json`. Returns `None` if the file doesn't exist.
     ///
     /// # Errors
-    /// What is wrong with the file, as the end of a sentence that begins with its name.
+    /// If the file is unreadable, corrupt, or from a newer release.
     pub(crate) async fn load(rt: &Runtime, dir: &Path) -> Result<Option<Self>, FileError> {
         Self::parse(rt.read_small(&dir.join(NAME)).await)
     }
 
-    /// As [`Member::load`], for the checks of settings before a node starts. It blocks.
-    pub(crate) fn peek(dir: &Path) -> Result<Option<Self>, FileError> {
+    /// Reads `member.json` like [`Member::load`], but blocks. The checks of the settings use it
+    /// before the node starts.
+    pub(crate) fn peek/*>load_blocking*/(dir: &Path) -> Result<Option<Self>, FileError> {
         Self::parse(fs::read(dir.join(NAME)))
     }
 
+    /// Writes `member.json` without syncing it.
     #[cfg(test)]
-    pub(crate) fn put(&self, dir: &Path) {
+    pub(crate) fn put/*>save_blocking*/(&self, dir: &Path) {
         fs::write(
             dir.join(NAME),
             super::sealed::seal(&Stored::from(self)).unwrap(),
@@ -283,6 +332,7 @@ impl Member {
         .unwrap();
     }
 
+    /// Decodes the result of reading `member.json`. Returns `None` if the file doesn't exist.
     fn parse(read: io::Result<Vec<u8>>) -> Result<Option<Self>, FileError> {
         let bytes = match read {
             Ok(bytes) => bytes,
@@ -294,24 +344,25 @@ impl Member {
             .map(Some)
     }
 
-    /// Durable when it returns.
+    /// Durably replaces `member.json`.
     ///
     /// # Errors
-    /// What failed, with the file's name.
+    /// If the write fails. The error names the file.
     pub(crate) async fn save(&self, rt: &Runtime, dir: &Path) -> Result<(), Error> {
-        let shown = dir.join(NAME);
+        let path = dir.join(NAME);
         write(rt, dir, NAME, &Stored::from(self))
             .await
-            .with_context(|| format!("write {}", shown.display()))
+            .with_context(|| format!("write {}", path.display()))
     }
 }
 
-/// Those of the metadata.
-pub(crate) fn replicas(peers: &[Peer]) -> Vec<Replica> {
+/// Returns each member's replica in the metadata's Raft group.
+pub(crate) fn replicas/*>metadata_replicas*/(peers: &[Peer]) -> Vec<Replica> {
     peers.iter().map(|peer| peer.replica).collect()
 }
 
-fn peers(members: Vec<MemberInfo>) -> Vec<Peer> {
+/// Converts members from their wire form. Their addresses are not resolved yet.
+fn peers/*>to_cluster_members*/(members: Vec<MemberInfo>) -> Vec<Peer> {
     let peer = |member: MemberInfo| Peer {
         replica: Replica {
             node: NodeId(member.node),
@@ -324,13 +375,14 @@ fn peers(members: Vec<MemberInfo>) -> Vec<Peer> {
     members.into_iter().map(peer).collect()
 }
 
-fn hex(number: u64) -> String {
-    format!("{number:016x}")
+fn hex/*>format_incarnation*/(incarnation: u64) -> String {
+    format!("{incarnation:016x}")
 }
 
-fn unhex(text: &str) -> Result<u64, FileError> {
-    let number = u64::from_str_radix(text, 16).ok().filter(|n| *n != 0);
-    number.ok_or_else(|| FileError::invalid_field("an incarnation is no number"))
+/// Parses an incarnation from hex digits. 0 is invalid.
+fn unhex/*>parse_incarnation*/(text: &str) -> Result<u64, FileError> {
+    let incarnation = u64::from_str_radix(text, 16).ok().filter(|n| *n != 0);
+    incarnation.ok_or_else(|| FileError::invalid_field("invalid incarnation"))
 }
 
 impl From<&Peer> for StoredPeer {
@@ -404,7 +456,7 @@ impl TryFrom<Stored> for Member {
             recovers: match stored.recovers {
                 Some(id) => Some(
                     id.parse()
-                        .map_err(|()| FileError::invalid_field("an id is none"))?,
+                        .map_err(|()| FileError::invalid_field("invalid cluster id"))?,
                 ),
                 None => None,
             },

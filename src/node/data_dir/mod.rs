@@ -1,13 +1,15 @@
-//! The node's own files in the data directory: who it is, who the other members are, and which journal belongs to
-//! which core. Logs are the business of `corelog-log`. Nothing here opens a socket.
+//! The node's own files in the data directory: its identity, the members of its cluster, and the
+//! assignment of journals to cores.
+//!
+//! The logs belong to `corelog-log`. Nothing here opens a socket.
 
 pub(crate) mod blocking;
-pub(crate) mod empty_folders;
-pub(crate) mod foreign;
+pub(crate) mod empty_folders/*>empty_topic_dirs*/;
+pub(crate) mod foreign/*>kafka_dir*/;
 pub(crate) mod identity;
 pub(crate) mod member;
 pub(crate) mod permissions;
 pub(crate) mod placement;
 pub(crate) mod power_loss;
 pub(crate) mod removal;
-pub(crate) mod sealed;
+pub(crate) mod sealed/*>checksummed_json*/;

@@ -1,21 +1,26 @@
-//! A data directory is for its owner only. Its own mode decides, so the files in it keep theirs.
+//! Restricts the data directory to its owner. The directory's mode is enough for that, so the files
+//! in it keep theirs.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-const OWNER_ONLY: u32 = 0o700;
-const STICKY: u32 = 0o1000;
-/// What an unused directory may hold: a file system's own folder, and the node's certificates.
-const UNUSED: [&str; 2] = ["lost+found", "security"];
+const OWNER_ONLY/*>MODE_OWNER_ONLY*/: u32 = 0o700;
+const STICKY/*>MODE_STICKY*/: u32 = 0o1000;
+/// The mode bits that let the group or other users enter a directory.
+const MODE_SEARCH_BY_OTHERS: u32 = 0o011;
+/// The entries that a data directory may hold and still count as unused: the file system's own
+/// directory, and the node's certificates.
+const UNUSED/*>UNUSED_DIR_ENTRIES*/: [&str; 2] = ["lost+found", "security"];
 
-/// Makes the directory, or takes an unused one, for its owner only. One that is in use stays as it is: a backup may
-/// read it, or other files may live in it.
+/// Creates `dir` with mode 700, or sets that mode if `dir` exists and is unused.
+///
+/// A directory that is in use keeps its mode: a backup may read it, or it may hold other files.
 ///
 /// # Errors
-/// The directory can't be made.
-pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
+/// If the directory can't be created or listed.
+pub(crate) fn make_private/*>create_private_dir*/(dir: &Path) -> io::Result<()> {
     if !dir.is_dir() {
         fs::create_dir_all(dir.parent().unwrap_or(dir))?;
         return DirBuilder::new()
@@ -23,24 +28,24 @@ pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
             .mode(OWNER_ONLY)
             .create(dir);
     }
-    let is_spare = |entry: io::Result<fs::DirEntry>| {
+    let is_ignorable = |entry: io::Result<fs::DirEntry>| {
         entry.is_ok_and(|entry| UNUSED.iter().any(|name| entry.file_name() == *name))
     };
-    let is_unused = fs::read_dir(dir)?.all(is_spare);
-    // A directory with the sticky bit, such as /tmp, is everybody's.
+    let is_unused = fs::read_dir(dir)?.all(is_ignorable);
+    // A directory with the sticky bit, such as /tmp, is shared by all users.
     if is_unused && dir.metadata()?.mode() & STICKY == 0 {
-        // It fails for a volume of another owner. Then the warning stays.
+        // This fails for a volume of another owner. The node then only warns about the mode.
         drop(fs::set_permissions(dir, Permissions::from_mode(OWNER_ONLY)));
     }
     Ok(())
 }
 
-/// A sentence if other users can get at the files.
-pub(crate) fn openness(dir: &Path) -> Option<String> {
+/// Returns a warning if other users can access the files in `dir`.
+pub(crate) fn openness/*>permissions_warning*/(dir: &Path) -> Option<String> {
     let mode = dir.metadata().ok()?.mode() & 0o777;
-    let shown = dir.display();
-    (mode & 0o011 != 0).then(|| {
-        format!("other users of this host can read the records in {shown} (mode {mode:o}): chmod 700 {shown}")
+    let path = dir.display();
+    (mode & MODE_SEARCH_BY_OTHERS != 0).then(|| {
+        format!("other users of this host can read the records in {path} (mode {mode:o}): chmod 700 {path}")
     })
 }
 

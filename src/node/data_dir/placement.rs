@@ -1,14 +1,17 @@
-//! Which journal belongs to which core: the one fact that decides where a record is looked for.
+//! The assignment of journals to cores, which determines where the node looks for a record.
 //!
-//! A file `placement` in the data directory, JSON: `{"version":2,"epoch":E,"finished":B,
-//! "journals":["<16 hex digits>", …],"crc32c":"<8 hex digits>"}`, one journal a core. It is replaced
-//! whole (temporary file, flush, rename, flush of the folder) after every core has taken over what moves
-//! to it and before the old journals go, so a kill at any moment leaves one of the two placements,
-//! whole, with its journals.
+//! The file `placement` in the data directory lists one journal per core:
+//! `{"version":2,"epoch":E,"finished":B, "journals":["<16 hex digits>", …],"crc32c":"<8 hex
+//! digits>"}`.
 //!
-//! The first placement is written before anything votes, so no vote is ever forgotten. `finished` says
-//! that there is metadata on the disk: a start that finds none then must not take the node for a new one.
-//! Version 1 has no such field, because it was written when there was metadata.
+//! It is replaced atomically: temporary file, fsync, rename, fsync of the directory. That happens
+//! after every core has taken over the logs that move to it, and before the old journals are
+//! deleted. So a crash at any moment leaves either the old or the new placement, with all its
+//! journals.
+//!
+//! The first placement is written before any replica votes, so no vote is ever lost. `finished`
+//! means that there is metadata on the disk: a start that then finds none must not treat the node
+//! as new. Version 1 lacks this field, because it was only written once there was metadata.
 
 use std::fs;
 use std::io;
@@ -20,35 +23,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::data_dir::sealed::{unseal_at, write};
 
-pub(crate) const NAME: &str = "placement";
-const VERSION: u32 = 2;
+/// The file in the data directory that stores the [`Placement`].
+pub(crate) const NAME/*>FILE_NAME*/: &str = "placement";
+/// The version of the `placement` file that this release writes.
+const VERSION/*>FORMAT_VERSION*/: u32 = 2;
 
+/// The JSON form of the `placement` file.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored {
+struct Stored/*>StoredPlacement*/ {
     version: u32,
     epoch: u32,
-    #[serde(default = "yes")]
+    /// Whether the node's first start has completed.
+    #[serde(default = "finished_default")]
     finished: bool,
+    /// The journal id of each core, as 16 hex digits.
     journals: Vec<String>,
 }
 
-fn yes() -> bool {
+/// Returns the value of `finished` for a file of version 1, which lacks the field.
+fn finished_default() -> bool {
     true
 }
 
+/// The assignment of one journal to each core.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Placement {
-    /// Higher at every change.
+pub(crate) struct Placement/*>JournalPlacement*/ {
+    /// A counter that increases with each new assignment.
     pub(crate) epoch: u32,
-    /// By core.
+    /// The journal of each core, indexed by core id.
     pub(crate) journals: Vec<JournalId>,
-    /// Whether the first start has come to its end.
-    pub(crate) finished: bool,
+    /// Whether the node's first start has completed, so that there is metadata on the disk.
+    pub(crate) finished/*>is_initialized*/: bool,
 }
 
 impl Placement {
-    /// The one that is committed; None at the very first start.
+    /// Reads the committed placement. Returns `None` at the node's first start.
     ///
     /// # Errors
     /// If the file cannot be read or is not what `commit` writes.
@@ -71,14 +81,15 @@ impl Placement {
         }))
     }
 
-    /// What was loaded is durable when this returns: a kill may have come between its rename and the
-    /// flush of the folder, and a power loss would bring the one before back, whose journals are
-    /// about to go.
-    pub(crate) async fn make_sure(rt: &Runtime, dir: &Path) -> io::Result<()> {
+    /// Syncs the data directory, so that the loaded placement is durable.
+    ///
+    /// The previous process may have been killed between the rename and the sync. A power loss
+    /// would then bring back the earlier placement, whose journals are about to be deleted.
+    pub(crate) async fn make_sure/*>ensure_durable*/(rt: &Runtime, dir: &Path) -> io::Result<()> {
         rt.sync_dir(dir).await
     }
 
-    /// Durable when it returns.
+    /// Atomically and durably replaces the `placement` file.
     pub(crate) async fn commit(&self, rt: &Runtime, dir: &Path) -> io::Result<()> {
         let stored = Stored {
             version: VERSION,
@@ -93,29 +104,33 @@ impl Placement {
         write(rt, dir, NAME, &stored).await
     }
 
-    /// What is right for this number of cores: as before, or fresh journals under a new epoch.
-    pub(crate) fn for_cores(rt: &Runtime, before: Option<&Self>, cores: u16) -> Self {
-        match before {
-            Some(before) if before.journals.len() == usize::from(cores) => before.clone(),
+    /// Returns `previous` if it has one journal per core, or else a placement with new journals and
+    /// the next epoch.
+    pub(crate) fn for_cores(rt: &Runtime, previous: Option<&Self>, core_count: u16) -> Self {
+        match previous {
+            Some(previous) if previous.journals.len() == usize::from(core_count) => previous.clone(),
             _ => Self {
-                epoch: before.map_or(0, |before| before.epoch) + 1,
-                journals: (0..cores).map(|_| JournalId(rt.random())).collect(),
-                finished: before.is_some_and(|before| before.finished),
+                epoch: previous.map_or(0, |previous| previous.epoch) + 1,
+                journals: (0..core_count).map(|_| JournalId(rt.random())).collect(),
+                finished: previous.is_some_and(|previous| previous.finished),
             },
         }
     }
 }
 
-/// Gives the files of these journals blocks of their own. Where a copy of them was made with `cp`, a
-/// file system may let both share their blocks until one is written, and each frame would take room.
-/// Without room for that the start goes on: writes wait then until there is some.
-pub(crate) fn unshare(dir: &Path, journals: &[JournalId]) {
+/// Makes sure that the files of these journals share no disk blocks with other files.
+///
+/// After a `cp`, a copy-on-write file system may share the blocks, and each frame would then need
+/// new space. If the disk is too full to unshare them, the start continues and writes wait for
+/// space.
+pub(crate) fn unshare/*>unshare_journal_blocks*/(dir: &Path, journals: &[JournalId]) {
     for id in journals {
-        let folder = dir.join("journal").join(format!("{:016x}", id.0));
-        // The scan says what is missing.
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let journal_dir = dir.join("journal").join(format!("{:016x}", id.0));
+        // The scan of the logs reports a missing journal.
+        for entry in fs::read_dir(journal_dir).into_iter().flatten().flatten() {
             let path = entry.path();
-            // Any other error says nothing of shared blocks. The log meets it when it opens the file, and reports it.
+            // Other errors are unrelated to shared blocks. The log reports them when it opens the
+            // file.
             if let Err(error) = corelog_rt::unshare(&path)
                 && corelog_log::is_full(&error)
             {
@@ -128,19 +143,19 @@ pub(crate) fn unshare(dir: &Path, journals: &[JournalId]) {
     }
 }
 
-/// The journals that are there, whatever the placement says.
-pub(crate) async fn journals(rt: &Runtime, dir: &Path) -> io::Result<Vec<JournalId>> {
+/// Lists the journals that exist on disk, whether or not the placement names them.
+pub(crate) async fn journals/*>list_journals*/(rt: &Runtime, dir: &Path) -> io::Result<Vec<JournalId>> {
     let entries = match rt.read_dir(&dir.join("journal")).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
-    let mut found = Vec::new();
+    let mut ids = Vec::new();
     for entry in entries {
         let name = entry.name;
         let id = name.to_str().and_then(|n| u64::from_str_radix(n, 16).ok());
-        found.extend(id.map(JournalId));
+        ids.extend(id.map(JournalId));
     }
-    Ok(found)
+    Ok(ids)
 }
 
 #[cfg(test)]
@@ -163,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn one_of_the_first_release_was_finished() {
+    async fn one_of_the_first_release_was_finished/*>a_placement_of_the_first_release_counts_as_initialized*/() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let old = "{\"version\":1,\"epoch\":4,\"journals\":[\"00000000000000ff\"]}";
@@ -174,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn a_damaged_file_is_an_error() {
+    async fn a_damaged_file_is_an_error/*>a_corrupt_file_is_an_error*/() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         for text in ["", "{}", "{\"version\":3,\"epoch\":1,\"journals\":[]}"] {

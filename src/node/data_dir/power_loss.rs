@@ -1,11 +1,11 @@
-//! Whether the machine may have lost power while this node ran.
+//! Detects that the machine may have lost power while this node was running.
 //!
-//! A file `boot` in the data directory names the boot of the machine under which the node runs. It is there
-//! from before the log opens until a planned stop. A start that finds it under another boot comes after a loss
-//! of power, or of the kernel: what was written and not flushed may be gone.
+//! The file `boot` in the data directory holds the machine's boot id. It exists from before the log
+//! opens until a clean shutdown. If a start finds another boot id there, the machine has lost power
+//! or its kernel has crashed, and unflushed writes may be gone.
 //!
-//! The file then names the earlier boot until all copies of partitions here are whole again. So the next start
-//! hears of the loss too, if this process is killed before.
+//! The file then keeps the earlier boot id until all local replicas are repaired. So the next start
+//! detects the loss too, if this process is killed before that.
 
 use std::cell::Cell;
 use std::io;
@@ -14,78 +14,87 @@ use std::rc::Rc;
 
 use corelog_rt::{Runtime, Task};
 
-const NAME: &str = "boot";
+/// The file in the data directory that holds the boot id while the node runs.
+const NAME/*>FILE_NAME*/: &str = "boot";
 
-pub(crate) struct Power {
+/// The `boot` file, which shows the next start whether the machine went down under the running
+/// node.
+pub(crate) struct Power/*>PowerLossMarker*/ {
     path: PathBuf,
-    /// The present boot.
-    boot: String,
-    was_lost: bool,
-    /// The write that says that the loss is made up for.
-    writing: Option<Task<()>>,
-    /// That write is to be started, for the first time or again.
-    is_due: Rc<Cell<bool>>,
+    /// The id of the machine's current boot.
+    boot/*>boot_id*/: String,
+    /// Whether a power loss was detected, and the replicas are not yet repaired.
+    was_lost/*>has_unrepaired_loss*/: bool,
+    /// The background write of the current boot id, which records that the loss is repaired.
+    writing/*>write_task*/: Option<Task<()>>,
+    /// Whether the write of the current boot id has yet to be started or retried.
+    is_due/*>is_write_due*/: Rc<Cell<bool>>,
 }
 
 impl Power {
-    /// Durable when it returns.
+    /// Compares the stored boot id with the current one, or durably stores the current one if the
+    /// file doesn't exist.
     ///
     /// # Errors
     /// If the file cannot be read or written.
-    pub(crate) async fn under(rt: &Runtime, boot: &str, dir: &Path) -> io::Result<Self> {
+    pub(crate) async fn under/*>open*/(rt: &Runtime, boot_id: &str, dir: &Path) -> io::Result<Self> {
         let path = dir.join(NAME);
-        let before = match rt.read_small(&path).await {
-            Ok(before) => Some(before),
+        let stored_id = match rt.read_small(&path).await {
+            Ok(stored_id) => Some(stored_id),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        let was_lost = before.as_ref().is_some_and(|b| b != boot.as_bytes());
-        let power = Self {
+        let was_lost = stored_id.as_ref().is_some_and(|b| b != boot_id.as_bytes());
+        let marker = Self {
             path,
-            boot: boot.to_owned(),
+            boot: boot_id.to_owned(),
             was_lost,
             writing: None,
             is_due: Rc::new(Cell::new(was_lost)),
         };
-        if before.is_none() {
-            rt.write_small(&power.path, boot.into()).await?;
+        if stored_id.is_none() {
+            rt.write_small(&marker.path, boot_id.into()).await?;
         }
-        // The process before may have been killed before it had flushed the name.
+        // The previous process may have been killed before it synced the directory entry.
         rt.sync_dir(dir).await?;
-        Ok(power)
+        Ok(marker)
     }
 
-    /// Until all copies are whole.
-    pub(crate) fn was_lost(&self) -> bool {
+    /// Returns whether a power loss was detected, and the replicas are not yet repaired.
+    pub(crate) fn was_lost/*>has_unrepaired_loss*/(&self) -> bool {
         self.was_lost
     }
 
-    /// All copies are whole. Another task writes that. If it fails, as on a full disk, the next call tries again.
-    pub(crate) fn is_made_up_for(&mut self, rt: &Runtime) {
-        let is_first = std::mem::take(&mut self.was_lost);
+    /// Records that all replicas are repaired, by writing the current boot id in the background.
+    ///
+    /// If the write fails, as on a full disk, the next call retries it.
+    pub(crate) fn is_made_up_for/*>mark_repaired*/(&mut self, rt: &Runtime) {
+        let is_first_attempt = std::mem::take(&mut self.was_lost);
         if self.is_due.take() {
             let path = self.path.clone();
             let is_due = Rc::clone(&self.is_due);
-            let written = rt.write_small(&path, self.boot.clone().into());
+            let write = rt.write_small(&path, self.boot.clone().into());
             self.writing = Some(Task::spawn(rt, async move |_| {
-                let failure = written.await.err();
+                let failure = write.await.err();
                 is_due.set(failure.is_some());
-                if let Some(error) = failure.filter(|_| is_first) {
+                if let Some(error) = failure.filter(|_| is_first_attempt) {
                     tracing::warn!("write {}: {error}", path.display());
                 }
             }));
         }
     }
 
-    async fn written(&mut self) {
+    /// Waits for the background write, if one was started.
+    async fn written/*>wait_for_write*/(&mut self) {
         if let Some(writing) = self.writing.take() {
             writing.await;
         }
     }
 
-    /// All logs are flushed and closed.
-    pub(crate) async fn end(mut self, rt: &Runtime) {
-        // A write that came later would make the file again.
+    /// Removes the file, unless a power loss is still unrepaired. All logs must be flushed and
+    /// closed.
+    pub(crate) async fn end/*>mark_clean_shutdown*/(mut self, rt: &Runtime) {
+        // A write that finished after the removal would recreate the file.
         self.written().await;
         if !self.was_lost
             && let Err(error) = rt.remove_file(&self.path).await
@@ -101,7 +110,7 @@ mod tests {
     use crate::data_dir::blocking::hung::Hung;
 
     #[tokio::test(flavor = "local")]
-    async fn a_loss_is_known_until_it_is_made_up_for() {
+    async fn a_loss_is_known_until_it_is_made_up_for/*>a_power_loss_is_remembered_until_it_is_repaired*/() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let start = async |boot| Power::under(rt, boot, dir.path()).await.unwrap();
@@ -112,21 +121,21 @@ mod tests {
         assert!(start("c").await.was_lost(), "without power");
         assert!(
             start("c").await.was_lost(),
-            "killed before the copies were whole"
+            "killed before the replicas were repaired"
         );
         start("c").await.end(rt).await;
         assert!(start("c").await.was_lost(), "stopped before that");
-        let mut power = start("c").await;
-        let in_the_way = dir.path().join("boot.tmp");
-        std::fs::create_dir(&in_the_way).unwrap();
-        power.is_made_up_for(rt);
-        power.written().await;
+        let mut marker = start("c").await;
+        let obstacle = dir.path().join("boot.tmp");
+        std::fs::create_dir(&obstacle).unwrap();
+        marker.is_made_up_for(rt);
+        marker.written().await;
         assert!(start("c").await.was_lost(), "the write has failed");
-        std::fs::remove_dir(&in_the_way).unwrap();
-        power.is_made_up_for(rt);
-        power.written().await;
-        assert!(!power.was_lost() && !start("c").await.was_lost());
-        power.end(rt).await;
+        std::fs::remove_dir(&obstacle).unwrap();
+        marker.is_made_up_for(rt);
+        marker.written().await;
+        assert!(!marker.was_lost() && !start("c").await.was_lost());
+        marker.end(rt).await;
         assert!(!start("d").await.was_lost());
         std::fs::write(dir.path().join(NAME), "").unwrap();
         assert!(start("d").await.was_lost(), "cut short");
@@ -138,11 +147,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(NAME);
         Power::under(rt, "a", dir.path()).await.unwrap();
-        let mut power = Power::under(rt, "b", dir.path()).await.unwrap();
+        let mut marker = Power::under(rt, "b", dir.path()).await.unwrap();
         let hung = Hung::at(path.with_extension("tmp"));
-        power.is_made_up_for(rt);
+        marker.is_made_up_for(rt);
         hung.release();
-        power.end(rt).await;
+        marker.end(rt).await;
         assert!(!path.exists());
     }
 }

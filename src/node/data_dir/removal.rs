@@ -1,8 +1,11 @@
-//! That a node was removed from its cluster.
+//! The marker file of a node that was removed from its cluster.
 //!
-//! `removed` in the data directory, sealed like `node.json`: `{"version":1,"node_id":N,"cluster_id":"<22 characters>"}`.
-//! With it, a later start ends at once, also if no member answers. The file only saves asking: a start that can't
-//! read it, or whose program doesn't know it, hears the same from the members.
+//! `removed` in the data directory has a checksum like `node.json`:
+//! `{"version":1,"node_id":N,"cluster_id":"<22 characters>"}`. It makes a later start exit at once,
+//! even if no member responds.
+//!
+//! The file is only a shortcut. If it is unreadable, or the release doesn't support it, the node
+//! learns of its removal from the members.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,21 +16,26 @@ use serde::{Deserialize, Serialize};
 use crate::data_dir::identity::{DirState, Identity, read_state};
 use crate::data_dir::sealed::{unseal_at, write};
 
-const NAME: &str = "removed";
-const VERSION: u32 = 1;
-/// A node may have been removed because its disk hangs. It ends all the same.
-const WRITE_MAX: Duration = Duration::from_secs(5);
-const READ_MAX: Duration = Duration::from_secs(1);
+/// The file in the data directory that marks the node as removed.
+const NAME/*>FILE_NAME*/: &str = "removed";
+/// The version of the `removed` file that this release writes.
+const VERSION/*>FORMAT_VERSION*/: u32 = 1;
+/// The longest wait for the write of the marker. A node may have been removed because its disk
+/// hangs, and must still exit.
+const WRITE_MAX/*>WRITE_TIMEOUT*/: Duration = Duration::from_secs(5);
+/// The longest wait for the check whether a removed node holds records that the cluster lacks.
+const READ_MAX/*>READ_TIMEOUT*/: Duration = Duration::from_secs(1);
 
+/// The JSON form of the `removed` file.
 #[derive(Serialize, Deserialize, PartialEq)]
-struct Stored {
+struct Stored/*>StoredRemoval*/ {
     version: u32,
     node_id: i32,
     cluster_id: String,
 }
 
 impl Stored {
-    fn of(identity: Identity) -> Self {
+    fn of/*>new*/(identity: Identity) -> Self {
         Self {
             version: VERSION,
             node_id: identity.node.0,
@@ -36,48 +44,52 @@ impl Stored {
     }
 }
 
-/// Writes it down, if the disk allows that.
-pub(crate) async fn note(rt: &Runtime, dir: &Path, identity: Identity) {
+/// Writes the `removed` file. A failure or timeout is only logged.
+pub(crate) async fn note/*>write_marker*/(rt: &Runtime, dir: &Path, identity: Identity) {
     let path = dir.join(NAME);
     let stored = Stored::of(identity);
-    let why = match timeout(rt, WRITE_MAX, write(rt, dir, NAME, &stored)).await {
+    let reason = match timeout(rt, WRITE_MAX, write(rt, dir, NAME, &stored)).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the disk hangs".to_owned(),
     };
     let path = path.display();
     tracing::warn!(
-        "the next start has to ask other nodes whether it is a member: write {path}: {why}"
+        "the removal is not recorded, so the next start must query the other nodes: write {path}: {reason}"
     );
 }
 
-/// False for a node that was recovered since, because that one has another cluster.
-pub(crate) async fn is_noted(rt: &Runtime, dir: &Path, identity: Identity) -> bool {
+/// Returns whether the directory is marked as removed from the cluster of `identity`.
+///
+/// The marker doesn't apply to a node that was recovered since, because its cluster id has changed.
+pub(crate) async fn is_noted/*>has_marker*/(rt: &Runtime, dir: &Path, identity: Identity) -> bool {
     let bytes = rt.read_small(&dir.join(NAME)).await.unwrap_or_default();
     unseal_at::<Stored>(&bytes, VERSION).is_ok_and(|stored| stored == Stored::of(identity))
 }
 
-/// What to add to [`words`] if the directory may have the only copy of some records.
-pub(crate) async fn warning(rt: &Runtime, dir: &Path) -> Option<String> {
-    let may_have = async {
-        // Only a restored copy is removed while it is its own quorum, and it may have served until then.
-        let is_own_quorum = match read_state(rt, dir, None).await {
+/// Returns advice to append to [`words`] if the directory may hold the only copy of some records.
+pub(crate) async fn warning/*>salvage_hint*/(rt: &Runtime, dir: &Path) -> Option<String> {
+    let may_hold_only_copy = async {
+        // Only a restored backup can be removed while it is the sole voter. It may have served
+        // clients until then.
+        let is_sole_voter = match read_state(rt, dir, None).await {
             Ok(DirState::Member(identity, member)) => member
                 .voters
                 .iter()
                 .all(|voter| voter.replica.node == identity.node),
             _ => false,
         };
-        is_own_quorum || !matches!(corelog_log::has_unconfirmed_logs(rt, dir).await, Ok(false))
+        is_sole_voter || !matches!(corelog_log::has_unconfirmed_logs(rt, dir).await, Ok(false))
     };
     let dir = dir.display();
-    timeout(rt, READ_MAX, may_have).await.unwrap_or(true).then(|| {
-        format!(". Keep {dir}: it may hold records that the cluster lacks. `corelog log salvage` takes them out")
+    // If the disk doesn't respond, assume that the directory is worth keeping.
+    timeout(rt, READ_MAX, may_hold_only_copy).await.unwrap_or(true).then(|| {
+        format!(". Keep {dir}: it may hold records that the cluster lacks. `corelog log salvage` extracts them")
     })
 }
 
-/// As people are told.
-pub(crate) fn words(identity: Identity) -> String {
+/// Returns the message with which a removed node exits.
+pub(crate) fn words/*>exit_message*/(identity: Identity) -> String {
     format!(
         "node {} was removed from cluster {}, and stays stopped: disable its service. To let it join again as a \
          new node, start it with an empty --data DIR and --join",
@@ -97,15 +109,15 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        let of = |cluster| Identity {
+        let identity = |cluster| Identity {
             node: NodeId(2),
             cluster: ClusterId([cluster; 16]),
         };
-        assert!(!is_noted(rt, dir, of(7)).await);
-        note(rt, dir, of(7)).await;
-        assert!(is_noted(rt, dir, of(7)).await);
-        assert!(!is_noted(rt, dir, of(8)).await, "it was recovered since");
+        assert!(!is_noted(rt, dir, identity(7)).await);
+        note(rt, dir, identity(7)).await;
+        assert!(is_noted(rt, dir, identity(7)).await);
+        assert!(!is_noted(rt, dir, identity(8)).await, "it was recovered since");
         std::fs::write(dir.join(NAME), "{").unwrap();
-        assert!(!is_noted(rt, dir, of(7)).await, "the members say it again");
+        assert!(!is_noted(rt, dir, identity(7)).await, "a corrupt marker is ignored");
     }
 }

@@ -1,7 +1,8 @@
-//! Small JSON files that a start believes: a flipped bit that still parses must not be believed.
+//! Small JSON files with a checksum, so that a start detects a flipped bit even if the file still
+//! parses.
 //!
-//! The field `crc32c`, 8 hex digits, is the sum of the object without it, written with its keys in
-//! order and without spaces. Files of builds that had no such field are read without a check.
+//! The field `crc32c` has 8 hex digits. It is the checksum of the rest of the object, written with
+//! sorted keys and without spaces. Files from builds without this field are read unchecked.
 
 use std::fmt;
 use std::io;
@@ -13,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-const FIELD: &str = "crc32c";
+const FIELD/*>CHECKSUM_FIELD*/: &str = "crc32c";
 
 /// The reason why a checksummed file of the data directory can't be used.
 ///
@@ -63,7 +64,7 @@ impl fmt::Display for FileError {
             ),
             Self::UnsupportedFeatureLevel(level) => write!(
                 f,
-                "says that this data has feature level {level}, and this program knows levels up \
+                "has feature level {level}, and this program supports levels up \
                  to {LEVEL}: start the newer version of corelog that wrote it"
             ),
         }
@@ -79,51 +80,56 @@ impl std::error::Error for FileError {
     }
 }
 
-/// The object's text, with its sum.
-pub(crate) fn seal<T: Serialize>(stored: &T) -> io::Result<Vec<u8>> {
+/// Serializes `stored` as a JSON object, and adds the checksum field.
+pub(crate) fn seal/*>encode_checksummed*/<T: Serialize>(stored: &T) -> io::Result<Vec<u8>> {
     let mut value = serde_json::to_value(stored)?;
-    let sum = sum(&value);
+    let crc = sum(&value);
     if let Value::Object(fields) = &mut value {
-        fields.insert(FIELD.to_owned(), Value::String(sum));
+        fields.insert(FIELD.to_owned(), Value::String(crc));
     }
     Ok(serde_json::to_vec(&value)?)
 }
 
+/// Parses a JSON object, and verifies its checksum if it has one.
+///
 /// # Errors
-/// Text that is no such object, or whose sum is another one.
-pub(crate) fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+/// If the bytes are not the expected object, or the checksum doesn't match.
+pub(crate) fn unseal/*>decode_checksummed*/<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     let mut value: Value = serde_json::from_slice(bytes)?;
-    let found = value
+    let stored_crc = value
         .as_object_mut()
         .and_then(|fields| fields.remove(FIELD));
-    if found.is_some_and(|found| found != Value::String(sum(&value))) {
-        let why = "its checksum does not match";
-        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    if stored_crc.is_some_and(|stored_crc| stored_crc != Value::String(sum(&value))) {
+        let reason = "its checksum does not match";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     Ok(serde_json::from_value(value)?)
 }
 
-/// As [`unseal`], of a file that has a version: one of a newer program is told from damage.
+/// Decodes a checksummed file with a `version` field, and distinguishes a newer format from
+/// corruption.
 ///
 /// # Errors
-/// If the file is corrupt, or its version is above `newest`.
-pub(crate) fn unseal_at<T: DeserializeOwned>(bytes: &[u8], newest: u32) -> Result<T, FileError> {
+/// If the file is corrupt, or its version is above `version_max`.
+pub(crate) fn unseal_at/*>decode_versioned*/<T: DeserializeOwned>(bytes: &[u8], version_max: u32) -> Result<T, FileError> {
+    /// The one field that all versions of a file have.
     #[derive(serde::Deserialize)]
     struct Versioned {
         version: u32,
     }
+    // Read the version by itself first, because a newer file may not parse as `T`.
     let Versioned { version } = unseal(bytes).map_err(FileError::Corrupt)?;
-    if version > newest {
+    if version > version_max {
         return Err(FileError::UnsupportedVersion {
             version,
-            version_max: newest,
+            version_max,
         });
     }
     unseal(bytes).map_err(FileError::Corrupt)
 }
 
-/// Replaces a file of the directory by a sealed object. Durable when it returns.
-pub(crate) async fn write<T: Serialize>(
+/// Durably replaces the file `name` in `dir` with `stored` as checksummed JSON.
+pub(crate) async fn write/*>write_checksummed*/<T: Serialize>(
     rt: &Runtime,
     dir: &Path,
     name: &str,
@@ -132,8 +138,9 @@ pub(crate) async fn write<T: Serialize>(
     rt.write_small(&dir.join(name), seal(stored)?).await
 }
 
-/// Keys are in order: the map of a `Value` is sorted.
-fn sum(value: &Value) -> String {
+/// Returns the CRC-32C of the compact JSON text, in hex. The text is canonical, because a `Value`
+/// sorts its keys.
+fn sum/*>checksum*/(value: &Value) -> String {
     format!("{:08x}", corelog_base::crc32c(value.to_string().as_bytes()))
 }
 
@@ -150,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_is_believed() {
+    fn no_flipped_bit_is_believed/*>no_flipped_bit_changes_the_decoded_value*/() {
         let stored = Stored {
             version: 1,
             names: vec!["533c5d990de72598".to_owned(), "x".to_owned()],
@@ -167,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_sum_is_read() {
+    fn a_file_without_a_sum_is_read/*>a_file_without_a_checksum_is_read*/() {
         let read: Stored = unseal(b"{\"version\":1,\"names\":[]}").unwrap();
         assert_eq!(read.version, 1);
     }

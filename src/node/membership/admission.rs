@@ -1,5 +1,8 @@
-//! Nodes that want to become members of this cluster. A core hears their calls; the housekeeping thread asks each
-//! back, because a call may be repeated by somebody who has overheard it, and lets it in.
+//! Admits the nodes that request to join this cluster.
+//!
+//! A core receives a node's announcement. The housekeeping thread first queries that node under the
+//! announced name, because an eavesdropper could replay an announcement. Then it requests the
+//! admission from the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,112 +17,127 @@ use crate::membership::metadata_link::{JoinRequest, MetadataLink};
 use crate::membership::query::{ANSWER_MAX, ask};
 use crate::membership::split_brain::SplitBrain;
 
-/// Calls that wait. Whoever is not heard calls again.
-const CALLS_MAX: usize = 16;
-/// Nodes that are told why they have to wait.
-const REFUSED_MAX: usize = 64;
+/// The capacity of the queue of announcements. A node whose announcement is dropped repeats it.
+const CALLS_MAX/*>QUEUED_ANNOUNCEMENTS_MAX*/: usize = 16;
+/// The most nodes for which the reason of a refused admission is kept.
+const REFUSED_MAX/*>REFUSALS_MAX*/: usize = 64;
 
-/// By the names of the nodes that have called.
+/// The queued and the refused announcements, by peer name.
 #[derive(Default)]
-struct Calls {
-    /// Each name waits once. Otherwise a caller that can't be asked back would take the turns of all others.
-    waiting: BTreeSet<String>,
-    /// Why they are no members yet, or can't be reached.
-    refused: BTreeMap<String, String>,
+struct Calls/*>AdmissionState*/ {
+    /// The names that are queued or being handled. Each is queued only once, so that an unreachable
+    /// node can't starve the others.
+    waiting/*>queued*/: BTreeSet<String>,
+    /// The reason why each node was not admitted or can't be reached. The response to its next
+    /// announcement carries it.
+    refused/*>refusals*/: BTreeMap<String, String>,
 }
 
-/// Lets nodes in until it is dropped. `members` hears of callers that belong to a cluster already: see [`crate::membership::split_brain`].
-pub(crate) async fn attend(
+/// Handles announcements one at a time and admits blank nodes, until the future is dropped.
+///
+/// `on_member` gets the nodes that already belong to a cluster: see
+/// [`crate::membership::split_brain`].
+pub(crate) async fn attend/*>serve_announcements*/(
     rt: &Runtime,
     directories: &Directories,
     credentials: &Credentials,
-    (link, split_brain): (&MetadataLink, &SplitBrain),
-    members: impl Fn(Introduction),
+    link: &MetadataLink,
+    split_brain: &SplitBrain,
+    on_member: impl Fn(Introduction),
 ) {
     let state = Arc::new(Mutex::new(Calls::default()));
-    let (call, mut calls) = mpsc::channel(CALLS_MAX);
+    let (sender, mut announcements) = mpsc::channel(CALLS_MAX);
     let shared = Arc::clone(&state);
+    // This callback runs on a core, and must not block.
     directories.attend(move |name| {
         let mut state = shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if !state.waiting.contains(name) && call.try_send(name.to_owned()).is_ok() {
+        if !state.waiting.contains(name) && sender.try_send(name.to_owned()).is_ok() {
             state.waiting.insert(name.to_owned());
         }
         state.refused.get(name).cloned()
     });
-    while let Some(name) = calls.recv().await {
-        let answer = admit_caller(rt, &name, credentials, (link, split_brain), &members).await;
+    while let Some(name) = announcements.recv().await {
+        let result = admit_caller(rt, &name, credentials, link, split_brain, &on_member).await;
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
         state.waiting.remove(&name);
         state.refused.remove(&name);
-        if let Err(why) = answer {
+        if let Err(reason) = result {
             if state.refused.len() >= REFUSED_MAX {
                 state.refused.clear();
             }
-            state.refused.insert(name, why);
+            state.refused.insert(name, reason);
         }
     }
 }
 
-/// Whether a node can read the metadata of a cluster at this level. Its process would end at the first record that it
-/// can't read, and at each start again.
-pub(crate) fn knows(says: &Introduction, level: u16) -> bool {
-    *says.versions.end() >= level
+/// Returns whether `peer` can read the metadata of a cluster at this feature level.
+///
+/// Otherwise its process would exit at the first unknown record, and again at each start.
+pub(crate) fn knows/*>supports_feature_level*/(peer: &Introduction, level: u16) -> bool {
+    *peer.versions.end() >= level
 }
 
-async fn admit_caller(
+/// Queries the node that has announced itself as `name`, and requests its admission if it is blank.
+///
+/// # Errors
+/// The reason for the refusal, which is sent to that node. In these texts, "it" is the local node.
+async fn admit_caller/*>handle_announcement*/(
     rt: &Runtime,
     name: &str,
     credentials: &Credentials,
-    (link, split_brain): (&MetadataLink, &SplitBrain),
-    members: impl Fn(Introduction),
+    link: &MetadataLink,
+    split_brain: &SplitBrain,
+    on_member: impl Fn(Introduction),
 ) -> Result<(), String> {
-    let says = ask(rt, name, credentials).await;
-    let says = says.map_err(|why| {
+    let peer = ask(rt, name, credentials).await.map_err(|reason| {
         format!(
-            "it cannot reach {name} ({why}). Give this node a name that leads there from all members, with \
+            "it cannot reach {name} ({reason}). Give this node a name that all members can reach, with \
              --advertise-peers HOST:PORT"
         )
     })?;
-    if says.name != name {
+    if peer.name != name {
         return Err(format!(
             "{name} leads to the node that calls itself {}: choose another --advertise-peers HOST:PORT",
-            says.name
+            peer.name
         ));
     }
-    if says.founded.is_some() {
-        // It is a member that has moved or is new to this node, or it belongs to another cluster.
-        members(says);
+    if peer.founded.is_some() {
+        // The peer is a member that has moved or is new to this node, or it belongs to another
+        // cluster.
+        on_member(peer);
         return Ok(());
     }
-    // The new member would take writes, because no rival knows its name.
-    if let Some(why) = split_brain.refusal() {
-        return Err(format!("it lets no node in, and says: {why}"));
+    // A fenced cluster must not grow. The new member would accept writes, because the rival cluster
+    // doesn't list its name.
+    if let Some(reason) = split_brain.refusal() {
+        return Err(format!("it admits no nodes, and reports: {reason}"));
     }
-    // Before this node has the metadata, it can't let anybody in. It may need the next caller to get it.
+    // Admission needs the metadata. The wait is bounded, because this node may need the next
+    // announcement in order to get the metadata.
     let mut member_list = link.member_list.clone();
     let level = timeout(rt, ANSWER_MAX, member_list.wait_for(|list| list.level > 0)).await;
     let level = level.map_err(|_| "it is starting")?;
     let level = level
         .map(|member_list| member_list.level)
         .map_err(|_| "it is stopping")?;
-    if !knows(&says, level) {
+    if !knows(&peer, level) {
         return Err(format!(
-            "the cluster has reached feature level {level}, and {name} runs an older version of corelog, which doesn't know \
+            "the cluster has reached feature level {level}, and {name} runs an older version of corelog, which doesn't support \
              it: start a newer one there"
         ));
     }
-    let (answer, answered) = oneshot::channel();
+    let (reply_sender, reply) = oneshot::channel();
     let request = JoinRequest {
         admission: Admission {
             name: name.to_owned(),
-            incarnation: says.incarnation,
-            node: says.node_id.map(NodeId),
+            incarnation: peer.incarnation,
+            node: peer.node_id.map(NodeId),
         },
-        answer,
+        answer: reply_sender,
     };
-    // If core 0 has ended, nobody answers.
+    // If core 0 has stopped, the request is dropped, and so is the sender of the reply.
     let _ = link.join_requests.send_async(request).await;
-    answered.await.map_err(|_| "it is stopping")?
+    reply.await.map_err(|_| "it is stopping")?
 }
 
 #[cfg(test)]
@@ -132,51 +150,52 @@ mod tests {
     use crate::data_dir::member::MemberList;
     use crate::membership::responder::answer_all;
 
-    /// What a node is told that knows levels up to `known` and calls a cluster at level 4.
-    async fn calls(rt: &Runtime, known: u16) -> Result<(), String> {
+    /// Requests admission to a cluster at feature level 4 for a node that supports up to
+    /// `level_max`.
+    async fn calls/*>request_admission*/(rt: &Runtime, level_max: u16) -> Result<(), String> {
         let credentials = Credentials::default();
         let listener = rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let name = listener.local_addr().unwrap().to_string();
-        let about = Introduction {
+        let introduction = Introduction {
             incarnation: 7,
             name: name.clone(),
             join: Vec::new(),
             node_id: None,
             cores: 1,
-            versions: 2..=known,
+            versions: 2..=level_max,
             agreed: None,
             founded: None,
             hears: None,
             refuses: None,
             history: None,
         };
-        let (_told, about) = watch::channel(about);
-        let (told, member_list) = watch::channel(MemberList::default());
-        let (join_requests, entered) = flume::bounded::<JoinRequest>(1);
+        let (_sender, introduction) = watch::channel(introduction);
+        let (list_sender, member_list) = watch::channel(MemberList::default());
+        let (join_requests, requests) = flume::bounded::<JoinRequest>(1);
         let link = MetadataLink {
             member_list,
             join_requests,
         };
-        let _answering = answer_all(rt, listener, credentials.clone(), about, drop);
-        let alone = SplitBrain::default();
+        let _responder = answer_all(rt, listener, credentials.clone(), introduction, drop);
+        let no_rivals = SplitBrain::default();
         tokio::select! {
             _ = async {
-                // The call comes before this node has the metadata.
+                // The announcement arrives before this node has the metadata.
                 tokio::task::yield_now().await;
-                told.send_modify(|member_list| member_list.level = 4);
-                let request = entered.recv_async().await.unwrap();
+                list_sender.send_modify(|member_list| member_list.level = 4);
+                let request = requests.recv_async().await.unwrap();
                 request.answer.send(Ok(())).unwrap();
                 std::future::pending::<()>().await
             } => unreachable!("it is pending"),
-            answer = admit_caller(rt, &name, &credentials, (&link, &alone), drop) => answer,
+            result = admit_caller(rt, &name, &credentials, &link, &no_rivals, drop) => result,
         }
     }
 
     #[tokio::test(flavor = "local")]
     async fn a_node_that_does_not_know_the_clusters_level_stays_out() {
         let rt = &Runtime::housekeeping();
-        let why = calls(rt, 3).await.unwrap_err();
-        assert!(why.contains("has reached feature level 4"), "{why}");
+        let reason = calls(rt, 3).await.unwrap_err();
+        assert!(reason.contains("has reached feature level 4"), "{reason}");
         assert_eq!(calls(rt, LEVEL).await, Ok(()));
     }
 }

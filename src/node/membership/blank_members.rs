@@ -1,6 +1,7 @@
-//! Tells health of a member that has lost its disk, and waits for another member that is away: see `replacement.rs`.
+//! Reports a health problem if a member has lost its disk and can't rejoin because another member
+//! is down. See `replacement.rs`.
 //!
-//! No core runs on such a node, so the brokers can't tell it from one that is down.
+//! No core runs on the waiting node, so the brokers can't distinguish it from a node that is down.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -12,13 +13,19 @@ use corelog_rt::{Runtime, Task};
 
 use crate::membership::query::ask;
 
+/// The health problem of a member with an empty data directory that can't rejoin while another
+/// member is down.
 pub(crate) const REPLACEMENT_WAITS: FindingKind = FindingKind::problem("replacement_waits");
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+/// The time between two checks for a blocked replacement.
+const LOOK_EVERY/*>CHECK_INTERVAL*/: Duration = Duration::from_secs(3);
 
-/// `report` is told each change. `peers` is None in a cluster of one that other nodes can't join.
-pub(crate) async fn watch(
+/// Checks periodically for a blank member that can't rejoin, and calls `report` when the result
+/// changes.
+///
+/// `peers` is `None` for a single node that others can't join.
+pub(crate) async fn watch/*>watch_blocked_replacements*/(
     rt: &Runtime,
-    me: NodeId,
+    local_node: NodeId,
     peers: Option<(&Credentials, &Directories)>,
     report: impl Fn(Option<Finding>),
 ) -> Infallible {
@@ -28,48 +35,50 @@ pub(crate) async fn watch(
     let mut reported = None;
     loop {
         rt.sleep(LOOK_EVERY).await;
-        let found = find(rt, me, credentials.clone(), directories).await;
-        if found != reported {
-            reported.clone_from(&found);
-            report(found);
+        let finding = find(rt, local_node, credentials.clone(), directories).await;
+        if finding != reported {
+            reported.clone_from(&finding);
+            report(finding);
         }
     }
 }
 
-async fn find(
+/// Queries the disconnected members, and returns a finding if one is blank while another is down.
+async fn find/*>find_blocked_replacement*/(
     rt: &Runtime,
-    me: NodeId,
+    local_node: NodeId,
     credentials: Credentials,
     directories: &Directories,
 ) -> Option<Finding> {
     let mut members = directories.members();
-    let voters = |all: &[MemberInfo]| all.iter().filter(|one| !one.is_learner).count();
-    let voter_count = voters(&members);
+    let count_voters = |nodes: &[MemberInfo]| nodes.iter().filter(|member| !member.is_learner).count();
+    let voter_count = count_voters(&members);
     members
-        .retain(|one| one.node != me.0 && !one.is_new && !directories.is_heard(NodeId(one.node)));
+        .retain(|member| member.node != local_node.0 && !member.is_new && !directories.is_heard(NodeId(member.node)));
+    // A blocked replacement needs two disconnected members: a blank one, and one that is down.
     if members.len() < 2 {
         return None;
     }
-    let asking =
-        async move |rt: &Runtime, one: MemberInfo| (ask(rt, &one.name, &credentials).await, one);
+    let query =
+        async move |rt: &Runtime, member: MemberInfo| (ask(rt, &member.name, &credentials).await, member);
     let mut blank = Vec::new();
-    let mut away = Vec::new();
-    for (answer, member) in Task::for_each(rt, members, asking).await {
-        match answer.ok().filter(|says| says.name == member.name) {
-            Some(says) if says.founded.is_none() => blank.push(member),
+    let mut down = Vec::new();
+    for (response, member) in Task::for_each(rt, members, query).await {
+        match response.ok().filter(|peer| peer.name == member.name) {
+            Some(peer) if peer.founded.is_none() => blank.push(member),
             Some(_) => {}
-            None => away.push(member),
+            None => down.push(member),
         }
     }
-    // Nothing can be removed without the controller quorum, and health names its loss.
-    if 2 * (voters(&blank) + voters(&away)) >= voter_count {
+    // No node can be removed without the controller quorum, whose loss is reported separately.
+    if 2 * (count_voters(&blank) + count_voters(&down)) >= voter_count {
         return None;
     }
     let blank = blank.first()?.node;
-    let away = away.first()?.node;
+    let down = down.first()?.node;
     let finding = Finding::new(format!(
-        "node {blank} has an empty data directory, and can't take its place again while node {away} is away. Start node \
-         {away}. If it stays away, give up the lost directory: node {blank} then joins as a new node"
+        "node {blank} has an empty data directory, and can't rejoin while node {down} is away. Start node \
+         {down}. If it stays away, give up the lost directory: node {blank} then joins as a new node"
     ));
     Some(finding.with_command(format!("corelog cluster remove {blank}")))
 }

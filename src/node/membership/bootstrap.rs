@@ -1,5 +1,5 @@
-//! Which cluster a node belongs to: what the data directory says, what `--join` asks for, and whether
-//! the two fit.
+//! Determines a starting node's cluster from its data directory and `--join`, and checks that the
+//! two agree.
 
 use std::net::SocketAddr;
 
@@ -20,15 +20,17 @@ use crate::membership::formation_driver::{form, introduce};
 use crate::membership::reclamation::{FormerPlace, Reclaim};
 use crate::membership::transport::{TransportPlan, reached};
 
-/// The names among which this node finds itself; none if it is no member of a cluster of several, and is not to
-/// form or join one.
+/// Returns the peer names of which one may be this node's own.
+///
+/// For a new directory these are the names in `--join`. Otherwise it is the advertised or the
+/// stored name. The list is empty for a single node that neither forms nor joins a larger cluster.
 ///
 /// # Errors
-/// `--join` asks for what this data directory cannot do.
-pub(crate) fn names(settings: &Settings, past: &DirState) -> Result<Vec<PeerName>, Error> {
-    let member = match past {
+/// If `--join` differs from the cluster that this directory has agreed to form.
+pub(crate) fn names/*>candidate_names*/(settings: &Settings, dir_state: &DirState) -> Result<Vec<PeerName>, Error> {
+    let member = match dir_state {
         DirState::Blank(member) if member.voters.is_empty() => return Ok(settings.join.clone()),
-        // It was killed while it came back, and may have named any other member.
+        // The node was killed while it was rejoining. Its `--join` may name any other member.
         DirState::Blank(member) if member.replaces => member,
         DirState::Blank(member) => {
             let agreed = names_of(&member.voters);
@@ -45,57 +47,59 @@ pub(crate) fn names(settings: &Settings, past: &DirState) -> Result<Vec<PeerName
         }
         DirState::Member(_, member) => member,
     };
-    let own = match &settings.peers_advertise {
+    let local_name = match &settings.peers_advertise {
         Some(name) => Some(name.clone()),
         None => member.name.as_ref().and_then(|name| name.parse().ok()),
     };
-    Ok(own.into_iter().collect())
+    Ok(local_name.into_iter().collect())
 }
 
-/// How many other nodes are in the cluster, or form it with this one.
-pub(crate) fn others(settings: &Settings, past: &DirState) -> usize {
-    let (DirState::Blank(member) | DirState::Member(_, member)) = past;
-    let nodes = match member.all().count() {
+/// Returns the number of other nodes that are in the cluster or form it with this one.
+pub(crate) fn others/*>peer_count*/(settings: &Settings, dir_state: &DirState) -> usize {
+    let (DirState::Blank(member) | DirState::Member(_, member)) = dir_state;
+    let node_count = match member.all().count() {
         0 => settings.join.len(),
-        nodes => nodes,
+        node_count => node_count,
     };
-    nodes.saturating_sub(1)
+    node_count.saturating_sub(1)
 }
 
-fn names_of(peers: &[Peer]) -> Vec<PeerName> {
+/// Returns the valid peer names of these members, sorted.
+fn names_of/*>sorted_names*/(peers: &[Peer]) -> Vec<PeerName> {
     let names = peers.iter().filter_map(|peer| peer.name.parse().ok());
     let mut names: Vec<PeerName> = names.collect();
     names.sort();
     names
 }
 
-/// Makes a blank node a member of a cluster: of its own, or of one that it forms with others. That takes until
-/// all of them are there. A member stays what it is, unless it reclaims its place.
+/// Makes a blank node form or join a cluster, and waits for the nodes that this requires.
+///
+/// A member returns at once, unless `corelog log reclaim` was run on its directory.
 ///
 /// # Errors
-/// Why it cannot belong to the others, or what could not be written.
+/// If the node can't belong to the cluster, or a write fails.
 pub(crate) async fn enter_cluster(
     rt: &Runtime,
     settings: &Settings,
-    past: DirState,
-    own: Option<&PeerAddress>,
+    dir_state: DirState,
+    local_address: Option<&PeerAddress>,
     cores: u16,
-    board: &Board,
+    status: &Board,
 ) -> Result<(Identity, Member), Error> {
     let dir = &settings.data;
-    let member = match past {
+    let member = match dir_state {
         DirState::Member(identity, member) => {
-            return match (Reclaim::of(rt, dir, identity, &member).await?, own) {
-                (Reclaim::Asked, Some(own)) => {
-                    let (member, formation) = reclaiming(rt, identity, member, own, cores)?;
+            return match (Reclaim::of(rt, dir, identity, &member).await?, local_address) {
+                (Reclaim::Asked, Some(local_address)) => {
+                    let (member, formation) = reclaiming(rt, identity, member, local_address, cores)?;
                     form(
                         rt,
                         dir,
                         member,
-                        own,
+                        local_address,
                         formation,
                         &settings.credentials(),
-                        board,
+                        status,
                     )
                     .await
                 }
@@ -104,11 +108,12 @@ pub(crate) async fn enter_cluster(
         }
         DirState::Blank(member) => member,
     };
+    // An agreement from an earlier start takes precedence over the settings.
     let (join, node_id) = match member.me() {
-        Some(me) => (names_of(&member.voters), Some(me.replica.node)),
+        Some(local) => (names_of(&member.voters), Some(local.replica.node)),
         None => (settings.join.clone(), settings.node_id),
     };
-    let (Some(own), false) = (own, join.is_empty()) else {
+    let (Some(local_address), false) = (local_address, join.is_empty()) else {
         return form_alone(rt, dir, member, settings.node_id).await;
     };
     if settings.node_id.is_some() && settings.node_id != node_id {
@@ -118,85 +123,90 @@ pub(crate) async fn enter_cluster(
             dir.display()
         )));
     }
-    let mut me = introduce(own, &member, &join, cores);
-    me.node_id = node_id.map(|id| id.0);
+    let mut introduction = introduce(local_address, &member, &join, cores);
+    introduction.node_id = node_id.map(|id| id.0);
     let agreed = (!member.voters.is_empty()).then(|| {
+        // The cluster id is not stored yet, but follows from the members.
         let agreed = member.founded([0; 16]);
         let cluster = id_of(&agreed.members);
         ClusterView { cluster, ..agreed }
     });
-    let formation = Formation::new(me, agreed);
+    let formation = Formation::new(introduction, agreed);
     form(
         rt,
         dir,
         member,
-        own,
+        local_address,
         formation,
         &settings.credentials(),
-        board,
+        status,
     )
     .await
 }
 
-/// A directory that reclaims its place introduces itself as a blank one, under an incarnation that nobody knows.
-fn reclaiming(
+/// Returns the state with which a replaced directory reclaims its membership. It introduces itself
+/// as a blank directory with a new incarnation.
+fn reclaiming/*>prepare_reclaim*/(
     rt: &Runtime,
     identity: Identity,
     member: Member,
-    own: &PeerAddress,
+    local_address: &PeerAddress,
     cores: u16,
 ) -> Result<(Member, Formation), Error> {
-    let me = member.me().ok_or("member.json doesn't name this node")?;
-    let replica = me.replica.id;
-    let all: Vec<Peer> = member.all().cloned().collect();
+    let local = member.me().ok_or("member.json doesn't name this node")?;
+    let replica = local.replica.id;
+    let members: Vec<Peer> = member.all().cloned().collect();
     let blank = Member {
         level: member.level,
         tls: member.tls,
         ..Member::blank(rt.random())
     };
-    let me = introduce(own, &blank, &names_of(&all), cores);
+    let introduction = introduce(local_address, &blank, &names_of(&members), cores);
     Ok((
         blank,
-        Formation::reclaiming(me, FormerPlace { identity, replica }),
+        Formation::reclaiming(introduction, FormerPlace { identity, replica }),
     ))
 }
 
-/// Finds where the names of all members lead. One that leads nowhere at the moment keeps the address that it had.
-async fn locate(rt: &Runtime, member: &mut Member, listen: SocketAddr) {
+/// Resolves the names of all members. A member whose name doesn't resolve keeps its last address.
+async fn locate/*>resolve_member_addresses*/(rt: &Runtime, member: &mut Member, listen: SocketAddr) {
     let names: Vec<_> = member.all().map(|peer| peer.name.clone()).collect();
-    // All at once: each waits for a name server that may be silent.
-    let looks = Task::for_each(rt, names, async move |rt, name| {
+    // Resolve concurrently, because each lookup may wait for an unresponsive name server.
+    let lookups = Task::for_each(rt, names, async move |rt, name| {
         let name: PeerName = name.parse()?;
         let addresses = resolve(rt, &name).await?;
-        // Of this node's own addresses, the one that it has chosen.
-        let own = addresses
+        // If this is the local node's name, prefer the address on which it listens.
+        let listen_ip = addresses
             .iter()
-            .find(|at| SocketAddr::new(**at, name.port) == listen);
-        Ok::<_, String>(SocketAddr::new(*own.unwrap_or(&addresses[0]), name.port))
+            .find(|ip| SocketAddr::new(**ip, name.port) == listen);
+        Ok::<_, String>(SocketAddr::new(*listen_ip.unwrap_or(&addresses[0]), name.port))
     });
-    for (peer, look) in member.all_mut().zip(looks.await) {
-        if let Ok(found) = look {
-            peer.address = Some(found);
+    for (peer, lookup) in member.all_mut().zip(lookups.await) {
+        if let Ok(address) = lookup {
+            peer.address = Some(address);
         }
     }
 }
 
-/// What the cores need to reach other nodes. `listen` is where each does. `member` learns where its names lead.
-pub(crate) async fn transport_plan(
+/// Builds the configuration with which the cores connect to other nodes, and saves the resolved
+/// addresses in `member`.
+///
+/// `listen` has the listen address of each core.
+pub(crate) async fn transport_plan/*>build_transport_config*/(
     rt: &Runtime,
     settings: &Settings,
     identity: Identity,
     member: &mut Member,
-    own: &PeerAddress,
+    local_address: &PeerAddress,
     listen: Vec<SocketAddr>,
 ) -> TransportPlan {
     let before = member.clone();
-    locate(rt, member, own.listen).await;
-    // Where names lead is looked up at each start: a disk without room can do without the note.
+    locate(rt, member, local_address.listen).await;
+    // Names are resolved at each start, so a failed write, as on a full disk, does no harm.
     if *member != before
-        && let Err(why) = member.save(rt, &settings.data).await
+        && let Err(error) = member.save(rt, &settings.data).await
     {
-        tracing::warn!("{why}");
+        tracing::warn!("{error}");
     }
     let others = member.all();
     let others = others.filter(|peer| peer.replica.node != identity.node);
@@ -208,11 +218,12 @@ pub(crate) async fn transport_plan(
     let cores = u16::try_from(listen.len()).unwrap_or(u16::MAX);
     let join = names_of(&member.voters);
     let directories = Directories::default();
-    // Before anybody connects: names may lead nowhere for a while.
+    // Register the incarnations before any peer connects, because names may not resolve for a
+    // while.
     directories.found(member.founded(identity.cluster.0));
     directories.introduce(Introduction {
         founded: Some(member.founded(identity.cluster.0)),
-        ..introduce(own, member, &join, cores)
+        ..introduce(local_address, member, &join, cores)
     });
     let [a, b, c, ..] = rt.random().to_le_bytes();
     TransportPlan {
@@ -235,7 +246,7 @@ mod tests {
     use corelog_cluster::ClusterId;
     use corelog_peers::MemberInfo;
 
-    fn founder(names: &[&str]) -> Member {
+    fn founder/*>initial_member*/(names: &[&str]) -> Member {
         let member = |(node, name): (i32, &&str)| MemberInfo {
             node,
             name: (*name).to_owned(),
@@ -244,26 +255,26 @@ mod tests {
             is_learner: false,
             is_new: false,
         };
-        let founded = ClusterView {
+        let view = ClusterView {
             cluster: [7; 16],
             members: (1..).zip(names).map(member).collect(),
             next_replica: 0,
         };
-        let mut made = Member::new().of(&founded);
-        made.incarnation = 101;
-        made.name = names.first().map(|name| (*name).to_owned());
-        made
+        let mut local = Member::new().of(&view);
+        local.incarnation = 101;
+        local.name = names.first().map(|name| (*name).to_owned());
+        local
     }
 
-    fn check(past: &DirState, join: &str, expected: Result<&str, &str>) {
+    fn check(dir_state: &DirState, join: &str, expected: Result<&str, &str>) {
         let mut settings = Settings::default();
         if !join.is_empty() {
             settings.set("join", join).unwrap();
         }
-        match (names(&settings, past), expected) {
+        match (names(&settings, dir_state), expected) {
             (Ok(names), Ok(expected)) => assert_eq!(list(&names), expected),
-            (Err(why), Err(says)) => assert!(why.to_string().contains(says), "{why}"),
-            (form, expected) => panic!("{form:?}, not {expected:?}"),
+            (Err(error), Err(fragment)) => assert!(error.to_string().contains(fragment), "{error}"),
+            (actual, expected) => panic!("{actual:?}, not {expected:?}"),
         }
     }
 
@@ -272,14 +283,14 @@ mod tests {
         let blank = DirState::Blank(Member::new());
         check(&blank, "", Ok(""));
         check(&blank, "b:1,a:1", Ok("a:1,b:1"));
-        // It was killed before it had formed what it had agreed to.
+        // The node was killed after it had agreed to a cluster, but before it had formed it.
         let agreed = DirState::Blank(founder(&["a:1", "b:1"]));
         check(&agreed, "", Ok("a:1"));
         check(&agreed, "B:1,a:1", Ok("a:1"));
         check(&agreed, "a:1,c:1", Err("empty it to start over"));
-        let mut back = founder(&["a:1", "b:1"]);
-        back.replaces = true;
-        check(&DirState::Blank(back), "b:1", Ok("a:1"));
+        let mut rejoining = founder(&["a:1", "b:1"]);
+        rejoining.replaces = true;
+        check(&DirState::Blank(rejoining), "b:1", Ok("a:1"));
     }
 
     #[test]
@@ -291,14 +302,14 @@ mod tests {
         let member = DirState::Member(identity, founder(&["a:1", "b:1", "c:1"]));
         check(&member, "", Ok("a:1"));
         check(&member, "c:1,b:1,a:1", Ok("a:1"));
-        // Members have come and gone since.
+        // The members have changed since the first start.
         check(&member, "d:1,e:1", Ok("a:1"));
         let alone = DirState::Member(identity, Member::new().alone(NodeId(1)));
         check(&alone, "", Ok(""));
         check(&alone, "a:1,b:1", Ok(""));
     }
 
-    /// Nobody lets an old directory in, also while names lead nowhere.
+    /// A replaced directory is refused even while names don't resolve.
     #[tokio::test(flavor = "local")]
     async fn the_data_directories_of_the_others_are_known_from_the_start() {
         let rt = &Runtime::housekeeping();
@@ -315,12 +326,12 @@ mod tests {
         let lost = member.voters[1].incarnation;
         member.voters[1].incarnation = successor(lost, 1);
         let listen = SocketAddr::from(([127, 0, 0, 1], 1));
-        let own = PeerAddress {
+        let local_address = PeerAddress {
             name: "127.0.0.1:1".parse().unwrap(),
             listen,
         };
         let transport_plan =
-            transport_plan(rt, &settings, identity, &mut member, &own, vec![listen]);
+            transport_plan(rt, &settings, identity, &mut member, &local_address, vec![listen]);
         let directories = transport_plan.await.directories;
         assert!(!directories.replace(NodeId(2), lost));
         assert!(directories.replace(NodeId(2), member.voters[1].incarnation));

@@ -1,29 +1,34 @@
-//! What a node does next that looks for its cluster.
+//! The next step of a node that forms, joins or rejoins a cluster.
 
 use corelog_peers::ClusterView;
 
+/// The next step of a node that doesn't belong to a cluster yet.
 #[must_use]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Decision {
-    /// Ask again. The words say what is missing.
+pub(crate) enum Decision/*>FormationDecision*/ {
+    /// Keep querying the peers. The message describes what the node waits for.
     Wait(String),
-    /// Write down that this is the cluster to form, then call [`crate::membership::formation::Formation::agree`].
+    /// Durably record that this is the cluster to form, then call
+    /// [`crate::membership::formation::Formation::agree`].
     Agree(ClusterView),
-    /// This node is a member of this cluster from now on.
-    Enter(ClusterView),
-    /// This node was a member, and has lost the data directory `lost`. Draw an incarnation that succeeds
-    /// that one, then call [`crate::membership::formation::Formation::rejoin`].
-    Rejoin { cluster: [u8; 16], lost: u64 },
-    /// Call this member of a cluster until it lets this node in. The words say what is missing.
-    Call { member: String, why: String },
-    /// Another start with the same settings and data would end here too.
+    /// Save the membership: this node belongs to the cluster from now on.
+    Enter/*>BecomeMember*/(ClusterView),
+    /// Start to rejoin as a member that has lost its data directory. Draw a successor of the lost
+    /// incarnation, then call [`crate::membership::formation::Formation::rejoin`].
+    Rejoin { cluster: [u8; 16], lost/*>lost_incarnation*/: u64 },
+    /// Keep announcing this node to `member` until it is admitted. `reason` describes what the node
+    /// waits for.
+    Call/*>RequestAdmission*/ { member: String, why/*>reason*/: String },
+    /// Fail the start with this message. Another start with the same settings and data would fail
+    /// too.
     Refuse(String),
 }
 
-/// Which nodes a start waits for, each with the reason; none if there are none.
-pub(crate) fn waits_for<'a>(silent: impl Iterator<Item = (&'a String, &'a str)>) -> Option<String> {
-    let silent: Vec<String> = silent
-        .map(|(name, why)| format!("{name} ({why})"))
+/// Formats pairs of peer name and reason as "waits for A (reason) and B (reason)". Returns `None`
+/// if there are none.
+pub(crate) fn waits_for/*>format_waits_for*/<'a>(missing: impl Iterator<Item = (&'a String, &'a str)>) -> Option<String> {
+    let missing: Vec<String> = missing
+        .map(|(name, reason)| format!("{name} ({reason})"))
         .collect();
-    (!silent.is_empty()).then(|| format!("waits for {}", silent.join(" and ")))
+    (!missing.is_empty()).then(|| format!("waits for {}", missing.join(" and ")))
 }

@@ -1,5 +1,8 @@
-//! Finds this node among those that `--join` names, or among the members of their cluster: a node that has lost
-//! its data directory may name any of them. One that is no member is to become one.
+//! Determines this node's own peer name and listen address at startup.
+//!
+//! The node looks for itself among the names in `--join`, and then among the members of their
+//! cluster: a node that has lost its data directory may name any member. A node that is in neither
+//! list joins as a new member.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -18,187 +21,203 @@ use crate::membership::decision::waits_for;
 use crate::membership::query::ask;
 use crate::membership::relocation;
 
-/// Between two rounds of questions, while no node of `--join` answers from a cluster.
-pub(crate) const SEEK_EVERY: Duration = Duration::from_millis(500);
-/// How long a name in `--join` may take to lead to this machine. Kubernetes' name server keeps an answer for 30 s.
+/// The time between two rounds of queries, while no node in `--join` responds as a member of a
+/// cluster.
+pub(crate) const SEEK_EVERY/*>DISCOVERY_INTERVAL*/: Duration = Duration::from_millis(500);
+/// The longest wait for a name in `--join` to resolve to this machine. Kubernetes' name server
+/// caches a response for 30 s.
 const OWN_NAME_WAIT_MAX: Duration = Duration::from_secs(40);
 
-/// Whether only other nodes may be able to say who this one is. Then [`locate`] waits for them.
-pub(crate) fn seeks(past: &DirState, names: &[PeerName]) -> bool {
-    matches!(past, DirState::Blank(member) if member.voters.is_empty()) && !names.is_empty()
+/// Returns whether [`locate`] may have to wait for other nodes to determine this node's name. That
+/// is the case for a new directory with `--join`.
+pub(crate) fn seeks/*>may_need_peers*/(dir_state: &DirState, names: &[PeerName]) -> bool {
+    matches!(dir_state, DirState::Blank(member) if member.voters.is_empty()) && !names.is_empty()
 }
 
-/// As [`peer_address::locate`]. If `--join` names other members only, it names all of them and this node from now on. That
-/// takes until one of them answers; `say` is told again and again for whom this node waits.
+/// Determines this node's peer name and listen address, like [`peer_address::locate`].
+///
+/// If a blank node's `--join` names only other nodes, this waits until one of them responds. It
+/// then replaces `settings.join` with all members and this node. Meanwhile it calls `report_wait`
+/// after each round.
 ///
 /// # Errors
-/// What to add to the command line, or why this node can't belong to the cluster.
-pub(crate) async fn locate(
+/// If a flag is missing, or the node can't belong to the cluster.
+pub(crate) async fn locate/*>discover_local_address*/(
     rt: &Runtime,
     settings: &mut Settings,
-    past: &DirState,
+    dir_state: &DirState,
     names: &[PeerName],
-    mut say: impl FnMut(String),
+    mut report_wait: impl FnMut(String),
 ) -> Result<Option<PeerAddress>, Unplaced> {
-    let began = rt.now();
-    match past {
-        DirState::Blank(_) if seeks(past, names) => loop {
-            match seek(rt, settings, names, began).await? {
-                Match::Here(own) => return Ok(Some(own)),
-                Match::Elsewhere(waits) => say(waits),
+    let started_at = rt.now();
+    match dir_state {
+        DirState::Blank(_) if seeks(dir_state, names) => loop {
+            match seek(rt, settings, names, started_at).await? {
+                Match::Here(local_address) => return Ok(Some(local_address)),
+                Match::Elsewhere(reason) => report_wait(reason),
             }
             rt.sleep(SEEK_EVERY).await;
         },
         DirState::Member(identity, member) => {
             check_cluster(rt, settings, *identity, member).await?;
             let join = settings.join.clone();
-            // It was a cluster of one so far, and others are to join it.
+            // A single node without a peer name takes its name from `--join`, so that others can
+            // join it.
             if member.name.is_none()
                 && !join.is_empty()
-                && let Match::Here(own) = peer_address::find_among(rt, settings, &join).await?
+                && let Match::Here(local_address) = peer_address::find_among(rt, settings, &join).await?
             {
-                return Ok(Some(own));
+                return Ok(Some(local_address));
             }
             relocation::locate(rt, settings, member, names).await
         }
         DirState::Blank(member) => {
-            let last = member.me().and_then(|me| me.address).map(|at| at.ip());
-            let mut others = Vec::new();
+            let last_ip = member.me().and_then(|local| local.address).map(|address| address.ip());
+            let mut peer_ips = Vec::new();
             for (_, addresses) in resolve_each(rt, &names_of_peers(member)).await {
-                others.extend(addresses);
+                peer_ips.extend(addresses);
             }
-            peer_address::locate(rt, settings, names, last, &others).await
+            peer_address::locate(rt, settings, names, last_ip, &peer_ips).await
         }
     }
 }
 
-/// One round of questions. Each round looks the names up anew, because this node's own one may resolve late.
-async fn seek(
+/// Makes one attempt to find this node among `names` or the members of their cluster.
+///
+/// Each round resolves the names again, because this node's own name may resolve late.
+async fn seek/*>discovery_round*/(
     rt: &Runtime,
     settings: &mut Settings,
     names: &[PeerName],
-    began: Monotonic,
+    started_at: Monotonic,
 ) -> Result<Match, Unplaced> {
-    let why = match peer_address::find_among(rt, settings, names).await? {
-        Match::Here(own) => return Ok(Match::Here(own)),
-        Match::Elsewhere(why) => why,
+    let mismatch = match peer_address::find_among(rt, settings, names).await? {
+        Match::Here(local_address) => return Ok(Match::Here(local_address)),
+        Match::Elsewhere(mismatch) => mismatch,
     };
-    let mut silent = Vec::new();
-    let mut is_wrong = true;
-    let mut is_of_tls = true;
+    let mut failures = Vec::new();
+    let mut all_permanent = true;
+    let mut all_tls = true;
     for name in &each_address(rt, names).await {
-        let answer = ask(rt, &name.to_string(), &settings.credentials()).await;
-        is_wrong &= answer.as_ref().is_err_and(|why| why.is_final());
-        is_of_tls &= answer.as_ref().is_err_and(|why| why.is_of_tls());
-        let answer = answer.map_err(|why| why.to_string());
-        let founded = answer.and_then(|says| says.founded.ok_or("has no cluster yet".into()));
-        let members = match founded {
-            Ok(founded) => founded.members,
-            Err(why) => {
-                silent.push((name.to_string(), why));
+        let response = ask(rt, &name.to_string(), &settings.credentials()).await;
+        all_permanent &= response.as_ref().is_err_and(|error| error.is_final());
+        all_tls &= response.as_ref().is_err_and(|error| error.is_of_tls());
+        let response = response.map_err(|error| error.to_string());
+        let view = response.and_then(|peer| peer.founded.ok_or("has no cluster yet".into()));
+        let members = match view {
+            Ok(view) => view.members,
+            Err(reason) => {
+                failures.push((name.to_string(), reason));
                 continue;
             }
         };
         let mut members = names_of(&members, name);
-        let own = match peer_address::find_among(rt, settings, &members).await? {
-            Match::Here(own) => own,
-            Match::Elsewhere(_) => match late_name(rt, settings, names, began).await {
-                Some(waits) => return Ok(Match::Elsewhere(waits)),
+        let local_address = match peer_address::find_among(rt, settings, &members).await? {
+            Match::Here(local_address) => local_address,
+            Match::Elsewhere(_) => match late_name(rt, settings, names, started_at).await {
+                Some(message) => return Ok(Match::Elsewhere(message)),
                 None => peer_address::facing(rt, settings, name).await?,
             },
         };
-        if !members.contains(&own.name) {
-            members.push(own.name.clone());
+        if !members.contains(&local_address.name) {
+            members.push(local_address.name.clone());
         }
         settings.join = members;
-        return Ok(Match::Here(own));
+        return Ok(Match::Here(local_address));
     }
-    // Waiting would not help.
-    if let Some((name, why)) = silent.first().filter(|_| is_wrong) {
-        if is_of_tls {
-            return Err(format!("this node can't join {name}: {why}").into());
+    // Every peer has failed because of a wrong setting, so waiting would not help.
+    if let Some((name, reason)) = failures.first().filter(|_| all_permanent) {
+        if all_tls {
+            return Err(format!("this node can't join {name}: {reason}").into());
         }
         return Err(format!(
-            "this node can't join {name}: {why}. Name a member's port for peers in --join, and give all nodes the \
+            "this node can't join {name}: {reason}. Name a member's port for peers in --join, and give all nodes the \
              same cluster.secret"
         ).into());
     }
-    let silent = silent.iter().map(|(name, why)| (name, &**why));
-    let waits = waits_for(silent).expect("there are names, and none has led to a cluster");
+    let failures = failures.iter().map(|(name, reason)| (name, &**reason));
+    let message = waits_for(failures).expect("at least one peer was queried, and all have failed");
     Ok(Match::Elsewhere(format!(
-        "{waits}: it joins once a member answers. If it is to form a new cluster instead: {why}"
+        "{message}: it joins once a member answers. If it is to form a new cluster instead: {mismatch}"
     )))
 }
 
-/// A host name at which nobody answers may be this node's own, and still lead to its old address or nowhere. The node would
-/// then join as a new member, under its address. The name may as well be a dead member's, so the wait has an end.
-async fn late_name(
+/// Returns a message if the node should wait because an unresponsive host name in `--join` may be
+/// its own.
+///
+/// Its own name may still resolve to its old address, or not at all. The node would then join as a
+/// new member, under its IP address. The name may also be a dead member's, so the wait is bounded.
+async fn late_name/*>reason_to_wait_for_own_name*/(
     rt: &Runtime,
     settings: &Settings,
     names: &[PeerName],
-    began: Monotonic,
+    started_at: Monotonic,
 ) -> Option<String> {
-    if settings.peers_advertise.is_some() || rt.now().since(began) >= OWN_NAME_WAIT_MAX {
+    if settings.peers_advertise.is_some() || rt.now().since(started_at) >= OWN_NAME_WAIT_MAX {
         return None;
     }
     for name in names.iter().filter(|name| needs_name_server(&name.host)) {
-        if let Err(why) = ask(rt, &name.to_string(), &settings.credentials()).await {
+        if let Err(reason) = ask(rt, &name.to_string(), &settings.credentials()).await {
             return Some(format!(
-                "waits for {name} ({why}), which may be its own name. After {OWN_NAME_WAIT_MAX:?} it joins under its address"
+                "waits for {name} ({reason}), which may be its own name. After {OWN_NAME_WAIT_MAX:?} it joins under its address"
             ));
         }
     }
     None
 }
 
-/// A name with several addresses may stand for several nodes: then each address is asked.
-async fn each_address(rt: &Runtime, names: &[PeerName]) -> Vec<PeerName> {
-    let mut all = Vec::new();
+/// Replaces each name that has several non-loopback addresses with those addresses, because it may
+/// stand for several nodes.
+async fn each_address/*>expand_to_addresses*/(rt: &Runtime, names: &[PeerName]) -> Vec<PeerName> {
+    let mut targets = Vec::new();
     for (name, mut addresses) in resolve_each(rt, names).await {
         addresses.retain(|address| !address.is_loopback());
-        let at = |address| PeerName::of(SocketAddr::new(address, name.port));
+        let to_name = |address| PeerName::of(SocketAddr::new(address, name.port));
         match addresses.len() {
-            0 | 1 => all.push(name.clone()),
-            _ => all.extend(addresses.into_iter().map(at)),
+            0 | 1 => targets.push(name.clone()),
+            _ => targets.extend(addresses.into_iter().map(to_name)),
         }
     }
-    all
+    targets
 }
 
-/// All at once, because each may wait for a silent name server. A name that doesn't resolve has no address.
-async fn resolve_each(rt: &Runtime, names: &[PeerName]) -> Vec<(PeerName, Vec<IpAddr>)> {
+/// Resolves the names concurrently, because each may wait for an unresponsive name server. A name
+/// that doesn't resolve gets an empty list.
+async fn resolve_each/*>resolve_all*/(rt: &Runtime, names: &[PeerName]) -> Vec<(PeerName, Vec<IpAddr>)> {
     let resolve = async |rt: &Runtime, name: PeerName| {
         let addresses = peer_address::resolve(rt, &name).await;
         (name, addresses.unwrap_or_default())
     };
-    let mut all = Task::for_each(rt, names.to_vec(), resolve).await;
-    all.sort();
-    all
+    let mut resolved = Task::for_each(rt, names.to_vec(), resolve).await;
+    resolved.sort();
+    resolved
 }
 
-fn names_of_peers(member: &Member) -> Vec<PeerName> {
+/// Returns the valid peer names in `member.json`.
+fn names_of_peers/*>stored_member_names*/(member: &Member) -> Vec<PeerName> {
     member
         .all()
         .filter_map(|peer| peer.name.parse().ok())
         .collect()
 }
 
-/// The members' names, as the node called `asked` tells them.
-fn names_of(members: &[MemberInfo], asked: &PeerName) -> Vec<PeerName> {
+/// Returns the sorted names of the `members` that the node `queried` has reported.
+fn names_of/*>reported_member_names*/(members: &[MemberInfo], queried: &PeerName) -> Vec<PeerName> {
     let names = members.iter().filter_map(|member| member.name.parse().ok());
     let mut names: Vec<PeerName> = names.collect();
-    // It was alone so far, and is still starting: it doesn't know its own name yet. Without any name, this node
-    // would form a cluster of its own.
+    // The peer is a single node that is still starting, and has no name yet. With an empty list,
+    // this node would form a cluster of its own.
     if names.is_empty() {
-        names.push(asked.clone());
+        names.push(queried.clone());
     }
     names.sort();
     names
 }
 
-/// A member may repeat the `--join` of its first start, although members have come and gone since. But it must
-/// not name the nodes of another cluster.
-async fn check_cluster(
+/// Checks that a member's `--join` doesn't name the nodes of another cluster.
+///
+/// A member may keep the `--join` of its first start, although the members have changed since.
+async fn check_cluster/*>check_join_matches_cluster*/(
     rt: &Runtime,
     settings: &Settings,
     identity: Identity,
@@ -210,23 +229,25 @@ async fn check_cluster(
         .filter(|peer| peer.incarnation != member.incarnation);
     let others: Vec<&str> = others.map(|peer| &*peer.name).collect();
     let names = settings.join.iter().map(PeerName::to_string);
-    // Whoever names another member means this cluster. Where a name was a member's earlier, anybody may be now.
+    // One current member in `--join` is enough. The names of former members may have been reused by
+    // any node.
     if names.clone().any(|name| others.contains(&&*name)) {
         return Ok(());
     }
-    let strangers = names.filter(|name| member.all().all(|peer| peer.name != *name));
-    // All at once: some may be silent.
-    let asked = Task::for_each(rt, strangers, async move |rt, name| {
+    let unknown_names = names.filter(|name| member.all().all(|peer| peer.name != *name));
+    // Query concurrently, because some nodes may not respond.
+    let queries = Task::for_each(rt, unknown_names, async move |rt, name| {
         (ask(rt, &name, &credentials).await, name)
     });
-    for (answer, name) in asked.await {
-        let Ok(answer) = answer else {
+    for (response, name) in queries.await {
+        let Ok(response) = response else {
             continue;
         };
-        // This node was recovered without them, and they know it as it was before.
-        let knows_me = |founded: &ClusterView| founded.node_of(member.incarnation).is_some();
-        let founded = answer.founded.filter(|founded| !knows_me(founded));
-        let cluster = founded.map(|founded| ClusterId(founded.cluster));
+        // Ignore the cluster that this node has left by a recovery. It still lists this
+        // incarnation.
+        let lists_local_node = |view: &ClusterView| view.node_of(member.incarnation).is_some();
+        let view = response.founded.filter(|view| !lists_local_node(view));
+        let cluster = view.map(|view| ClusterId(view.cluster));
         if let Some(cluster) = cluster.filter(|cluster| *cluster != identity.cluster) {
             return Err(format!(
                 "{} has the data of a node of cluster {}, and {name} belongs to cluster {cluster}: leave out \
@@ -253,7 +274,7 @@ mod tests {
     #[tokio::test(flavor = "local")]
     async fn a_blank_node_waits_until_a_member_answers() {
         let rt = &Runtime::housekeeping();
-        // It has its port, and refuses connections until it listens.
+        // The socket reserves the port, and connections are refused until the peer listens.
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseport(true).unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -261,39 +282,39 @@ mod tests {
         let names = [PeerName::of(listen)];
         let mut settings = Settings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
-        let (say, mut said) = watch::channel(String::new());
+        let (report_wait, mut last_report) = watch::channel(String::new());
         let member = async {
-            let mut waits = async |why: &str| {
-                let words = format!("waits for {listen} ({why})");
-                said.wait_for(|said| said.starts_with(&words))
+            let mut wait_for_report = async |reason: &str| {
+                let prefix = format!("waits for {listen} ({reason})");
+                last_report.wait_for(|last_report| last_report.starts_with(&prefix))
                     .await
                     .unwrap();
             };
-            waits("not started").await;
+            wait_for_report("not started").await;
             let name = names[0].clone();
             let mut member = Member::new();
             member.name = Some(name.to_string());
-            let (tell, about) =
+            let (publisher, introduction) =
                 watch::channel(introduce(&PeerAddress { name, listen }, &member, &names, 1));
-            let _answering = answer_all(
+            let _responder = answer_all(
                 rt,
                 rt.listen(listen).await.unwrap(),
                 Credentials::default(),
-                about,
+                introduction,
                 drop,
             );
-            waits("has no cluster yet").await;
-            let founded = member.alone(NodeId(1)).founded([7; 16]);
-            tell.send_modify(|about| about.founded = Some(founded));
+            wait_for_report("has no cluster yet").await;
+            let view = member.alone(NodeId(1)).founded([7; 16]);
+            publisher.send_modify(|introduction| introduction.founded = Some(view));
             std::future::pending::<()>().await;
         };
-        let past = DirState::Blank(Member::new());
-        let say = |why| drop(say.send_replace(why));
-        let own = tokio::select! {
-            own = locate(rt, &mut settings, &past, &names, say) => own.unwrap().unwrap(),
+        let dir_state = DirState::Blank(Member::new());
+        let report_wait = |reason| drop(report_wait.send_replace(reason));
+        let local_address = tokio::select! {
+            local_address = locate(rt, &mut settings, &dir_state, &names, report_wait) => local_address.unwrap().unwrap(),
             () = member => unreachable!("it is pending"),
         };
-        assert_eq!(settings.join, [names[0].clone(), own.name]);
+        assert_eq!(settings.join, [names[0].clone(), local_address.name]);
     }
 
     #[tokio::test(flavor = "local")]
@@ -303,33 +324,33 @@ mod tests {
         let listen = listener.local_addr().unwrap();
         let names = [PeerName::of(listen)];
         let name = PeerName::of(listen);
-        let about = introduce(&PeerAddress { name, listen }, &Member::new(), &names, 1);
-        let (_tell, about) = watch::channel(about);
-        let _answering = answer_all(
+        let introduction = introduce(&PeerAddress { name, listen }, &Member::new(), &names, 1);
+        let (_publisher, introduction) = watch::channel(introduction);
+        let _responder = answer_all(
             rt,
             listener,
             Credentials {
                 secret: corelog_peers::Secret::new("another one"),
                 tls: None,
             },
-            about,
+            introduction,
             drop,
         );
         let mut settings = Settings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
-        let past = DirState::Blank(Member::new());
-        let say = |why| panic!("{why}");
-        let placed = locate(rt, &mut settings, &past, &names, say).await;
-        let why = crate::Error::from(placed.map(drop).unwrap_err()).to_string();
-        assert!(why.contains("different values of cluster.secret"), "{why}");
+        let dir_state = DirState::Blank(Member::new());
+        let report_wait = |reason| panic!("{reason}");
+        let result = locate(rt, &mut settings, &dir_state, &names, report_wait).await;
+        let reason = crate::Error::from(result.map(drop).unwrap_err()).to_string();
+        assert!(reason.contains("different values of cluster.secret"), "{reason}");
     }
 
     #[test]
-    fn a_lone_node_that_starts_is_asked_by_the_name_that_it_was_found_under() {
-        let asked: PeerName = "a:1".parse().unwrap();
+    fn a_lone_node_that_starts_is_asked_by_the_name_that_it_was_found_under/*>a_starting_single_node_is_listed_under_the_queried_name*/() {
+        let queried: PeerName = "a:1".parse().unwrap();
         let mut alone = Member::new().alone(NodeId(1));
-        let members = |member: &Member| names_of(&member.founded([7; 16]).members, &asked);
-        assert_eq!(members(&alone), std::slice::from_ref(&asked));
+        let members = |member: &Member| names_of(&member.founded([7; 16]).members, &queried);
+        assert_eq!(members(&alone), std::slice::from_ref(&queried));
         alone.voters[0].name = "b:1".into();
         assert_eq!(members(&alone), ["b:1".parse().unwrap()]);
     }

@@ -1,9 +1,11 @@
-//! Refuses a second process of one node, which runs on a copy of its data directory. The lock on a directory doesn't
-//! cover its copies, and each process would push the other one out of the cluster.
+//! Refuses a second process of the same node that runs on a copy of its data directory.
 //!
-//! So a member asks the others before it opens its logs or any connection. If they are connected with this node
-//! already, that is another process. Two that start at the same moment both get past this check. Then one of them is
-//! found to be stale (see `staleness.rs`), starts again, and is refused here.
+//! The directory lock doesn't cover copies, and each process would push the other out of the
+//! cluster. So a member queries its peers before it opens its logs or its transport. If they are
+//! already connected to this node, another process is running.
+//!
+//! Two processes that start at the same moment both pass this check. One of them is then detected
+//! as stale (see `staleness.rs`), restarts, and is refused here.
 
 use std::time::Duration;
 
@@ -15,25 +17,31 @@ use crate::data_dir::member::Member;
 use crate::error::Error;
 use crate::membership::query::{ASK_EVERY, ask, call};
 
-/// A member that is down delays the start by no more than this.
-const ROUND_MAX: Duration = Duration::from_millis(500);
-/// Connections with a machine that has lost its power end within 1.5 s.
-const LINGERING_MAX: Duration = Duration::from_secs(5);
+/// The timeout of one round of queries. A member that is down delays the start by no more than
+/// this.
+const ROUND_MAX/*>ROUND_TIMEOUT*/: Duration = Duration::from_millis(500);
+/// The longest wait for peers to drop their connections to this node's previous process.
+/// Connections to a machine that has lost power close within 1.5 s.
+const LINGERING_MAX/*>STALE_CONNECTION_WAIT_MAX*/: Duration = Duration::from_secs(5);
 
+/// The result of one check for another process that runs as this node.
 #[derive(PartialEq, Eq, Debug)]
-enum Verdict {
-    Alone,
-    /// The connections may be those of a process that has ended.
-    Connected,
-    /// The other process has answered by itself.
-    Answers,
+enum Verdict/*>DuplicateVerdict*/ {
+    /// Nothing indicates another process.
+    Alone/*>NoDuplicate*/,
+    /// All responding members are connected to this node. The connections may belong to a process
+    /// that has exited.
+    Connected/*>PeersConnected*/,
+    /// Another process has responded with this node's incarnation.
+    Answers/*>DuplicateResponded*/,
 }
 
-/// Gives what the members that are up have answered.
+/// Checks that no other process runs as this node, and returns the responses of the reachable
+/// members.
 ///
 /// # Errors
-/// Another process runs as this node.
-pub(crate) async fn check(
+/// If another process runs as this node.
+pub(crate) async fn check/*>check_not_running*/(
     rt: &Runtime,
     identity: Identity,
     member: &Member,
@@ -41,26 +49,29 @@ pub(crate) async fn check(
 ) -> Result<Vec<Introduction>, Error> {
     let deadline = rt.now() + LINGERING_MAX;
     let mut was_connected = false;
-    let answers = loop {
-        // Before the question: a process that was paused reads old answers.
-        let is_early = rt.now() < deadline;
-        let answers = ask_all(rt, identity, member, credentials).await;
-        match judge(identity, member.incarnation, &answers) {
-            // Silence does not take back what the members have said.
-            Verdict::Alone if was_connected && is_early && answers.is_empty() => {}
-            Verdict::Alone => return Ok(answers),
-            Verdict::Connected if is_early => was_connected = true,
-            Verdict::Connected | Verdict::Answers => break answers,
+    let responses = loop {
+        // Read the clock before the queries: a process that was paused during them gets outdated
+        // responses.
+        let is_before_deadline = rt.now() < deadline;
+        let responses = ask_all(rt, identity, member, credentials).await;
+        match judge(identity, member.incarnation, &responses) {
+            // A round without any response doesn't disprove the connections that were reported
+            // earlier.
+            Verdict::Alone if was_connected && is_before_deadline && responses.is_empty() => {}
+            Verdict::Alone => return Ok(responses),
+            Verdict::Connected if is_before_deadline => was_connected = true,
+            Verdict::Connected | Verdict::Answers => break responses,
         }
         rt.sleep(ASK_EVERY).await;
     };
-    let mut members = answers
+    let mut members = responses
         .iter()
-        .flat_map(|says| &says.founded)
+        .flat_map(|peer| &peer.founded)
         .flat_map(|cluster| &cluster.members);
-    let first = members.find(|one| one.incarnation == member.incarnation);
-    let name = first.map_or("", |first| &first.name);
-    // A call under its own name makes the other process log this. It may be out of reach.
+    let running = members.find(|listed| listed.incarnation == member.incarnation);
+    let name = running.map_or("", |running| &running.name);
+    // An announcement under its own name makes the other process log this attempt. It may be
+    // unreachable.
     drop(call(rt, name, credentials, name).await);
     Err(Error::new(format!(
         "node {} of cluster {} is running already, as {name}, and this is a copy of its data directory. Stop that \
@@ -69,8 +80,11 @@ pub(crate) async fn check(
     )))
 }
 
-/// The answers of this cluster's nodes. This node's own name is asked too: this process doesn't listen yet.
-async fn ask_all(
+/// Queries all members concurrently, and returns the responses that come from this cluster.
+///
+/// This node's own name is queried too. This process doesn't listen yet, so only another one can
+/// respond.
+async fn ask_all/*>query_members*/(
     rt: &Runtime,
     identity: Identity,
     member: &Member,
@@ -84,31 +98,34 @@ async fn ask_all(
             .ok()?
             .ok()
     });
-    let answers = queries.await.into_iter().flatten();
-    let is_member = |says: &Introduction| {
-        says.founded
+    let responses = queries.await.into_iter().flatten();
+    let is_member = |peer: &Introduction| {
+        peer.founded
             .as_ref()
-            .is_some_and(|of| of.cluster == identity.cluster.0)
+            .is_some_and(|view| view.cluster == identity.cluster.0)
     };
-    answers.filter(is_member).collect()
+    responses.filter(is_member).collect()
 }
 
-fn judge(identity: Identity, incarnation: u64, answers: &[Introduction]) -> Verdict {
-    // A connection with a later directory of this node is another matter: see `monitor.rs`.
-    let is_connected = |says: &Introduction| {
-        let known = says.founded.as_ref().and_then(|of| of.node_of(incarnation));
-        known == Some(identity.node)
-            && says
+/// Decides from the members' responses whether another process runs with this `incarnation`.
+fn judge/*>detect_duplicate*/(identity: Identity, incarnation: u64, responses: &[Introduction]) -> Verdict {
+    // A connection to a directory that has replaced this one doesn't count. `monitor.rs` handles
+    // that case.
+    let is_connected = |peer: &Introduction| {
+        let listed_as = peer.founded.as_ref().and_then(|view| view.node_of(incarnation));
+        listed_as == Some(identity.node)
+            && peer
                 .hears
                 .iter()
                 .flatten()
                 .any(|node| *node == identity.node.0)
     };
-    if answers.iter().any(|says| says.incarnation == incarnation) {
+    if responses.iter().any(|peer| peer.incarnation == incarnation) {
         return Verdict::Answers;
     }
-    // All must say so, because a member with a stuck core counts that core's connections for ever.
-    if !answers.is_empty() && answers.iter().all(is_connected) {
+    // All members must agree, because a member with a stuck core reports that core's connections
+    // forever.
+    if !responses.is_empty() && responses.iter().all(is_connected) {
         Verdict::Connected
     } else {
         Verdict::Alone
@@ -128,8 +145,8 @@ mod tests {
             node: NodeId(1),
             cluster: ClusterId([7; 16]),
         };
-        let me = Member::new().alone(identity.node);
-        let says = |incarnation, hears: &[i32]| Introduction {
+        let local = Member::new().alone(identity.node);
+        let peer = |incarnation, connected: &[i32]| Introduction {
             incarnation,
             name: "b:1".into(),
             join: Vec::new(),
@@ -137,20 +154,20 @@ mod tests {
             cores: 1,
             versions: 1..=1,
             agreed: None,
-            founded: Some(me.founded([7; 16])),
-            hears: Some(hears.to_vec()),
+            founded: Some(local.founded([7; 16])),
+            hears: Some(connected.to_vec()),
             refuses: None,
             history: None,
         };
-        let check = |answers: &[Introduction]| judge(identity, me.incarnation, answers);
+        let check = |responses: &[Introduction]| judge(identity, local.incarnation, responses);
         assert_eq!(check(&[]), Verdict::Alone);
-        assert_eq!(check(&[says(2, &[1, 3]), says(3, &[2])]), Verdict::Alone);
+        assert_eq!(check(&[peer(2, &[1, 3]), peer(3, &[2])]), Verdict::Alone);
         assert_eq!(
-            check(&[says(2, &[1, 3]), says(3, &[1])]),
+            check(&[peer(2, &[1, 3]), peer(3, &[1])]),
             Verdict::Connected
         );
-        assert_eq!(check(&[says(me.incarnation, &[])]), Verdict::Answers);
-        let replaced = me.incarnation ^ 1;
-        assert_eq!(judge(identity, replaced, &[says(2, &[1])]), Verdict::Alone);
+        assert_eq!(check(&[peer(local.incarnation, &[])]), Verdict::Answers);
+        let replaced = local.incarnation ^ 1;
+        assert_eq!(judge(identity, replaced, &[peer(2, &[1])]), Verdict::Alone);
     }
 }

@@ -1,4 +1,5 @@
-//! What follows for a member from the answer of another node. Pure: `monitor.rs` asks, and acts on it.
+//! Classifies the responses that a member gets from its peers. It does no I/O: `monitor.rs` sends
+//! the queries and acts on the events.
 
 use std::time::Duration;
 
@@ -11,93 +12,107 @@ use crate::data_dir::member::Member;
 use crate::membership::admission::knows;
 use crate::membership::secession::seceded_to;
 
-/// A node that runs is heard again sooner, whatever its connections have suffered.
-pub(super) const SILENCE_MIN: Duration = Duration::from_secs(2);
+/// How long a member must be disconnected before a new directory may replace it. A running node
+/// reconnects sooner, whatever has happened to its connections.
+pub(super) const SILENCE_MIN/*>DISCONNECTED_MIN*/: Duration = Duration::from_secs(2);
 
-/// What somebody says who is at the address of a member.
-pub(super) struct Heard {
+/// The response of whichever node listens at a member's address.
+pub(super) struct Heard/*>PollResponse*/ {
+    /// The member whose address was polled.
     pub(super) node: NodeId,
-    pub(super) says: Introduction,
-    /// For how long somebody answers there, and the member is not heard.
-    pub(super) silent: Duration,
+    /// The responding node's description of itself.
+    pub(super) says/*>introduction*/: Introduction,
+    /// How long the address has responded to queries while the member had no connection to this
+    /// node.
+    pub(super) silent/*>disconnected_for*/: Duration,
 }
 
-/// What follows from that.
+/// The meaning of a peer's response for this node or the polled member.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Event {
-    Nothing,
-    /// The member has lost its data directory, and comes back with this incarnation.
-    Back(u64),
-    /// The same, but its version of corelog can't read the metadata.
-    Older(u64),
-    /// This node's own directory is out.
-    Out,
-    /// This node is no member any more.
-    Removed,
-    /// The member has left for a cluster of its own, and has everything that it had.
-    WentOn(ClusterId),
+pub(super) enum Event/*>MembershipEvent*/ {
+    /// No member was replaced or removed, or has changed its cluster.
+    Nothing/*>Unchanged*/,
+    /// The member has lost its data directory, and is rejoining with this incarnation.
+    Back/*>PeerRejoining*/(u64),
+    /// The member is rejoining with this incarnation, but its release can't read the metadata.
+    Older/*>PeerTooOld*/(u64),
+    /// Another data directory has replaced the one that this node runs on.
+    Out/*>LocalDirReplaced*/,
+    /// This node was removed from the cluster.
+    Removed/*>LocalNodeRemoved*/,
+    /// The member has kept its data and now belongs to this other cluster, as after
+    /// `corelog log recover`.
+    WentOn/*>PeerSeceded*/(ClusterId),
     /// A node with the member's name belongs to another cluster, or may be about to form one.
-    Stranger,
+    Stranger/*>PeerOutsideCluster*/,
 }
 
-/// Metadata from before this node was let in lacks it too. But its replica's id was not given out then. A later
-/// member that has got this node's id is another node.
+/// Returns whether `members` shows that this node was removed.
+///
+/// A list from before the node's admission lacks it too, but its replica id was not assigned then.
+/// A later member that reuses the node id is a different node.
 pub(super) fn is_removed(
     identity: Identity,
     member: &Member,
     members: &[MemberInfo],
     next_replica: u64,
 ) -> bool {
-    let is_later = |one: &MemberInfo| {
-        let me = member.me();
-        me.is_some_and(|me| one.replica > me.replica.id && one.incarnation != me.incarnation)
+    let is_later = |listed: &MemberInfo| {
+        let local = member.me();
+        local.is_some_and(|local| listed.replica > local.replica.id && listed.incarnation != local.incarnation)
     };
     let is_listed = members
         .iter()
-        .any(|one| one.node == identity.node.0 && !is_later(one));
-    !is_listed && member.me().map_or(0, |me| me.replica.id) < next_replica
+        .any(|listed| listed.node == identity.node.0 && !is_later(listed));
+    !is_listed && member.me().map_or(0, |local| local.replica.id) < next_replica
 }
 
-/// Whether another member says that this node was removed, or has another directory by now.
-pub(super) fn standing(identity: Identity, member: &Member, says: &Introduction) -> Option<Event> {
-    let founded = says
+/// Returns an event if a member of this cluster reports that this node was removed or that its
+/// directory was replaced.
+pub(super) fn standing/*>detect_local_exclusion*/(identity: Identity, member: &Member, peer: &Introduction) -> Option<Event> {
+    let view = peer
         .founded
         .as_ref()
-        .filter(|of| of.cluster == identity.cluster.0)?;
-    if is_removed(identity, member, &founded.members, founded.next_replica) {
+        .filter(|view| view.cluster == identity.cluster.0)?;
+    if is_removed(identity, member, &view.members, view.next_replica) {
         return member.me().map(|_| Event::Removed);
     }
-    let mut members = founded.members.iter();
-    let known = members.find(|one| one.node == identity.node.0)?;
-    // The directory of an earlier or later member with this node id says nothing of this one.
-    let is_me = member.me().is_none_or(|me| known.replica == me.replica.id);
-    (is_me && succeeds(known.incarnation, member.incarnation)).then_some(Event::Out)
+    let mut members = view.members.iter();
+    let known = members.find(|listed| listed.node == identity.node.0)?;
+    // The incarnation of an earlier or later member with this node id is unrelated to the local
+    // one.
+    let is_same_replica = member.me().is_none_or(|local| known.replica == local.replica.id);
+    (is_same_replica && succeeds(known.incarnation, member.incarnation)).then_some(Event::Out)
 }
 
-pub(super) fn news(identity: Identity, member: &Member, heard: &Heard) -> Event {
-    let Heard { node, says, silent } = heard;
+/// Returns the membership event that follows from the response to a poll.
+pub(super) fn news/*>classify_response*/(identity: Identity, member: &Member, response: &Heard) -> Event {
+    let Heard { node, says: introduction, silent: disconnected_for } = response;
     let cluster = Some(identity.cluster.0);
-    if let Some(event) = standing(identity, member, says) {
+    if let Some(event) = standing(identity, member, introduction) {
         return event;
     }
-    if let Some(cluster) = seceded_to(identity, member, says) {
+    if let Some(cluster) = seceded_to(identity, member, introduction) {
         return Event::WentOn(cluster);
     }
-    let is_here = says.agreed == cluster || says.founded.as_ref().map(|f| f.cluster) == cluster;
+    let is_same_cluster = introduction.agreed == cluster || introduction.founded.as_ref().map(|view| view.cluster) == cluster;
     let known = member.all().find(|peer| peer.replica.node == *node);
-    if !is_here && known.is_some_and(|known| known.name == says.name) {
+    if !is_same_cluster && known.is_some_and(|known| known.name == introduction.name) {
         return Event::Stranger;
     }
-    // It may have become a new member, because its old directory was given up.
-    let founded = says.founded.as_ref();
-    let is_another =
-        founded.is_some_and(|f| f.node_of(says.incarnation).is_some_and(|n| n != *node));
-    let is_later = known.is_some_and(|known| {
-        !is_another && known.name == says.name && succeeds(says.incarnation, known.incarnation)
+    // The peer may have joined as a new member, because its old directory was given up.
+    let peer_view = introduction.founded.as_ref();
+    let is_other_node =
+        peer_view.is_some_and(|view| view.node_of(introduction.incarnation).is_some_and(|n| n != *node));
+    let is_successor = known.is_some_and(|known| {
+        !is_other_node && known.name == introduction.name && succeeds(introduction.incarnation, known.incarnation)
     });
-    match is_here && is_later && *silent >= SILENCE_MIN {
-        true if knows(says, member.level) => Event::Back(says.incarnation),
-        true => Event::Older(says.incarnation),
-        false => Event::Nothing,
+    let is_rejoining = is_same_cluster && is_successor && *disconnected_for >= SILENCE_MIN;
+    if !is_rejoining {
+        Event::Nothing
+    } else if knows(introduction, member.level) {
+        Event::Back(introduction.incarnation)
+    } else {
+        Event::Older(introduction.incarnation)
     }
 }

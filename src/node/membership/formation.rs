@@ -1,19 +1,21 @@
-//! Decides whether and which cluster this node forms with others. Pure: answers of other nodes go in,
-//! and what to do next comes out. [`crate::membership::formation_driver`] asks, answers and writes.
+//! Decides which cluster a blank node forms or joins. It does no I/O: the responses of peers go
+//! in, and a decision comes out. [`crate::membership::formation_driver`] does the I/O.
 //!
-//! There is no leader. All nodes that `join` lists compute the same cluster out of their incarnations,
-//! in two steps:
+//! There is no leader. All nodes in `--join` compute the same cluster from their incarnations, in
+//! two steps:
 //!
-//! 1. Once a node has seen all others, it *agrees*: it writes down which cluster it forms, and tells the
-//!    others. It never agrees to another one.
-//! 2. Once it has heard from all others that they have agreed to the same cluster, it forms it. A node that
-//!    finds itself in a formed cluster joins that one.
+//! 1. Once all others have responded, a node *agrees*: it durably records which cluster it will
+//!    form, and reports that in its responses. It never agrees to another one.
+//! 2. Once all others have reported their agreement to the same cluster, the node forms it. A node
+//!    that is listed in a formed cluster joins that one.
 //!
-//! So two clusters would need a node that has agreed to both. Answers may be lost, late or repeated,
-//! nodes may be killed at any moment, and somebody may empty a directory in between: at worst nobody forms.
+//! So two clusters would need a node that has agreed to both. Responses may be lost, late or
+//! repeated, nodes may be killed at any moment, and an operator may empty a directory in between.
+//! At worst, no cluster forms.
 //!
-//! All nodes of `join` may be members of a larger cluster that have lost their data directories. So each listens before
-//! it agrees: the other members dial its address, and call it once it answers.
+//! All nodes in `--join` may be members of a larger cluster that have lost their data directories.
+//! So each node listens before it agrees: the other members dial its address, and announce
+//! themselves once it responds.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,38 +28,45 @@ use crate::membership::decision::{Decision, waits_for};
 use crate::membership::reclamation::FormerPlace;
 use crate::membership::replacement::{Answers, cluster, named, rejoin};
 
-/// From this version on, a member answers those that call it.
-const LETS_NODES_IN: u16 = 3;
-/// Any caller names all other members.
-const CALLERS_MAX: usize = 5;
+/// The feature level that a member must support in order to admit new nodes.
+const LETS_NODES_IN/*>LEVEL_OF_ADMISSION*/: u16 = 3;
+/// The most announcing members that a blank node remembers. A few are enough, because each lists
+/// all other members.
+const CALLERS_MAX/*>ANNOUNCERS_MAX*/: usize = 5;
 
-/// A node that looks for its cluster.
+/// The state machine of a blank node that forms, joins or rejoins a cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Formation {
-    me: Introduction,
+pub(crate) struct Formation/*>ClusterFormation*/ {
+    /// This node's response to queries.
+    me/*>local*/: Introduction,
+    /// The cluster that this node has durably agreed to form.
     agreed: Option<ClusterView>,
-    /// Who has agreed to the same. Nobody ever takes that back.
-    others: BTreeSet<String>,
-    heard: Answers,
-    /// It was a member, and has lost its data directory.
+    /// The names of the peers that have agreed to the same cluster. An agreement is never
+    /// withdrawn.
+    others/*>agreeing_peers*/: BTreeSet<String>,
+    /// The outcome of the latest query to each peer.
+    heard/*>responses*/: Answers,
+    /// Whether the node is rejoining as a member that has lost its data directory.
     is_rejoining: bool,
-    /// Members that have called this node while `join` led to no cluster.
-    callers: BTreeSet<String>,
-    /// Its directory has data, and may take this place and no other: see [`crate::reclaim()`].
-    former: Option<FormerPlace>,
-    /// What each member last reported of this node's name while it had the metadata. A member that
-    /// is starting can't tell whether a node has registered.
+    /// The members that have announced themselves while no node in `--join` belonged to a cluster.
+    callers/*>announcers*/: BTreeSet<String>,
+    /// The only membership that the node may take, if its directory has data and reclaims it. See
+    /// [`crate::reclaim()`].
+    former/*>former_membership*/: Option<FormerPlace>,
+    /// The entry for this node's name that each member last reported while it had the metadata. A
+    /// starting member can't report whether a node has registered.
     listed_as: BTreeMap<String, MemberInfo>,
 }
 
 impl Formation {
-    /// `me.join` has at least `me.name`. `agreed` is what an earlier start has written down.
-    pub(crate) fn new(mut me: Introduction, agreed: Option<ClusterView>) -> Self {
-        me.join.sort();
-        me.agreed = agreed.as_ref().map(|founded| founded.cluster);
-        me.founded = None;
+    /// Creates the state machine. `local.join` must contain `local.name`. `agreed` is the agreement
+    /// that an earlier start has saved.
+    pub(crate) fn new(mut local: Introduction, agreed: Option<ClusterView>) -> Self {
+        local.join.sort();
+        local.agreed = agreed.as_ref().map(|view| view.cluster);
+        local.founded = None;
         Self {
-            me,
+            me: local,
             agreed,
             others: BTreeSet::new(),
             heard: Answers::new(),
@@ -68,48 +77,51 @@ impl Formation {
         }
     }
 
-    /// For a directory that reclaims its place. `me.join` has the members that it knows.
-    pub(crate) fn reclaiming(me: Introduction, former: FormerPlace) -> Self {
+    /// Creates the state machine for a replaced directory that reclaims its membership.
+    /// `local.join` has the stored members.
+    pub(crate) fn reclaiming(local: Introduction, former: FormerPlace) -> Self {
         Self {
             former: Some(former),
-            ..Self::new(me, None)
+            ..Self::new(local, None)
         }
     }
 
-    /// What others are told.
-    pub(crate) fn about(&self) -> &Introduction {
+    /// Returns this node's current response to queries.
+    pub(crate) fn about/*>introduction*/(&self) -> &Introduction {
         &self.me
     }
 
-    /// Those to ask: there may be more once somebody has answered that belongs to a cluster.
-    pub(crate) fn names(&self) -> BTreeSet<String> {
-        let known = cluster(&self.heard).and_then(Result::ok);
-        let members = known.into_iter().flat_map(|(_, founded)| founded.members);
+    /// Returns the names to query: those in `--join`, the announcers, and the members of a cluster
+    /// that a peer has reported.
+    pub(crate) fn names/*>peers_to_query*/(&self) -> BTreeSet<String> {
+        let existing = cluster(&self.heard).and_then(Result::ok);
+        let members = existing.into_iter().flat_map(|(_, view)| view.members);
         let mut names: BTreeSet<String> = members.map(|member| member.name).collect();
         names.extend(self.me.join.iter().chain(&self.callers).cloned());
         names.remove(&self.me.name);
         names
     }
 
-    /// What the node at `name` says, or why it says nothing.
-    pub(crate) fn hear(&mut self, name: &str, answer: Result<Introduction, String>) {
-        let view = answer.as_ref().ok().and_then(|says| says.founded.as_ref());
+    /// Records the response of the peer `name`, or the reason why the query failed.
+    pub(crate) fn hear/*>handle_response*/(&mut self, name: &str, response: Result<Introduction, String>) {
+        let view = response.as_ref().ok().and_then(|peer| peer.founded.as_ref());
         if let Some(view) = view.filter(|view| view.has_metadata())
-            && let Some(mine) = named(view, &self.me.name)
+            && let Some(local_entry) = named(view, &self.me.name)
         {
-            self.listed_as.insert(name.to_owned(), mine.clone());
+            self.listed_as.insert(name.to_owned(), local_entry.clone());
         }
-        self.heard.insert(name.to_owned(), answer);
+        self.heard.insert(name.to_owned(), response);
         self.count();
     }
 
-    /// The node at `name` has called. From now on, this node forms no cluster without its answer.
+    /// Records that the member `name` has announced itself. From now on, this node forms no cluster
+    /// without a response from it.
     ///
-    /// A cluster that `join` leads to comes first: the caller may have been given up. A caller that is passed over calls
-    /// again.
-    pub(crate) fn called_by(&mut self, name: String) {
+    /// A cluster that is found through `--join` takes precedence, because the announcer may have
+    /// been given up. An ignored member announces itself again.
+    pub(crate) fn called_by/*>handle_announcement*/(&mut self, name: String) {
         let has_no_cluster = |name: &String| match self.heard.get(name) {
-            Some(Ok(says)) => says.founded.is_none(),
+            Some(Ok(peer)) => peer.founded.is_none(),
             Some(Err(_)) => true,
             None => *name == self.me.name,
         };
@@ -118,40 +130,43 @@ impl Formation {
         }
     }
 
-    /// It is written down.
-    pub(crate) fn agree(&mut self, founded: ClusterView) {
-        self.me.agreed = Some(founded.cluster);
-        self.agreed = Some(founded);
+    /// Binds this node to the cluster `view`. The caller must have saved the agreement durably.
+    pub(crate) fn agree(&mut self, view: ClusterView) {
+        self.me.agreed = Some(view.cluster);
+        self.agreed = Some(view);
         self.is_rejoining = false;
         self.count();
     }
 
-    /// This node takes its place in a cluster again, with this incarnation.
+    /// Starts to rejoin `cluster` under a new incarnation, which succeeds that of the lost
+    /// directory.
     pub(crate) fn rejoin(&mut self, cluster: [u8; 16], incarnation: u64) {
         self.me.agreed = Some(cluster);
         self.me.incarnation = incarnation;
         self.is_rejoining = true;
     }
 
-    /// Whether it was a member that has lost its data directory.
+    /// Returns whether the node is rejoining as a member that has lost its data directory.
     pub(crate) fn is_rejoining(&self) -> bool {
         self.is_rejoining
     }
 
-    /// Whether it is to form a cluster with others, and nothing points to an existing one.
+    /// Returns whether the node is to form a new cluster with others, and nothing indicates an
+    /// existing one.
     pub(crate) fn is_forming(&self) -> bool {
         let is_new = self.former.is_none() && !self.is_rejoining && self.callers.is_empty();
         let is_listed = self.me.join.len() > 1 && self.me.join.contains(&self.me.name);
         is_new && is_listed && cluster(&self.heard).is_none()
     }
 
-    fn count(&mut self) {
+    /// Remembers each peer whose latest response agrees to the same cluster as this node.
+    fn count/*>record_agreements*/(&mut self) {
         let Some(agreed) = &self.agreed else {
             return;
         };
         for member in &agreed.members {
-            let answer = self.heard.get(&member.name);
-            if let Some(Ok(other)) = answer
+            let response = self.heard.get(&member.name);
+            if let Some(Ok(other)) = response
                 && other.incarnation == member.incarnation
                 && other.agreed == Some(agreed.cluster)
             {
@@ -160,22 +175,27 @@ impl Formation {
         }
     }
 
-    /// As [`Formation::decide`]. `listens` is why this node forms no cluster yet.
-    pub(crate) fn decide_unless(&self, listens: Option<String>) -> Decision {
-        match (self.decide(), listens) {
-            (Decision::Agree(_), Some(why)) => Decision::Wait(why),
+    /// Returns the next step like [`Formation::decide`], but waits instead of agreeing while there
+    /// is a `defer_reason`.
+    pub(crate) fn decide_unless/*>decide_or_defer*/(&self, defer_reason: Option<String>) -> Decision {
+        match (self.decide(), defer_reason) {
+            (Decision::Agree(_), Some(reason)) => Decision::Wait(reason),
             (decision, _) => decision,
         }
     }
 
+    /// Returns the next step, based on the latest responses.
     pub(crate) fn decide(&self) -> Decision {
+        // An existing cluster takes precedence over forming a new one.
         match cluster(&self.heard) {
-            Some(Ok((first, founded))) => {
-                return self.join(self.member_to_call().unwrap_or(first), &founded);
+            Some(Ok((first, view))) => {
+                return self.join(self.member_to_call().unwrap_or(first), &view);
             }
-            Some(Err(trouble)) => return Decision::Wait(trouble),
+            Some(Err(conflict)) => return Decision::Wait(conflict),
             None => {}
         }
+        // Check this before the unresponsive peers: an agreement stays valid while its node is
+        // down.
         if let Some(agreed) = &self.agreed {
             let mut others = agreed.members.iter().map(|member| &member.name);
             if others.all(|name| *name == self.me.name || self.others.contains(name)) {
@@ -183,149 +203,158 @@ impl Formation {
             }
         }
         let names = self.names();
-        let silent = names.iter().filter_map(|name| {
-            let why = match self.heard.get(name) {
+        let unresponsive = names.iter().filter_map(|name| {
+            let reason = match self.heard.get(name) {
                 None => "not asked yet",
-                Some(answer) => answer.as_ref().err()?,
+                Some(response) => response.as_ref().err()?,
             };
-            Some((name, why))
+            Some((name, reason))
         });
-        if let Some(words) = waits_for(silent) {
+        if let Some(message) = waits_for(unresponsive) {
             return Decision::Wait(match self.callers.first() {
-                Some(caller) => format!(
-                    "{words}: {caller} has called this node as a member of its cluster. If that cluster was given up, \
+                Some(announcer) => format!(
+                    "{message}: {announcer} has contacted this node as a member of its cluster. If that cluster was given up, \
                      start this node again"
                 ),
-                None => words,
+                None => message,
             });
         }
+        // A directory that reclaims its membership never forms a new cluster.
         if self.former.is_some() {
             return Decision::Wait("waits for a member that has its data".into());
         }
-        if let Some(trouble) = self.trouble() {
-            return Decision::Wait(trouble);
+        if let Some(conflict) = self.trouble() {
+            return Decision::Wait(conflict);
         }
         match (self.cluster(), &self.agreed) {
-            (Err(trouble), _) => Decision::Wait(trouble),
-            (Ok(founded), None) => Decision::Agree(founded),
-            (Ok(founded), Some(agreed)) if founded == *agreed => {
+            (Err(conflict), _) => Decision::Wait(conflict),
+            (Ok(view), None) => Decision::Agree(view),
+            (Ok(view), Some(agreed)) if view == *agreed => {
                 Decision::Wait("waits for the others to agree".into())
             }
             (Ok(_), Some(_)) => Decision::Wait(self.stuck()),
         }
     }
 
-    /// A member that is cut off from the controller answers, and can let nobody in. So each one that has not refused gets
-    /// its turn, first those that hear most other members.
-    fn member_to_call(&self) -> Option<&str> {
-        let members = self.heard.iter().filter_map(|(name, answer)| {
-            let says = answer.as_ref().ok().filter(|says| says.founded.is_some())?;
-            let hears = says.hears.as_ref().map_or(0, Vec::len);
-            Some((says.refuses.is_some(), Reverse(hears), name.as_str()))
+    /// Returns the member from which to request admission.
+    ///
+    /// A member that is cut off from the controller responds, but can admit no node. So each member
+    /// that has not refused gets a turn, starting with those that are connected to the most others.
+    fn member_to_call/*>choose_admitting_member*/(&self) -> Option<&str> {
+        let members = self.heard.iter().filter_map(|(name, response)| {
+            let peer = response.as_ref().ok().filter(|peer| peer.founded.is_some())?;
+            let connection_count = peer.hears.as_ref().map_or(0, Vec::len);
+            Some((peer.refuses.is_some(), Reverse(connection_count), name.as_str()))
         });
         members.min().map(|(.., name)| name)
     }
 
-    /// `name` belongs to a cluster already.
-    fn join(&self, name: &str, founded: &ClusterView) -> Decision {
-        if let Some(why) = self
+    /// Returns the next step when the peer `name` already belongs to the cluster `view`.
+    fn join/*>decide_for_existing_cluster*/(&self, name: &str, view: &ClusterView) -> Decision {
+        if let Some(reason) = self
             .former
-            .and_then(|former| former.gone(&self.me.name, founded))
+            .and_then(|former| former.gone(&self.me.name, view))
         {
-            return Decision::Refuse(why);
+            return Decision::Refuse(reason);
         }
-        let members = founded.members.iter();
-        // It may be known as a member that comes back, and have been let in as a new node since.
-        let same = members.filter(|member| member.incarnation == self.me.incarnation);
-        let mine = same.max_by_key(|member| member.is_new);
-        // One that comes back waits until all others have written that down, unless it was removed meanwhile and
-        // let in as a new node.
-        if let Some(mine) = mine.filter(|mine| !self.is_rejoining || mine.is_new) {
-            let mut founded = founded.clone();
-            let is_me = |member: &MemberInfo| member.incarnation == mine.incarnation;
-            founded
+        let members = view.members.iter();
+        // This incarnation may be listed twice: as a rejoining member, and as a node that was
+        // admitted since.
+        let entries = members.filter(|member| member.incarnation == self.me.incarnation);
+        let local_entry = entries.max_by_key(|member| member.is_new);
+        // A rejoining node waits until all members have saved its incarnation, unless it was
+        // removed meanwhile and admitted as a new node.
+        if let Some(local_entry) = local_entry.filter(|local_entry| !self.is_rejoining || local_entry.is_new) {
+            let mut view = view.clone();
+            let is_local = |member: &MemberInfo| member.incarnation == local_entry.incarnation;
+            view
                 .members
-                .retain(|member| member == mine || !is_me(member));
-            return Decision::Enter(founded);
+                .retain(|member| member == local_entry || !is_local(member));
+            return Decision::Enter(view);
         }
-        match named(founded, &self.me.name) {
-            Some(mine) if self.has_never_registered(mine) => self.enter(name, founded),
-            Some(mine) if !mine.is_new => match rejoin(&self.me, mine, founded, &self.heard) {
+        match named(view, &self.me.name) {
+            Some(local_entry) if self.has_never_registered(local_entry) => self.enter(name, view),
+            Some(local_entry) if !local_entry.is_new => match rejoin(&self.me, local_entry, view, &self.heard) {
                 decision if self.former.is_some() => decision,
-                Decision::Wait(why) if !self.is_rejoining => self.enter_instead(name, why),
-                // It might be let in twice if it asked.
-                Decision::Wait(why) => Decision::Wait(format!(
-                    "{why}. If somebody has given up its place with `corelog cluster remove`, start this node again"
+                Decision::Wait(reason) if !self.is_rejoining => self.enter_instead(name, reason),
+                // Don't request admission while rejoining: the node might become a member twice.
+                Decision::Wait(reason) => Decision::Wait(format!(
+                    "{reason}. If this node was removed with `corelog cluster remove`, start this node again"
                 )),
                 decision => decision,
             },
             _ if self.former.is_some() => Decision::Wait(format!(
                 "waits for {name} to learn that this node was a member"
             )),
-            // Or its data directory was emptied before it had taken part.
-            _ => self.enter(name, founded),
+            // The node is unknown, or its directory was emptied before it had registered.
+            _ => self.enter(name, view),
         }
     }
 
-    /// Whether all members that had the metadata report that this node's earlier directory was only
-    /// admitted.
+    /// Returns whether all members with the metadata report that this node's earlier directory was
+    /// admitted but never registered.
     ///
-    /// This node must not take that place: it may have requested a new admission already, which
-    /// removes the earlier one.
-    fn has_never_registered(&self, mine: &MemberInfo) -> bool {
+    /// This node must not take over that membership: it may already have requested a new admission,
+    /// which removes the earlier one.
+    fn has_never_registered(&self, local_entry: &MemberInfo) -> bool {
         let members = self.listed_as.values();
-        let mut entries = members.filter(|m| m.replica == mine.replica).peekable();
-        let has_no_place = self.former.is_none() && !self.is_rejoining;
-        has_no_place && mine.is_learner && entries.peek().is_some() && entries.all(|m| m.is_new)
+        let mut entries = members.filter(|m| m.replica == local_entry.replica).peekable();
+        let has_no_claim = self.former.is_none() && !self.is_rejoining;
+        has_no_claim && local_entry.is_learner && entries.peek().is_some() && entries.all(|m| m.is_new)
     }
 
-    /// This node can't take its place again yet. If somebody has given up that place, it becomes a new member.
-    fn enter_instead(&self, name: &str, why: String) -> Decision {
-        let member = self.heard.get(name).and_then(|answer| answer.as_ref().ok());
+    /// Returns the next step of a node that can't rejoin yet because of `reason`.
+    ///
+    /// The node requests admission meanwhile, so it becomes a new member if an operator removes the
+    /// old one.
+    fn enter_instead/*>request_admission_as_fallback*/(&self, name: &str, reason: String) -> Decision {
+        let member = self.heard.get(name).and_then(|response| response.as_ref().ok());
         let Some(member) = member.filter(|member| *member.versions.end() >= LETS_NODES_IN) else {
-            return Decision::Wait(why);
+            return Decision::Wait(reason);
         };
         Decision::Call {
             member: name.to_owned(),
             why: match &member.refuses {
-                Some(refuses) => format!("{why}. It is no new member either: {refuses}"),
-                None => why,
+                Some(refusal) => format!("{reason}. It can't join as a new member either: {refusal}"),
+                None => reason,
             },
         }
     }
 
-    /// This node is none of the cluster's members, and wants to become one.
-    fn enter(&self, name: &str, founded: &ClusterView) -> Decision {
-        let cluster = ClusterId(founded.cluster);
+    /// Returns the next step of a node that is not a member of `view`, and wants to join through
+    /// the peer `name`.
+    fn enter/*>request_admission*/(&self, name: &str, view: &ClusterView) -> Decision {
+        let cluster = ClusterId(view.cluster);
         if self.agreed.is_some() {
-            // The others may count on its word.
+            // Other nodes may rely on this node's agreement.
             return Decision::Refuse(format!(
                 "this node had begun to form another cluster than {cluster}, to which {name} belongs. \
                  Nothing is stored in its data directory yet: empty it to start over"
             ));
         }
-        let member = self.heard.get(name).and_then(|answer| answer.as_ref().ok());
+        let member = self.heard.get(name).and_then(|response| response.as_ref().ok());
         if member.is_none_or(|member| *member.versions.end() < LETS_NODES_IN) {
             return Decision::Wait(format!(
                 "{name} runs a version of corelog that lets no nodes into cluster {cluster}: start this \
                  version on all of its nodes first"
             ));
         }
-        let refuses = member.and_then(|member| member.refuses.as_ref());
+        let refusal = member.and_then(|member| member.refuses.as_ref());
         Decision::Call {
             member: name.to_owned(),
-            why: match refuses {
-                Some(why) => format!("{name} does not let this node in yet: {why}"),
+            why: match refusal {
+                Some(reason) => format!("{name} does not let this node in yet: {reason}"),
                 None => format!("waits for {name} to let this node in"),
             },
         }
     }
 
-    /// What keeps this node from agreeing with the others, though all are there.
-    fn trouble(&self) -> Option<String> {
-        let answers = self.heard.iter();
-        let answers = answers.filter_map(|(name, answer)| Some((name, answer.as_ref().ok()?)));
-        let others = answers.filter(|(name, _)| self.me.join.contains(name));
+    /// Returns the first mismatch with a peer that prevents an agreement although all peers
+    /// respond.
+    fn trouble/*>find_conflict*/(&self) -> Option<String> {
+        let responses = self.heard.iter();
+        let responses = responses.filter_map(|(name, response)| Some((name, response.as_ref().ok()?)));
+        let others = responses.filter(|(name, _)| self.me.join.contains(name));
         others.into_iter().find_map(|(name, other)| {
             if other.name != *name {
                 return Some(format!(
@@ -338,35 +367,36 @@ impl Formation {
                     "{name} has the same data directory as this node, or a copy of that directory: empty one of them"
                 ));
             }
-            let mut theirs = other.join.clone();
-            theirs.sort();
-            if theirs != self.me.join {
+            let mut peer_join = other.join.clone();
+            peer_join.sort();
+            if peer_join != self.me.join {
                 return Some(format!(
                     "{name} was started with --join {}, and this node with --join {}: give both the \
                      same names",
-                    theirs.join(","),
+                    peer_join.join(","),
                     self.me.join.join(",")
                 ));
             }
-            let mine = &self.me.versions;
-let theirs = &other.versions;
-            if mine.start().max(theirs.start()) > mine.end().min(theirs.end()) {
+            let local_versions = &self.me.versions;
+let peer_versions = &other.versions;
+            if local_versions.start().max(peer_versions.start()) > local_versions.end().min(peer_versions.end()) {
                 return Some(format!(
                     "{name} runs a version of corelog that this node does not understand: start the \
                      same version on both"
                 ));
             }
-            let ours = match &self.agreed {
+            let local_cluster = match &self.agreed {
                 Some(agreed) => Some(agreed.cluster),
-                None => self.cluster().ok().map(|founded| founded.cluster),
+                None => self.cluster().ok().map(|view| view.cluster),
             };
-            let differs = other.agreed.is_some() && ours.is_some() && other.agreed != ours;
+            let differs = other.agreed.is_some() && local_cluster.is_some() && other.agreed != local_cluster;
             differs.then(|| self.stuck())
         })
     }
 
-    /// Somebody has changed a node between the two steps.
-    fn stuck(&self) -> String {
+    /// Returns the message for a formation that is stuck because a node was changed after some had
+    /// agreed.
+    fn stuck/*>conflicting_agreement_message*/(&self) -> String {
         format!(
             "the nodes {} had begun to form a cluster when one of them got another data directory or \
              --node-id. Nothing is stored in them yet: stop all, empty their data directories, and start \
@@ -375,33 +405,34 @@ let theirs = &other.versions;
         )
     }
 
-    /// The cluster of all nodes in `join`, each of which has answered.
+    /// Computes the cluster of all nodes in `--join`, which must all have responded.
     ///
     /// # Errors
-    /// Two want the same node id.
-    fn cluster(&self) -> Result<ClusterView, String> {
-        let answered = |name: &String| {
+    /// If two nodes request the same node id.
+    fn cluster/*>proposed_cluster*/(&self) -> Result<ClusterView, String> {
+        let introduction_of = |name: &String| {
             if *name == self.me.name {
                 Some(&self.me)
             } else {
                 self.heard.get(name)?.as_ref().ok()
             }
         };
-        let nodes: Vec<&Introduction> = self.me.join.iter().filter_map(answered).collect();
-        let mut taken = BTreeMap::new();
+        let nodes: Vec<&Introduction> = self.me.join.iter().filter_map(introduction_of).collect();
+        let mut requested_ids = BTreeMap::new();
         for node in &nodes {
             if let Some(id) = node.node_id
-                && let Some(other) = taken.insert(id, &node.name)
+                && let Some(other) = requested_ids.insert(id, &node.name)
             {
                 let name = &node.name;
                 return Err(format!("{other} and {name} both have --node-id {id}"));
             }
         }
-        let mut free = (1..).filter(|id| !taken.contains_key(id));
+        // `join` is sorted, so every node assigns the same ids.
+        let mut free_ids = (1..).filter(|id| !requested_ids.contains_key(id));
         let member = |node: &&Introduction| MemberInfo {
             node: node
                 .node_id
-                .or_else(|| free.next())
+                .or_else(|| free_ids.next())
                 .expect("there are more ids than nodes"),
             name: node.name.clone(),
             incarnation: node.incarnation,
@@ -423,8 +454,8 @@ let theirs = &other.versions;
     }
 }
 
-/// The same for the same members, and for no others.
-pub(crate) fn id_of(members: &[MemberInfo]) -> [u8; 16] {
+/// Derives the cluster id from a hash of the members, so that all of them compute the same id.
+pub(crate) fn id_of/*>derive_cluster_id*/(members: &[MemberInfo]) -> [u8; 16] {
     let mut hash = Sha256::new();
     for member in members {
         hash.update(member.node.to_le_bytes());
@@ -432,9 +463,9 @@ pub(crate) fn id_of(members: &[MemberInfo]) -> [u8; 16] {
         hash.update((member.name.len() as u64).to_le_bytes());
         hash.update(&member.name);
     }
-    let sum = hash.finalize();
+    let digest = hash.finalize();
     let mut id = [0; 16];
-    id.copy_from_slice(&sum[..16]);
+    id.copy_from_slice(&digest[..16]);
     ClusterId::from_random(id).0
 }
 

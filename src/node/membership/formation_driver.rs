@@ -1,5 +1,6 @@
-//! Runs `formation.rs` for a node without a cluster: asks, answers, and writes what was decided. This happens on the
-//! housekeeping thread, before any core runs.
+//! Does the I/O for `formation.rs`: queries the peers, responds to them, and saves the decisions.
+//!
+//! It runs on the housekeeping thread, before any core starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use corelog_admin::http::Board;
 use corelog_base::{Monotonic, successor};
 use corelog_cluster::{ClusterId, LEVELS};
-use corelog_peers::{Credentials, Introduction};
+use corelog_peers::{ClusterView, Credentials, Introduction};
 use corelog_rt::{Runtime, Task, timeout};
 use tokio::sync::{mpsc, watch};
 
@@ -23,20 +24,20 @@ use crate::membership::query::{ASK_EVERY, ASKERS_MAX, ask, call};
 use crate::membership::responder::{Contact, QuietPeriod, answer_all};
 
 /// How often the log repeats what the start waits for.
-const SAY_EVERY: Duration = Duration::from_secs(5);
-/// What is over sooner is not worth a line.
-const SAY_AFTER: Duration = Duration::from_millis(500);
+const SAY_EVERY/*>WAIT_LOG_INTERVAL*/: Duration = Duration::from_secs(5);
+/// How long a start must wait for the same reason before that reason is logged.
+const SAY_AFTER/*>WAIT_LOG_DELAY*/: Duration = Duration::from_millis(500);
 
-/// What this node tells others about itself before and after the cluster is formed.
-pub(crate) fn introduce(
-    own: &PeerAddress,
+/// Returns this node's response to queries, without any information about a cluster.
+pub(crate) fn introduce/*>build_introduction*/(
+    local_address: &PeerAddress,
     member: &Member,
     join: &[PeerName],
     cores: u16,
 ) -> Introduction {
     Introduction {
         incarnation: member.incarnation,
-        name: own.name.to_string(),
+        name: local_address.name.to_string(),
         join: join.iter().map(PeerName::to_string).collect(),
         node_id: None,
         cores,
@@ -49,182 +50,206 @@ pub(crate) fn introduce(
     }
 }
 
-/// Forms a cluster with all nodes that `formation` names, and returns once this node belongs to it. What is
-/// on the disk then decides about all later starts.
+/// Runs `formation` until this node has formed, joined or rejoined a cluster. The saved membership
+/// then determines all later starts.
 ///
 /// # Errors
-/// Why this node cannot belong to that cluster, or what could not be written.
-pub(crate) async fn form(
+/// If the node can't listen, can't belong to the cluster, or a write fails.
+pub(crate) async fn form/*>run_formation*/(
     rt: &Runtime,
     dir: &Path,
     mut member: Member,
-    own: &PeerAddress,
+    local_address: &PeerAddress,
     mut formation: Formation,
     credentials: &Credentials,
-    board: &Board,
+    status: &Board,
 ) -> Result<(Identity, Member), Error> {
     member.name = Some(formation.about().name.clone());
-    let listener = rt.listen(own.listen).await;
-    let listener = listener.with_context(|| format!("listen on {}", own.listen))?;
-    let (about, told) = watch::channel(formation.about().clone());
-    let (knock, mut knocks) = mpsc::channel(ASKERS_MAX);
-    // A member that is not heard knocks again.
-    let knocked = move |contact| drop(knock.try_send(contact));
-    let mut tasks = vec![answer_all(rt, listener, credentials.clone(), told, knocked)];
-    let mut listening = QuietPeriod::new(rt.now(), formation.about().join.len());
-    let (heard, mut answers) = mpsc::channel(ASKERS_MAX);
-    let (call, called) = watch::channel(Calls::new());
-    let mut asked = BTreeSet::new();
-    let mut waiting = Waiting::new(rt, board);
-    waiting.this_node = Some(format!("{}, listening on {}", own.name, own.listen));
+    let listener = rt.listen(local_address.listen).await;
+    let listener = listener.with_context(|| format!("listen on {}", local_address.listen))?;
+    let (publisher, published) = watch::channel(formation.about().clone());
+    let (contact_sender, mut contacts) = mpsc::channel(ASKERS_MAX);
+    // A member repeats a contact that is dropped here.
+    let on_contact = move |contact| drop(contact_sender.try_send(contact));
+    let responder = answer_all(rt, listener, credentials.clone(), published, on_contact);
+    let mut tasks = vec![responder];
+    let mut quiet_period = QuietPeriod::new(rt.now(), formation.about().join.len());
+    let (outcomes, mut responses) = mpsc::channel(ASKERS_MAX);
+    let (announce, targets) = watch::channel(Calls::new());
+    let mut polled = BTreeSet::new();
+    let mut reporter = Waiting::new(rt, status).with_address(local_address);
     loop {
-        hear_contacts(rt, &mut knocks, &mut listening, &mut formation);
+        hear_contacts(rt, &mut contacts, &mut quiet_period, &mut formation);
         for name in formation.names() {
-            if asked.insert(name.clone()) {
-                let heard = heard.clone();
-                let called = called.clone();
-                tasks.push(ask_again(rt, name, credentials.clone(), heard, called));
+            if polled.insert(name.clone()) {
+                let poller = ask_again(rt, name, credentials, &outcomes, &targets);
+                tasks.push(poller);
             }
         }
         if let Some(tls) = &credentials.tls {
-            tls.set_forming(formation.is_forming() && listening.waits(rt.now()).is_none());
+            tls.set_forming(formation.is_forming() && quiet_period.waits(rt.now()).is_none());
         }
-        match formation.decide_unless(listening.waits(rt.now())) {
-            Decision::Wait(why) => waiting.say(why),
-            Decision::Call { member, why } => {
-                let me = formation.about().name.clone();
-                call.send_modify(|calls| drop(calls.insert(member, me)));
-                waiting.say(why);
+        match formation.decide_unless(quiet_period.waits(rt.now())) {
+            Decision::Wait(reason) => reporter.say(reason),
+            Decision::Call { member, why: reason } => {
+                let local_name = formation.about().name.clone();
+                announce.send_modify(|map| drop(map.insert(member, local_name)));
+                reporter.say(reason);
             }
-            Decision::Agree(founded) => {
-                member = member.of(&founded);
+            Decision::Agree(view) => {
+                // The agreement must be durable before any peer can see it.
+                member = member.of(&view);
                 member.save(rt, dir).await?;
-                formation.agree(founded);
-                about.send_replace(formation.about().clone());
+                formation.agree(view);
+                publisher.send_replace(formation.about().clone());
                 continue;
             }
             Decision::Rejoin { cluster, lost } => {
-                // Nothing is written yet: after a kill, the next start succeeds this incarnation.
+                // Nothing is saved yet. After a crash, the next start draws a successor of this
+                // incarnation.
                 member.incarnation = successor(lost, rt.random());
-                call.send_replace(Calls::new());
+                announce.send_replace(Calls::new());
                 formation.rejoin(cluster, member.incarnation);
-                about.send_replace(formation.about().clone());
+                publisher.send_replace(formation.about().clone());
                 continue;
             }
-            Decision::Enter(founded) => {
-                let mut members = founded.members.iter();
-                let is_new = members.any(|m| m.incarnation == member.incarnation && m.is_new);
-                member.replaces |= formation.is_rejoining() && !is_new;
-                return store_membership(rt, dir, member.of(&founded), founded.cluster).await;
+            Decision::Enter(view) => {
+                return store_membership(rt, dir, member, &formation, &view).await;
             }
             Decision::Refuse(reason) => return Err(reason.into()),
         }
-        // Without an answer it is still time to say for whom this node waits.
-        if let Ok(Some((name, answer))) = timeout(rt, SAY_AFTER, answers.recv()).await {
-            formation.hear(&name, answer);
+        // Wake up even without a response, to log the wait and to notice the end of the quiet
+        // period.
+        if let Ok(Some((name, response))) = timeout(rt, SAY_AFTER, responses.recv()).await {
+            formation.hear(&name, response);
         }
     }
 }
 
-fn hear_contacts(
+/// Handles the queued contacts from members of an existing cluster. Each one restarts the quiet
+/// period.
+fn hear_contacts/*>drain_contacts*/(
     rt: &Runtime,
-    knocks: &mut mpsc::Receiver<Contact>,
-    listening: &mut QuietPeriod,
+    contacts: &mut mpsc::Receiver<Contact>,
+    quiet_period: &mut QuietPeriod,
     formation: &mut Formation,
 ) {
-    while let Ok(contact) = knocks.try_recv() {
-        listening.hear(&contact, rt.now());
+    while let Ok(contact) = contacts.try_recv() {
+        quiet_period.hear(&contact, rt.now());
         if let Contact::Named(name) = contact {
             formation.called_by(name);
         }
     }
 }
 
-/// Writes down that this directory belongs to a cluster.
-async fn store_membership(
+/// Saves and logs that this node now belongs to the cluster `view`.
+async fn store_membership/*>complete_formation*/(
     rt: &Runtime,
     dir: &Path,
-    member: Member,
-    cluster: [u8; 16],
+    mut member: Member,
+    formation: &Formation,
+    view: &ClusterView,
 ) -> Result<(Identity, Member), Error> {
+    // A rejoining node that was admitted as a new member in the end replaces no directory.
+    let mut members = view.members.iter();
+    let is_new = members.any(|m| m.incarnation == member.incarnation && m.is_new);
+    member.replaces |= formation.is_rejoining() && !is_new;
+    let member = member.of(view);
     #[cfg(debug_assertions)]
     let member = Member {
         replaces: member.replaces && !super::planted::forgets_replacement(),
         ..member
     };
-    let mine = member.me().expect("it is a member itself").replica;
+    let replica = member.me().expect("the cluster lists this node").replica;
     let identity = Identity {
-        node: mine.node,
-        cluster: ClusterId(cluster),
+        node: replica.node,
+        cluster: ClusterId(view.cluster),
     };
     identity::store(rt, dir, identity, &member).await?;
-    let is_learner = member.learners.iter().any(|peer| peer.replica == mine);
-    let what = match (member.replaces, is_learner) {
+    let is_learner = member.learners.iter().any(|peer| peer.replica == replica);
+    let outcome = match (member.replaces, is_learner) {
         (true, _) => "back in the cluster, without the state that this node had",
         (false, true) => "joined the cluster",
         (false, false) => "formed a new cluster",
     };
-    tracing::info!(cluster = %identity.cluster, node = identity.node.0, "{what}");
+    tracing::info!(cluster = %identity.cluster, node = identity.node.0, "{outcome}");
     Ok((identity, member))
 }
 
-/// Says for whom a start waits: `/ready` at once, and the log if it lasts.
-pub(crate) struct Waiting<'a> {
+/// Reports what a starting node waits for: on `/ready` at once, and in the log if the wait lasts.
+pub(crate) struct Waiting/*>WaitReporter*/<'a> {
     rt: &'a Runtime,
-    board: &'a Board,
-    why: String,
-    /// Its name and its address, once they are known: the others may be looking for it elsewhere.
+    /// The state that `/ready` serves.
+    board/*>status*/: &'a Board,
+    /// The last reported reason for waiting.
+    why/*>reason*/: String,
+    /// This node's name and listen address, once known. They are logged because peers may be
+    /// dialing another address.
     this_node: Option<String>,
-    /// When the log says it.
-    due: Monotonic,
+    /// The time at which the current reason is logged next.
+    due/*>next_log_at*/: Monotonic,
 }
 
 impl<'a> Waiting<'a> {
-    pub(crate) fn new(rt: &'a Runtime, board: &'a Board) -> Self {
+    pub(crate) fn new(rt: &'a Runtime, status: &'a Board) -> Self {
         Self {
             rt,
-            board,
+            board: status,
             why: String::new(),
             this_node: None,
             due: rt.now(),
         }
     }
 
-    pub(crate) fn say(&mut self, why: String) {
-        if why != self.why {
-            self.board.set_unready(Some(why.clone()));
-            self.why = why;
+    /// Adds this node's name and listen address to each log line.
+    fn with_address(mut self, address: &PeerAddress) -> Self {
+        self.this_node = Some(format!("{}, listening on {}", address.name, address.listen));
+        self
+    }
+
+    /// Publishes a new reason on `/ready`, or logs an unchanged one if a line is due.
+    pub(crate) fn say/*>report*/(&mut self, reason: String) {
+        if reason != self.why {
+            self.board.set_unready(Some(reason.clone()));
+            self.why = reason;
             self.due = self.rt.now() + SAY_AFTER;
         } else if self.rt.now() >= self.due {
-            tracing::info!(this_node = self.this_node, "{why}");
+            tracing::info!(this_node = self.this_node, "{reason}");
             self.due = self.rt.now() + SAY_EVERY;
         }
     }
 }
 
-/// What a node says of itself, by the name under which it was asked.
-pub(super) type Heard = (String, Result<Introduction, String>);
+/// A queried peer name, with the response or the reason why there is none.
+pub(super) type Heard/*>QueryOutcome*/ = (String, Result<Introduction, String>);
 
-/// The members that are to let this node in, each with the name by which it can ask back. A member that has refused is
-/// called on, because only the answer to a call has its reason.
-type Calls = BTreeMap<String, String>;
+/// The members from which this node requests admission, each with the local name to announce.
+///
+/// A member that has refused stays in the map, because only the response to an announcement carries
+/// the reason.
+type Calls/*>AnnounceTargets*/ = BTreeMap<String, String>;
 
-fn ask_again(
+/// Spawns a task that polls the peer `name` and sends each outcome to `outcomes`. It announces this
+/// node while `targets` contains the peer.
+fn ask_again/*>spawn_peer_poller*/(
     rt: &Runtime,
     name: String,
-    credentials: Credentials,
-    heard: mpsc::Sender<Heard>,
-    called: watch::Receiver<Calls>,
+    credentials: &Credentials,
+    outcomes: &mpsc::Sender<Heard>,
+    targets: &watch::Receiver<Calls>,
 ) -> Task<()> {
+    let outcomes = outcomes.clone();
+    let targets = targets.clone();
+    let credentials = credentials.clone();
     Task::spawn(rt, async move |rt| {
         loop {
-            let call = called.borrow().get(&name).cloned();
-            let answer = match call {
-                Some(me) => self::call(rt, &name, &credentials, &me).await,
+            let announce_as= targets.borrow().get(&name).cloned();
+            let response = match announce_as{
+                Some(local_name) => call(rt, &name, &credentials, &local_name).await,
                 None => ask(rt, &name, &credentials).await,
             };
-            let answer = answer.map_err(|why| why.to_string());
-            if heard.send((name.clone(), answer)).await.is_err() {
+            let response = response.map_err(|reason| reason.to_string());
+            if outcomes.send((name.clone(), response)).await.is_err() {
                 return;
             }
             rt.sleep(ASK_EVERY).await;

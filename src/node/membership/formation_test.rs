@@ -2,24 +2,24 @@ use corelog_base::{Random, successor};
 
 use super::*;
 
-/// What outlives a kill.
+/// The state of a node that survives a kill.
 #[derive(Clone, Default)]
-struct Disk {
+struct Disk/*>DurableState*/ {
     incarnation: u64,
     agreed: Option<ClusterView>,
-    founded: Option<ClusterView>,
+    founded/*>formed*/: Option<ClusterView>,
 }
 
-struct Node {
+struct Node/*>SimulatedNode*/ {
     name: String,
     node_id: Option<i32>,
     disk: Disk,
-    /// None while it is down, or once it belongs to a cluster.
+    /// The state machine. `None` while the node is down, and once it belongs to a cluster.
     running: Option<Formation>,
     refused: Option<String>,
 }
 
-fn about(name: &str, join: &[&str], incarnation: u64) -> Introduction {
+fn about/*>introduction*/(name: &str, join: &[&str], incarnation: u64) -> Introduction {
     Introduction {
         incarnation,
         name: name.into(),
@@ -38,17 +38,17 @@ fn about(name: &str, join: &[&str], incarnation: u64) -> Introduction {
 impl Node {
     fn start(&mut self, join: &[&str]) {
         if self.disk.founded.is_none() {
-            let mut me = about(&self.name, join, self.disk.incarnation);
-            me.node_id = self.node_id;
-            self.running = Some(Formation::new(me, self.disk.agreed.clone()));
+            let mut local = about(&self.name, join, self.disk.incarnation);
+            local.node_id = self.node_id;
+            self.running = Some(Formation::new(local, self.disk.agreed.clone()));
         }
     }
 
-    /// None while it is down.
-    fn answer(&self, join: &[&str]) -> Option<Introduction> {
-        if let Some(founded) = &self.disk.founded {
+    /// Returns the node's response to a query, or `None` while it is down.
+    fn answer/*>respond*/(&self, join: &[&str]) -> Option<Introduction> {
+        if let Some(view) = &self.disk.founded {
             return Some(Introduction {
-                founded: Some(founded.clone()),
+                founded: Some(view.clone()),
                 ..about(&self.name, join, self.disk.incarnation)
             });
         }
@@ -61,45 +61,45 @@ impl Node {
         };
         match running.decide() {
             Decision::Wait(_) => {}
-            Decision::Agree(founded) => {
-                self.disk.agreed = Some(founded.clone());
-                running.agree(founded);
+            Decision::Agree(view) => {
+                self.disk.agreed = Some(view.clone());
+                running.agree(view);
             }
-            Decision::Enter(founded) => {
-                self.disk.founded = Some(founded);
+            Decision::Enter(view) => {
+                self.disk.founded = Some(view);
                 self.running = None;
             }
             Decision::Rejoin { .. } | Decision::Call { .. } => {
-                unreachable!("these nodes let nobody else in")
+                unreachable!("these nodes admit no others")
             }
-            Decision::Refuse(why) => {
-                self.refused = Some(why);
+            Decision::Refuse(reason) => {
+                self.refused = Some(reason);
                 self.running = None;
             }
         }
     }
 }
 
-/// Nodes whose answers are lost, late and repeated, and that are killed. If `emptied`, somebody also
-/// empties data directories.
-struct Run {
+/// Nodes that form a cluster while they are killed and their responses are lost, delayed and
+/// repeated.
+struct Run/*>Simulation*/ {
     random: Random,
     join: Vec<&'static str>,
     nodes: Vec<Node>,
-    /// (Who asked, who answered, the answer.)
-    under_way: Vec<(usize, usize, Introduction)>,
+    /// The undelivered responses, as (requester, responder, response).
+    under_way/*>in_flight*/: Vec<(usize, usize, Introduction)>,
 }
 
 impl Run {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
-        let all = ["a:1", "b:1", "c:1", "d:1", "e:1"];
+        let names = ["a:1", "b:1", "c:1", "d:1", "e:1"];
         let count = 3 + random.below(3) as usize;
-        let join = all[..count].to_vec();
-        let ids = random.below(2) == 0;
+        let join = names[..count].to_vec();
+        let has_node_ids = random.below(2) == 0;
         let node = |(i, name): (usize, &&str)| Node {
             name: (*name).to_owned(),
-            node_id: (ids && i % 2 == 0).then_some(10 - i as i32),
+            node_id: (has_node_ids && i % 2 == 0).then_some(10 - i as i32),
             disk: Disk {
                 incarnation: random.next_u64() | 1,
                 ..Disk::default()
@@ -116,73 +116,74 @@ impl Run {
         }
     }
 
-    fn some(&mut self) -> usize {
+    fn some/*>random_node*/(&mut self) -> usize {
         self.random.below(self.nodes.len() as u64) as usize
     }
 
-    fn ask(&mut self, from: usize, to: usize) {
-        if let Some(answer) = self.nodes[to].answer(&self.join) {
-            self.under_way.push((from, to, answer));
+    fn ask/*>query*/(&mut self, from: usize, to: usize) {
+        if let Some(response) = self.nodes[to].answer(&self.join) {
+            self.under_way.push((from, to, response));
         }
     }
 
-    fn deliver(&mut self, at: usize, again: bool) {
-        let (from, to, answer) = if again {
-            self.under_way[at].clone()
+    fn deliver(&mut self, index: usize, is_repeated: bool) {
+        let (from, to, response) = if is_repeated {
+            self.under_way[index].clone()
         } else {
-            self.under_way.swap_remove(at)
+            self.under_way.swap_remove(index)
         };
         if let Some(running) = &mut self.nodes[from].running {
-            running.hear(self.join[to], Ok(answer));
+            running.hear(self.join[to], Ok(response));
         }
     }
 
-    fn event(&mut self, emptied: bool) {
-        let one = self.some();
+    /// Applies one random event. With `may_empty_dirs`, it may empty a data directory.
+    fn event/*>random_event*/(&mut self, may_empty_dirs: bool) {
+        let node = self.some();
         let other = self.some();
-        match self.random.below(if emptied { 101 } else { 100 }) {
-            0..40 if one != other => self.ask(one, other),
+        match self.random.below(if may_empty_dirs { 101 } else { 100 }) {
+            0..40 if node != other => self.ask(node, other),
             40..75 if !self.under_way.is_empty() => {
-                let at = self.random.below(self.under_way.len() as u64) as usize;
-                let again = self.random.below(4) == 0;
-                self.deliver(at, again);
+                let index = self.random.below(self.under_way.len() as u64) as usize;
+                let is_repeated = self.random.below(4) == 0;
+                self.deliver(index, is_repeated);
             }
             75..80 if !self.under_way.is_empty() => {
                 self.under_way.pop();
             }
-            80..83 => self.nodes[one].running = None,
-            83..90 if self.nodes[one].running.is_none() => {
+            80..83 => self.nodes[node].running = None,
+            83..90 if self.nodes[node].running.is_none() => {
                 let join = self.join.clone();
-                self.nodes[one].start(&join);
+                self.nodes[node].start(&join);
             }
-            90..92 if one != other => {
+            90..92 if node != other => {
                 let silence = Err("silent".to_owned());
-                if let Some(running) = &mut self.nodes[one].running {
+                if let Some(running) = &mut self.nodes[node].running {
                     running.hear(self.join[other], silence);
                 }
             }
             100 => {
-                self.nodes[one].running = None;
-                self.nodes[one].disk = Disk {
+                self.nodes[node].running = None;
+                self.nodes[node].disk = Disk {
                     incarnation: self.random.next_u64() | 1,
                     ..Disk::default()
                 };
             }
-            _ => self.nodes[one].step(),
+            _ => self.nodes[node].step(),
         }
     }
 
-    /// The clusters that there are.
+    /// Returns the ids of the clusters that have formed.
     fn clusters(&self) -> BTreeSet<[u8; 16]> {
-        let founded = self
+        let view = self
             .nodes
             .iter()
             .filter_map(|node| node.disk.founded.as_ref());
-        founded.map(|founded| founded.cluster).collect()
+        view.map(|view| view.cluster).collect()
     }
 
-    /// Everybody is up, and everything arrives.
-    fn calm_down(&mut self) {
+    /// Starts all nodes, and delivers all responses for a few rounds.
+    fn calm_down/*>run_without_faults*/(&mut self) {
         self.under_way.clear();
         let join = self.join.clone();
         for node in &mut self.nodes {
@@ -214,12 +215,12 @@ fn there_is_one_cluster_in_the_end_and_never_two() {
         }
         run.calm_down();
         assert_eq!(run.clusters().len(), 1, "seed {seed}");
-        let founded = run.nodes.iter().map(|node| node.disk.founded.as_ref());
-        let founded: Option<Vec<&ClusterView>> = founded.collect();
-        let founded = founded.unwrap_or_else(|| panic!("seed {seed}: a node was left out"));
-        assert!(founded.iter().all(|one| *one == founded[0]), "seed {seed}");
+        let views = run.nodes.iter().map(|node| node.disk.founded.as_ref());
+        let views: Option<Vec<&ClusterView>> = views.collect();
+        let views = views.unwrap_or_else(|| panic!("seed {seed}: a node was left out"));
+        assert!(views.iter().all(|view| *view == views[0]), "seed {seed}");
         for node in &run.nodes {
-            let id = founded[0].node_of(node.disk.incarnation).map(|id| id.0);
+            let id = views[0].node_of(node.disk.incarnation).map(|id| id.0);
             assert!(id.is_some() && node.node_id.is_none_or(|wanted| Some(wanted) == id));
         }
     }
@@ -227,66 +228,66 @@ fn there_is_one_cluster_in_the_end_and_never_two() {
 
 #[test]
 fn there_are_never_two_although_directories_are_emptied() {
-    let mut founded = 0;
+    let mut formed_count = 0;
     for seed in 0..800 {
         let mut run = Run::new(seed);
         for _ in 0..800 {
             run.event(true);
             assert!(run.clusters().len() <= 1, "seed {seed}");
         }
-        founded += run.clusters().len();
+        formed_count += run.clusters().len();
     }
-    assert!(founded > 30, "{founded}");
+    assert!(formed_count > 30, "{formed_count}");
 }
 
 const JOIN: &[&str] = &["a:1", "b:1", "c:1"];
 
-/// What `a:1` does once it has heard these.
-fn decide(answers: &[Introduction]) -> Decision {
+/// Returns the decision of `a:1` after these responses.
+fn decide(responses: &[Introduction]) -> Decision {
     let mut formation = Formation::new(about("a:1", JOIN, 1), None);
-    for (name, answer) in JOIN[1..].iter().zip(answers) {
-        formation.hear(name, Ok(answer.clone()));
+    for (name, response) in JOIN[1..].iter().zip(responses) {
+        formation.hear(name, Ok(response.clone()));
     }
     formation.decide()
 }
 
 #[track_caller]
-fn waits(answers: &[Introduction], says: &[&str]) {
-    let decision = decide(answers);
-    let Decision::Wait(why) = &decision else {
+fn waits/*>assert_waits*/(responses: &[Introduction], fragments: &[&str]) {
+    let decision = decide(responses);
+    let Decision::Wait(reason) = &decision else {
         panic!("{decision:?}");
     };
-    assert!(says.iter().all(|words| why.contains(words)), "{why}");
+    assert!(fragments.iter().all(|fragment| reason.contains(fragment)), "{reason}");
 }
 
 #[test]
-fn nobody_founds_before_all_are_there_and_agree() {
+fn nobody_founds_before_all_are_there_and_agree/*>no_cluster_forms_before_all_nodes_respond_and_agree*/() {
     let b = about("b:1", JOIN, 2);
     let c = about("c:1", JOIN, 3);
     waits(&[], &["waits for b:1 (not asked yet) and c:1"]);
     waits(std::slice::from_ref(&b), &["waits for c:1 (not asked yet)"]);
-    let Decision::Agree(founded) = decide(&[b.clone(), c.clone()]) else {
+    let Decision::Agree(view) = decide(&[b.clone(), c.clone()]) else {
         panic!("all are there");
     };
-    let ids: Vec<(i32, &str)> = founded.members.iter().map(|m| (m.node, &*m.name)).collect();
+    let ids: Vec<(i32, &str)> = view.members.iter().map(|m| (m.node, &*m.name)).collect();
     assert_eq!(ids, [(1, "a:1"), (2, "b:1"), (3, "c:1")]);
     let mut formation = Formation::new(about("a:1", JOIN, 1), None);
     formation.hear("b:1", Ok(b.clone()));
     formation.hear("c:1", Ok(c.clone()));
-    formation.agree(founded.clone());
+    formation.agree(view.clone());
     assert!(matches!(formation.decide(), Decision::Wait(_)));
     for mut other in [b, c] {
-        other.agreed = Some(founded.cluster);
+        other.agreed = Some(view.cluster);
         formation.hear(&other.name.clone(), Ok(other));
     }
-    assert_eq!(formation.decide(), Decision::Enter(founded.clone()));
-    // What others have agreed to stays true while they are down.
+    assert_eq!(formation.decide(), Decision::Enter(view.clone()));
+    // An agreement stays valid while its node is down.
     formation.hear("b:1", Err("silent".into()));
-    assert_eq!(formation.decide(), Decision::Enter(founded));
+    assert_eq!(formation.decide(), Decision::Enter(view));
 }
 
 #[test]
-fn what_does_not_fit_is_told() {
+fn what_does_not_fit_is_told/*>each_conflict_is_reported*/() {
     let b = about("b:1", JOIN, 2);
     let c = about("c:1", JOIN, 3);
     let with = |change: fn(&mut Introduction)| {
@@ -313,8 +314,8 @@ fn what_does_not_fit_is_told() {
     waits(&same, &["b:1 and c:1 both have --node-id 2"]);
 }
 
-/// What `b:1` says, as a member of a cluster with these.
-fn member(names: &[(&str, u64)]) -> Introduction {
+/// Returns the response of `b:1` as a member of a cluster with these names and incarnations.
+fn member/*>member_response*/(names: &[(&str, u64)]) -> Introduction {
     let member = |(node, (name, incarnation)): (i32, &(&str, u64))| MemberInfo {
         node,
         name: (*name).into(),
@@ -337,50 +338,50 @@ fn member(names: &[(&str, u64)]) -> Introduction {
 #[test]
 fn a_node_joins_a_cluster_that_is_there() {
     let b = member(&[("b:1", 2)]);
-    let calls = |b: &Introduction| {
-        let Decision::Call { member, why } = decide(std::slice::from_ref(b)) else {
-            panic!("it is none of the members");
+    let admission_reason = |b: &Introduction| {
+        let Decision::Call { member, why: reason } = decide(std::slice::from_ref(b)) else {
+            panic!("a new node must request admission");
         };
         assert_eq!(member, "b:1");
-        why
+        reason
     };
-    assert_eq!(calls(&b), "waits for b:1 to let this node in");
-    let refuses = Introduction {
+    assert_eq!(admission_reason(&b), "waits for b:1 to let this node in");
+    let refusing = Introduction {
         refuses: Some("it has no majority".into()),
         ..b.clone()
     };
-    let why = calls(&refuses);
-    assert!(why.ends_with("yet: it has no majority"), "{why}");
+    let reason = admission_reason(&refusing);
+    assert!(reason.ends_with("yet: it has no majority"), "{reason}");
     let older = Introduction {
         versions: 2..=2,
         ..b.clone()
     };
     waits(&[older], &["b:1 runs a version", "lets no nodes into"]);
-    // It was let in.
+    // The node was admitted.
     let decision = decide(&[member(&[("a:1", 1), ("b:1", 2)])]);
     assert!(matches!(decision, Decision::Enter(_)), "{decision:?}");
-    // Its data directory was emptied before it had taken part: nobody counts on the old one.
-    let mut anew = member(&[("a:1", 9), ("b:1", 2)]);
-    for known in &mut anew.founded.as_mut().unwrap().members {
+    // Its data directory was emptied before it had registered, so no member relies on the old one.
+    let mut emptied = member(&[("a:1", 9), ("b:1", 2)]);
+    for known in &mut emptied.founded.as_mut().unwrap().members {
         known.is_new = known.name == "a:1";
     }
-    calls(&anew);
-    // It was coming back when it was removed, and then it was let in.
+    admission_reason(&emptied);
+    // It was removed while it was rejoining, and then admitted as a new node.
     let mut formation = Formation::new(about("a:1", JOIN, 1), None);
     formation.rejoin([5; 16], 9);
-    formation.hear("b:1", Ok(anew));
+    formation.hear("b:1", Ok(emptied));
     let decision = formation.decide();
     assert!(matches!(decision, Decision::Enter(_)), "{decision:?}");
-    // It has given its word to others.
-    let agreed = b.founded.clone().map(|founded| ClusterView {
+    // It has already agreed to form another cluster.
+    let agreed = b.founded.clone().map(|view| ClusterView {
         cluster: [6; 16],
-        ..founded
+        ..view
     });
     let mut formation = Formation::new(about("a:1", JOIN, 1), agreed);
     formation.hear("b:1", Ok(b));
     let decision = formation.decide();
     assert!(
-        matches!(&decision, Decision::Refuse(why) if why.contains("empty it to start over")),
+        matches!(&decision, Decision::Refuse(reason) if reason.contains("empty it to start over")),
         "{decision:?}"
     );
 }
@@ -388,28 +389,28 @@ fn a_node_joins_a_cluster_that_is_there() {
 #[test]
 fn an_older_member_lets_nobody_come_back() {
     let decision = decide(&[member(&[("a:1", 9), ("b:1", 2)])]);
-    let Decision::Refuse(why) = &decision else {
+    let Decision::Refuse(reason) = &decision else {
         panic!("{decision:?}");
     };
     assert!(
-        why.contains("knows a:1 with another data directory"),
-        "{why}"
+        reason.contains("knows a:1 with another data directory"),
+        "{reason}"
     );
 }
 
-/// Not all members are there, so `a:1` can't take its place again. Then somebody gives up that place.
+/// `a:1` can't rejoin, because a member is down. Then an operator removes its old membership.
 #[test]
 fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
     let mut b = member(&[("a:1", 7), ("b:1", 2), ("c:1", 3)]);
     b.hears = Some(vec![2]);
-    let Decision::Call { member, why } = decide(std::slice::from_ref(&b)) else {
-        panic!("it asks whether it may join");
+    let Decision::Call { member, why: reason } = decide(std::slice::from_ref(&b)) else {
+        panic!("the node must request admission");
     };
-    assert!(member == "b:1" && why.contains("`corelog cluster remove 1`"));
+    assert!(member == "b:1" && reason.contains("`corelog cluster remove 1`"));
     b.refuses = Some("it is known".into());
     let decision = decide(std::slice::from_ref(&b));
-    let is_told = matches!(&decision, Decision::Call { why, .. } if why.ends_with("it is known"));
-    assert!(is_told, "{decision:?}");
+    let has_refusal = matches!(&decision, Decision::Call { why: reason, .. } if reason.ends_with("it is known"));
+    assert!(has_refusal, "{decision:?}");
     let members = &mut b.founded.as_mut().unwrap().members;
     members.push(MemberInfo {
         node: 4,
@@ -420,28 +421,29 @@ fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
     });
     let decision = decide(std::slice::from_ref(&b));
     assert!(matches!(decision, Decision::Enter(_)), "{decision:?}");
-    // It loses that directory, too. Somebody may still count on the first one, until that has left.
+    // The node loses that directory too. Members may rely on the first one until it has left the
+    // cluster.
     let members = &mut b.founded.as_mut().unwrap().members;
     members[3].is_new = false;
     members[3].incarnation = 8;
-    let mut all = [b.clone(), b];
-    (all[1].name, all[1].incarnation) = ("c:1".into(), 3);
-    let decision = decide(&all);
-    let waits = matches!(&decision, Decision::Call { why, .. } if why.contains("has not left"));
+    let mut responses = [b.clone(), b];
+    (responses[1].name, responses[1].incarnation) = ("c:1".into(), 3);
+    let decision = decide(&responses);
+    let waits = matches!(&decision, Decision::Call { why: reason, .. } if reason.contains("has not left"));
     assert!(waits, "{decision:?}");
-    for one in &mut all {
-        one.founded.as_mut().unwrap().members.remove(0);
+    for response in &mut responses {
+        response.founded.as_mut().unwrap().members.remove(0);
     }
-    let decision = decide(&all);
+    let decision = decide(&responses);
     assert!(
         matches!(decision, Decision::Rejoin { lost: 8, .. }),
         "{decision:?}"
     );
 }
 
-/// It was about to take its place again when a member went away, and then that place is given up.
+/// A member goes down while the node is rejoining, and then the node's old membership is given up.
 #[test]
-fn a_node_that_is_coming_back_says_how_it_becomes_a_new_one() {
+fn a_node_that_is_coming_back_says_how_it_becomes_a_new_one/*>a_rejoining_node_explains_how_to_join_as_a_new_one*/() {
     let mut b = member(&[("a:1", 7), ("b:1", 2), ("c:1", 3)]);
     b.hears = Some(vec![2]);
     let mut formation = Formation::new(about("a:1", JOIN, 1), None);
@@ -449,9 +451,9 @@ fn a_node_that_is_coming_back_says_how_it_becomes_a_new_one() {
     formation.hear("b:1", Ok(b));
     formation.hear("c:1", Err("not started".into()));
     let decision = formation.decide();
-    let Decision::Wait(why) = &decision else {
+    let Decision::Wait(reason) = &decision else {
         panic!("{decision:?}");
     };
-    assert!(why.contains("waits for c:1 (not started)"), "{why}");
-    assert!(why.ends_with("start this node again"), "{why}");
+    assert!(reason.contains("waits for c:1 (not started)"), "{reason}");
+    assert!(reason.ends_with("start this node again"), "{reason}");
 }

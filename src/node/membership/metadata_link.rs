@@ -12,25 +12,26 @@ use tokio::sync::{oneshot, watch};
 
 use crate::data_dir::member::{Member, MemberList};
 
-/// Between two looks at the metadata.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How long the cluster may take to let a node in. It is asked again.
-const ADMIT_WAIT_MAX: Duration = Duration::from_secs(5);
-/// After a write of `member.json` has failed.
-const SAVE_AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// Nodes that wait for it.
+/// How often core 0 publishes the members of its metadata image.
+const LOOK_EVERY/*>PUBLISH_INTERVAL*/: Duration = Duration::from_millis(100);
+/// The timeout of an admission request to the controller. The joining node retries.
+const ADMIT_WAIT_MAX/*>ADMIT_TIMEOUT*/: Duration = Duration::from_secs(5);
+/// The pause before a failed write of `member.json` is retried.
+const SAVE_AGAIN_AFTER/*>SAVE_RETRY_DELAY*/: Duration = Duration::from_secs(10);
+/// The capacity of the queue of admission requests to core 0.
 const JOIN_REQUESTS_MAX: usize = 16;
 
 impl MemberList {
-    fn of(image: &Image) -> Self {
+    /// Extracts the members from the metadata image.
+    fn of/*>from_image*/(image: &Image) -> Self {
         let learners = image.learners();
-        let member = |keeper: MetadataReplica| MemberInfo {
-            node: keeper.replica.node.0,
-            is_learner: learners.contains(&keeper.replica),
-            is_new: image.admitted().any(|a| a.node == keeper.replica.node),
-            replica: keeper.replica.id,
-            name: keeper.name,
-            incarnation: keeper.incarnation,
+        let member = |entry: MetadataReplica| MemberInfo {
+            node: entry.replica.node.0,
+            is_learner: learners.contains(&entry.replica),
+            is_new: image.admitted().any(|a| a.node == entry.replica.node),
+            replica: entry.replica.id,
+            name: entry.name,
+            incarnation: entry.incarnation,
         };
         Self {
             members: image.metadata_replicas().into_iter().map(member).collect(),
@@ -41,88 +42,95 @@ impl MemberList {
     }
 }
 
-/// A node that may become a member.
+/// A request to admit a node, which the housekeeping thread sends to core 0.
 pub(crate) struct JoinRequest {
+    /// The joining node's name, incarnation and requested id.
     pub(crate) admission: Admission,
-    /// Gets a sentence if the cluster does not let it in.
-    pub(crate) answer: oneshot::Sender<Result<(), String>>,
+    /// The channel for the result. An error is the reason for the refusal.
+    pub(crate) answer/*>reply*/: oneshot::Sender<Result<(), String>>,
 }
 
-/// Core 0's end.
+/// Core 0's end of the [`MetadataLink`]: it publishes the members and receives admission requests.
 #[derive(Clone)]
-pub(crate) struct CoreEnd {
+pub(crate) struct CoreEnd/*>MetadataLinkCoreEnd*/ {
     member_list: watch::Sender<MemberList>,
     join_requests: flume::Receiver<JoinRequest>,
 }
 
-/// The end of the housekeeping thread.
+/// The housekeeping thread's access to the metadata on core 0: it watches the members and sends
+/// admission requests.
 pub(crate) struct MetadataLink {
-    /// Empty until this node has the metadata.
+    /// The current members. The list is empty until this node has the metadata.
     pub(crate) member_list: watch::Receiver<MemberList>,
     pub(crate) join_requests: flume::Sender<JoinRequest>,
 }
 
 impl MetadataLink {
-    /// Keeps the feature level in `member.json` current until core 0 ends. With a port for peers, the monitor does that.
-    pub(crate) async fn store_level(&self, rt: &Runtime, dir: &Path, mut member: Member) {
-        let mut told = self.member_list.clone();
-        while told
+    /// Keeps the feature level in `member.json` current until core 0 stops.
+    ///
+    /// Only for a node without a peer listener. On other nodes the membership monitor does this.
+    pub(crate) async fn store_level/*>keep_feature_level_saved*/(&self, rt: &Runtime, dir: &Path, mut member: Member) {
+        let mut member_list = self.member_list.clone();
+        while member_list
             .wait_for(|list| list.level > member.level)
             .await
             .is_ok()
         {
-            member.level = told.borrow().level;
-            while let Err(why) = member.save(rt, dir).await {
-                tracing::debug!("the feature level is written later: {why}");
+            member.level = member_list.borrow().level;
+            while let Err(error) = member.save(rt, dir).await {
+                tracing::debug!("cannot save the feature level, will retry: {error}");
                 rt.sleep(SAVE_AGAIN_AFTER).await;
             }
         }
     }
 }
 
-pub(crate) fn open() -> (CoreEnd, MetadataLink) {
-    let (told, member_list) = watch::channel(MemberList::default());
-    let (asked, join_requests) = flume::bounded(JOIN_REQUESTS_MAX);
+/// Creates both ends of the link between core 0 and the housekeeping thread.
+pub(crate) fn open/*>channel*/() -> (CoreEnd, MetadataLink) {
+    let (list_sender, member_list) = watch::channel(MemberList::default());
+    let (request_sender, join_requests) = flume::bounded(JOIN_REQUESTS_MAX);
     let core_end = CoreEnd {
-        member_list: told,
+        member_list: list_sender,
         join_requests,
     };
     let link = MetadataLink {
         member_list,
-        join_requests: asked,
+        join_requests: request_sender,
     };
     (core_end, link)
 }
 
-/// Runs on core 0 from when it has the metadata until it ends.
-pub(crate) fn run_on_core(broker: &Broker, core_end: &CoreEnd) {
-    let look = broker.clone();
-    let told = core_end.clone();
+/// Spawns core 0's tasks that publish the members and forward admission requests. The core must
+/// have the metadata.
+pub(crate) fn run_on_core/*>spawn_metadata_link_tasks*/(broker: &Broker, core_end: &CoreEnd) {
+    let image_source = broker.clone();
+    let publisher = core_end.clone();
     broker.runtime().spawn(async move {
         loop {
-            let member_list = look.image(MemberList::of);
-            told.member_list.send_if_modified(|known| {
-                let is_news = *known != member_list;
-                *known = member_list;
-                is_news
+            let member_list = image_source.image(MemberList::of);
+            publisher.member_list.send_if_modified(|published| {
+                let has_changed = *published != member_list;
+                *published = member_list;
+                has_changed
             });
-            look.runtime().sleep(LOOK_EVERY).await;
+            image_source.runtime().sleep(LOOK_EVERY).await;
         }
     });
-    let asked = broker.clone();
+    let admitter = broker.clone();
     let core_end = core_end.clone();
     broker.runtime().spawn(async move {
-        while let Ok(JoinRequest { admission, answer }) = core_end.join_requests.recv_async().await
+        while let Ok(JoinRequest { admission, answer: reply }) = core_end.join_requests.recv_async().await
         {
-            // Who asked may have given up.
-            let _ = answer.send(admit(&asked, admission).await);
+            // The requester may have stopped waiting.
+            let _ = reply.send(admit(&admitter, admission).await);
         }
     });
 }
 
-async fn admit(broker: &Broker, admission: Admission) -> Result<(), String> {
-    let asked = broker.admin(AdminRequest::Admit(admission), ADMIT_WAIT_MAX);
-    match asked.await.map_err(|error| error.to_string())? {
+/// Sends an admission request to the controller. An error is the reason for the refusal.
+async fn admit/*>admit_node*/(broker: &Broker, admission: Admission) -> Result<(), String> {
+    let request = broker.admin(AdminRequest::Admit(admission), ADMIT_WAIT_MAX);
+    match request.await.map_err(|error| error.to_string())? {
         AdminReply::Done(parts) => match parts.into_iter().find_map(Result::err) {
             Some(error) => Err(error.to_string()),
             None => Ok(()),

@@ -1,5 +1,9 @@
-//! How a node forms a cluster, joins one, or takes its place again after it has lost its disk; and how a member keeps
-//! track of the others.
+//! How a node forms a cluster, joins one, or rejoins after it has lost its disk, and how a member
+//! keeps track of the others.
+//!
+//! A node is *blank* until its data directory belongs to a cluster. Nodes find each other with two
+//! messages. A *query* requests a peer's `Introduction`. An *announcement* is a query that also
+//! carries the sender's name, so that the peer can query it back.
 //!
 //! Start reading at `bootstrap.rs`. `formation.rs` and `replacement.rs` decide, and do no I/O. Everything runs on the
 //! housekeeping thread, except `transport.rs`, `staleness.rs` and one end of `metadata_link.rs`, which run on cores.

@@ -1,6 +1,8 @@
-//! A member keeps track of the others, and polls those that it isn't connected with. One may come back with an empty
-//! data directory (see `replacement.rs`), or under another name (see `sightings.rs`). Or this node itself has another
-//! directory by now, or was removed from the cluster, and this directory is out.
+//! Keeps track of the other members while the node runs, and polls those that are disconnected.
+//!
+//! A member may return with an empty data directory (see `replacement.rs`) or under another name
+//! (see `sightings.rs`). The monitor also stops this node if it was removed, or if another
+//! directory has replaced its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -25,24 +27,28 @@ use crate::membership::query::{ASKERS_MAX, ask, call};
 use crate::membership::sightings::{Sighted, Sightings, misses};
 use crate::membership::split_brain::{SplitBrain, is_recovered};
 
-/// Between two questions to a node that is not heard.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Every so many looks, one that is heard is asked all the same: it may know that this node was removed.
-const LOOKS_PER_QUESTION: u32 = 10;
+/// The time between two queries to a disconnected member, and between two ticks of the monitor.
+const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(500);
+/// The number of poll intervals between two queries to a connected member, which may report that
+/// this node was removed.
+const LOOKS_PER_QUESTION/*>TICKS_PER_CONNECTED_QUERY*/: u32 = 10;
 
-/// What the monitor shares with the rest of the node.
-pub(crate) struct Context<'a> {
+/// The parts of the node that the membership monitor uses.
+pub(crate) struct Context/*>MonitorContext*/<'a> {
+    /// The data directory.
     pub(crate) dir: &'a Path,
-    /// By which others know this node.
+    /// The `host:port` under which peers reach this node.
     pub(crate) name: Option<String>,
-    /// None in a cluster of one that other nodes can't join.
+    /// The credentials for queries, and the state shared with the transport. `None` for a single
+    /// node that others can't join.
     pub(crate) peers: Option<(&'a Credentials, &'a Directories)>,
-    /// Hears the callers that belong to a cluster.
+    /// The detector of rival clusters, which gets the announcements of nodes that belong to a
+    /// cluster.
     pub(crate) split_brain: &'a SplitBrain,
 }
 
-/// What nodes have said of themselves outside of the monitor's own polls.
-pub(crate) struct Introductions {
+/// A channel to the monitor for peer introductions that don't come from its own polls.
+pub(crate) struct Introductions/*>IntroductionQueue*/ {
     pub(crate) sender: mpsc::Sender<Introduction>,
     receiver: mpsc::Receiver<Introduction>,
 }
@@ -54,11 +60,13 @@ impl Introductions {
     }
 }
 
-/// Runs until it is dropped, unless this data directory is out; then it says so.
-pub(crate) async fn monitor(
+/// Tracks the members and admits new nodes. Returns only if this node was removed or its data
+/// directory was replaced.
+pub(crate) async fn monitor/*>monitor_membership*/(
     rt: &Runtime,
     context: Context<'_>,
-    (identity, member): (Identity, Member),
+    identity: Identity,
+    member: Member,
     link: MetadataLink,
     introductions: Introductions,
 ) -> End {
@@ -67,22 +75,22 @@ pub(crate) async fn monitor(
         return pending().await;
     };
     let Introductions { sender, receiver } = introductions;
-    // A member that is not heard calls again.
-    let attending = attend(
+    // A member repeats an announcement that is dropped because the queue is full.
+    let admissions = attend(
         rt,
         directories,
         credentials,
-        (&link, context.split_brain),
-        |says| drop(sender.try_send(says)),
+        &link, context.split_brain,
+        |peer| drop(sender.try_send(peer)),
     );
-    let (told, heard) = mpsc::channel(1);
+    let (response_sender, responses) = mpsc::channel(1);
     let removed = Arc::new(Notify::new());
-    // The monitor may wait for the disk, and a node is often removed because its disk hangs. So a removal doesn't wait
-    // for the monitor's turn.
+    // Detect a removal outside of the monitor's loop. The loop may be waiting for the disk, and a
+    // node is often removed because its disk hangs.
     let mut list = link.member_list.clone();
-    let me = member.clone();
+    let local = member.clone();
     let delisted =
-        list.wait_for(|list| is_removed(identity, &me, &list.members, list.next_replica));
+        list.wait_for(|list| is_removed(identity, &local, &list.members, list.next_replica));
     let monitor = Monitor {
         rt,
         dir: context.dir,
@@ -94,7 +102,7 @@ pub(crate) async fn monitor(
         is_unsaved: false,
         member_list: MemberList::default(),
         sightings: Sightings::default(),
-        told,
+        told: response_sender,
         removed: Arc::clone(&removed),
         calls: Vec::new(),
         looks: BTreeMap::new(),
@@ -105,8 +113,8 @@ pub(crate) async fn monitor(
         biased;
         Ok(_) = delisted => End::Removed(removal::words(identity)),
         () = removed.notified() => End::Removed(removal::words(identity)),
-        end = monitor.run(heard, receiver, &link, context.split_brain) => end,
-        () = attending => pending().await,
+        end = monitor.run(responses, receiver, &link, context.split_brain) => end,
+        () = admissions => pending().await,
     };
     if let End::Removed(_) = end {
         removal::note(rt, context.dir, identity).await;
@@ -114,61 +122,68 @@ pub(crate) async fn monitor(
     end
 }
 
-struct Monitor<'a> {
+/// The event loop that keeps `member.json` and the transport's list of members current.
+struct Monitor/*>MembershipMonitor*/<'a> {
     rt: &'a Runtime,
     dir: &'a Path,
-    /// By which others know this node.
+    /// The `host:port` under which peers reach this node.
     name: Option<String>,
+    /// The members' incarnations and connection states, shared with the cores' transports.
     directories: &'a Directories,
     credentials: &'a Credentials,
     identity: Identity,
+    /// The current contents of `member.json`.
     member: Member,
-    /// `member.json` is behind `member`, because a write has failed.
+    /// Whether `member.json` lags behind `member` because a write has failed.
     is_unsaved: bool,
-    /// What the metadata has said last.
+    /// The latest members according to the metadata.
     member_list: MemberList,
+    /// The members that have reported a name which the metadata doesn't have yet.
     sightings: Sightings,
-    told: mpsc::Sender<Heard>,
-    /// A poll has shown that this node was removed.
+    /// The channel on which the pollers deliver responses.
+    told/*>response_sender*/: mpsc::Sender<Heard>,
+    /// The signal of a poller that this node was removed.
     removed: Arc<Notify>,
-    calls: Vec<Task<()>>,
-    /// Who looks after each other member, and under which name.
-    looks: BTreeMap<NodeId, (String, Task<()>)>,
-    /// Members that have left for a cluster of their own.
-    seceded_to: BTreeSet<NodeId>,
-    /// Members that can't come back because of their version, and the directories with which that was logged.
-    older: BTreeMap<NodeId, u64>,
+    /// The tasks that are announcing this node to peers.
+    calls/*>announcements*/: Vec<Task<()>>,
+    /// The polled name and the polling task of each other member.
+    looks/*>pollers*/: BTreeMap<NodeId, (String, Task<()>)>,
+    /// The members that have left for a cluster of their own. Each is logged only once.
+    seceded_to/*>seceded_members*/: BTreeSet<NodeId>,
+    /// The members whose release is too old to rejoin, each with the incarnation for which that was
+    /// logged.
+    older/*>too_old_members*/: BTreeMap<NodeId, u64>,
 }
 
 impl Monitor<'_> {
-    /// One event at a time: the next one waits until the last one is written down.
+    /// Handles events until the node must stop. Each event is saved before the next one is handled.
     async fn run(
         mut self,
-        mut heard: mpsc::Receiver<Heard>,
+        mut responses: mpsc::Receiver<Heard>,
         mut introductions: mpsc::Receiver<Introduction>,
         link: &MetadataLink,
         split_brain: &SplitBrain,
     ) -> End {
         let mut member_list = link.member_list.clone();
-        let mut next_look = self.rt.now();
+        let mut next_tick = self.rt.now();
         self.tell();
         self.poll_all();
         loop {
             // The rarer events come first, so that none starves.
-            let out = tokio::select! {
+            let exit = tokio::select! {
                 biased;
                 Ok(()) = member_list.changed() => {
                     let member_list = member_list.borrow_and_update().clone();
                     self.update_from(member_list).await
                 }
-                () = self.rt.sleep(next_look.since(self.rt.now())) => None,
-                Some(heard) = heard.recv() => self.hear(heard).await,
-                Some(says) = introductions.recv() => self.introduced(&says, split_brain),
+                () = self.rt.sleep(next_tick.since(self.rt.now())) => None,
+                Some(response) = responses.recv() => self.hear(response).await,
+                Some(peer) = introductions.recv() => self.introduced(&peer, split_brain),
             };
-            if let Some(end) = out {
+            if let Some(end) = exit {
                 return end;
             }
-            if self.rt.now() >= next_look {
+            if self.rt.now() >= next_tick {
                 self.store_stage().await;
                 if self.is_unsaved {
                     self.save().await;
@@ -177,14 +192,15 @@ impl Monitor<'_> {
                     self.tell();
                     self.poll_all();
                 }
-                next_look = self.rt.now() + LOOK_EVERY;
+                next_tick = self.rt.now() + LOOK_EVERY;
             }
         }
     }
 
-    /// Goes to the stage of TLS that `corelog security enable` asks for. Other nodes count on it once it is confirmed, so
-    /// it is written down first.
-    async fn store_stage(&mut self) {
+    /// Advances to the TLS stage that `corelog security enable` has requested, if any.
+    ///
+    /// The stage is saved first, because other nodes rely on it once it is confirmed.
+    async fn store_stage/*>advance_tls_stage*/(&mut self) {
         let Some(tls) = &self.credentials.tls else {
             return;
         };
@@ -193,96 +209,91 @@ impl Monitor<'_> {
         };
         let mut next = self.member.clone();
         next.tls = stage;
-        if let Err(why) = next.save(self.rt, self.dir).await {
-            return tracing::warn!("TLS between nodes stays at its stage: {why}");
+        if let Err(error) = next.save(self.rt, self.dir).await {
+            return tracing::warn!("cannot advance the stage of TLS between nodes: {error}");
         }
         self.member = next;
         tls.advance(stage);
         tracing::info!(stage = stage.name(), "TLS between nodes is at a new stage");
     }
 
-    fn poll_all(&mut self) {
+    /// Starts and stops tasks so that each other member is polled under its current name.
+    fn poll_all/*>update_pollers*/(&mut self) {
         let members = self.sightings.apply(self.known()).members.into_iter();
-        let mut others: BTreeMap<_, _> = members.map(|one| (NodeId(one.node), one.name)).collect();
+        let mut others: BTreeMap<_, _> = members.map(|listed| (NodeId(listed.node), listed.name)).collect();
         others.remove(&self.identity.node);
         self.looks
             .retain(|node, (name, _)| others.get(node) == Some(name));
         for (node, name) in others {
             if !self.looks.contains_key(&node) {
-                let poll = Poll {
-                    me: (self.identity, self.member.clone()),
+                let poller = Poll {
+                    identity: self.identity,
+                    member: self.member.clone(),
                     credentials: self.credentials.clone(),
                     directories: self.directories.clone(),
                     told: self.told.clone(),
                     removed: Arc::clone(&self.removed),
                 };
-                let polled = name.clone();
-                let task = Task::spawn(self.rt, async move |rt| poll.run(rt, node, polled).await);
+                let polled_name = name.clone();
+                let task = Task::spawn(self.rt, async move |rt| poller.run(rt, node, polled_name).await);
                 self.looks.insert(node, (name, task));
             }
         }
     }
 
-    /// Gives why this directory is out, if it is.
-    async fn hear(&mut self, heard: Heard) -> Option<End> {
-        match news(self.identity, &self.member, &heard) {
+    /// Acts on the response to a poll. Returns the reason to stop, if this node was removed or
+    /// replaced.
+    async fn hear/*>handle_poll_response*/(&mut self, response: Heard) -> Option<End> {
+        match news(self.identity, &self.member, &response) {
             Event::Nothing => {
-                self.meet(&heard.says);
+                self.meet(&response.says);
                 let known = self.known();
-                let me = known
+                let local = known
                     .members
                     .iter()
-                    .find(|one| one.node == self.identity.node.0);
-                if me.is_some_and(|me| misses(&heard.says, known.cluster, me)) {
-                    self.call(heard.says.name);
+                    .find(|listed| listed.node == self.identity.node.0);
+                if local.is_some_and(|local| misses(&response.says, known.cluster, local)) {
+                    self.call(response.says.name);
                 }
                 None
             }
             Event::Back(incarnation) => {
-                // From here on the old directory is out, so that nothing comes of it while this is written.
-                if self.directories.replace(heard.node, incarnation) {
-                    let noted =
-                        note(self.rt, self.dir, &mut self.member, heard.node, incarnation).await;
-                    if let Err(why) = noted {
-                        tracing::warn!("a member that has lost its data has to wait: {why}");
-                        return None;
-                    }
-                    self.tell();
-                    let node = heard.node.0;
-                    let name = heard.says.name;
-                    tracing::info!(node, name, "a member comes back without its data");
-                }
+                self.accept_new_incarnation(response, incarnation).await;
                 None
             }
             Event::Older(incarnation) => {
-                if self.older.insert(heard.node, incarnation) != Some(incarnation) {
+                if self.older.insert(response.node, incarnation) != Some(incarnation) {
                     let level = self.member.level;
-                    let name = heard.says.name;
+                    let name = response.says.name;
                     tracing::warn!(
-                        "the cluster has reached feature level {level}, and {name} comes back without its data and with an \
-                         older version of corelog, which doesn't know it: start a newer one there"
+                        "the cluster has reached feature level {level}, and {name} rejoins without its data and with an \
+                         older version of corelog, which doesn't support it: start a newer one there"
                     );
                 }
                 None
             }
             Event::Out => Some(self.replaced()),
             Event::Stranger => {
-                self.call(heard.says.name);
+                // The announcement lets a blank node find this cluster, and a rival cluster detect
+                // the conflict.
+                self.call(response.says.name);
                 None
             }
-            Event::Removed if self.directories.is_succeeded_by(&heard.says) => Some(self.removed()),
+            // Trust the removal only if the peer's list is the later one. The peer may run on a
+            // backup from before this node joined.
+            Event::Removed if self.directories.is_succeeded_by(&response.says) => Some(self.removed()),
             Event::Removed => None,
-            // It runs on a backup from before the recovery, and must hear of that.
+            // The peer runs on a backup from before this cluster's recovery, and must be notified.
             Event::WentOn(cluster)
                 if is_recovered(self.identity.cluster) && !is_recovered(cluster) =>
             {
-                self.call(heard.says.name);
+                self.call(response.says.name);
                 None
             }
             Event::WentOn(cluster) => {
-                if self.seceded_to.insert(heard.node) {
-                    let node = heard.node.0;
-                    let name = heard.says.name;
+                if self.seceded_to.insert(response.node) {
+                    let node = response.node.0;
+                    let name = response.says.name;
                     tracing::warn!(
                         node,
                         name,
@@ -295,57 +306,81 @@ impl Monitor<'_> {
         }
     }
 
-    /// Makes the node at `name` ask this one. It is called again after the next poll, if that is still needed.
-    fn call(&mut self, name: String) {
-        if let Some(me) = self.name.clone() {
+    /// Saves and publishes the new incarnation of a member that rejoins with an empty directory.
+    /// Does nothing while the old directory is still connected.
+    async fn accept_new_incarnation(&mut self, response: Heard, incarnation: u64) {
+        let node = response.node;
+        // Lock out the old directory first, so that it can't connect during the write.
+        if !self.directories.replace(node, incarnation) {
+            return;
+        }
+        let saved = note(self.rt, self.dir, &mut self.member, node, incarnation).await;
+        if let Err(error) = saved {
+            tracing::warn!("a member that has lost its data cannot rejoin yet: {error}");
+            return;
+        }
+        // Publish only now: the rejoining node takes that as proof that its incarnation is saved.
+        self.tell();
+        let name = response.says.name;
+        tracing::info!(node = node.0, name, "a member rejoins without its data");
+    }
+
+    /// Announces this node to the peer `name` in the background, so that the peer queries it. The
+    /// next poll repeats this if needed.
+    fn call/*>announce_to*/(&mut self, name: String) {
+        if let Some(local_name) = self.name.clone() {
             let credentials = self.credentials.clone();
-            self.calls.retain(|call| !call.is_finished());
+            self.calls.retain(|task| !task.is_finished());
             self.calls.push(Task::spawn(self.rt, async move |rt| {
-                drop(call(rt, &name, &credentials, &me).await)
+                drop(call(rt, &name, &credentials, &local_name).await)
             }));
         }
     }
 
-    /// A member of some cluster has called, or was found by the start. Gives why this directory is out, if it is.
-    fn introduced(&mut self, says: &Introduction, split_brain: &SplitBrain) -> Option<End> {
-        if says.incarnation == self.member.incarnation {
+    /// Handles a member of any cluster that has announced itself or was found at startup. Returns
+    /// the reason to stop, if this node was removed or replaced.
+    fn introduced/*>handle_introduction*/(&mut self, peer: &Introduction, split_brain: &SplitBrain) -> Option<End> {
+        if peer.incarnation == self.member.incarnation {
             tracing::warn!(
-                "another process has called under the name of this node. If it was started on a copy of this data \
+                "another process has announced itself under the name of this node. If it was started on a copy of this data \
                  directory, it is refused, and this node goes on"
             );
             return None;
         }
-        match standing(self.identity, &self.member, says) {
+        match standing(self.identity, &self.member, peer) {
             Some(Event::Removed) => {
                 return self
                     .directories
-                    .is_succeeded_by(says)
+                    .is_succeeded_by(peer)
                     .then(|| self.removed());
             }
             Some(_) => return Some(self.replaced()),
-            None => self.meet(says),
+            None => self.meet(peer),
         }
         if let Some(name) = &self.name {
-            let me = (name.as_str(), self.member.incarnation);
-            split_brain.hear(&self.known(), me, says, self.rt.now());
+            let incarnation = self.member.incarnation;
+            split_brain.hear(&self.known(), name, incarnation, peer, self.rt.now());
         }
         None
     }
 
-    /// Without the metadata, this node can't know who has joined while it was away. One of those may lead the
-    /// metadata, and could only say so if this node knew where it is.
-    fn meet(&mut self, says: &Introduction) {
-        let founded = says.founded.as_ref();
-        let Some(founded) = founded.filter(|of| of.cluster == self.identity.cluster.0) else {
+    /// Learns the current name of a member, and, until this node has the metadata, the other
+    /// members that it lists.
+    ///
+    /// A node that has joined while this one was down may be the controller. It can deliver the
+    /// metadata only if this node has its address.
+    fn meet/*>learn_members_from*/(&mut self, peer: &Introduction) {
+        let view = peer.founded.as_ref();
+        let Some(view) = view.filter(|view| view.cluster == self.identity.cluster.0) else {
             return;
         };
         if self.member_list.members.is_empty() {
-            self.member = self.member.clone().meet(founded);
+            self.member = self.member.clone().meet(view);
         }
-        let is_me = |node: NodeId| node == self.identity.node;
-        if !founded.node_of(says.incarnation).is_some_and(is_me) {
+        let is_local = |node: NodeId| node == self.identity.node;
+        if !view.node_of(peer.incarnation).is_some_and(is_local) {
             let known = self.known();
-            if let Some(Sighted::Moved(member)) = self.sightings.note(&known, says, self.rt.now()) {
+            if let Some(Sighted::Moved(member)) = self.sightings.note(&known, peer, self.rt.now()) {
                 tracing::info!(node = member.node, name = member.name, "a member has moved");
             }
         }
@@ -353,10 +388,11 @@ impl Monitor<'_> {
         self.tell();
     }
 
-    /// Takes over what the metadata says of the members. Gives why this directory is out, if it is.
-    async fn update_from(&mut self, member_list: MemberList) -> Option<End> {
-        let me = self.identity.node.0;
-        if member_list.members.iter().all(|member| member.node != me) {
+    /// Adopts and saves the members from the metadata. Returns the reason to stop, if this node was
+    /// removed.
+    async fn update_from/*>handle_member_list*/(&mut self, member_list: MemberList) -> Option<End> {
+        let local_node = self.identity.node.0;
+        if member_list.members.iter().all(|member| member.node != local_node) {
             let MemberList {
                 members,
                 next_replica,
@@ -371,17 +407,17 @@ impl Monitor<'_> {
             .clone()
             .update_from(&member_list, self.name.clone());
         if next != self.member {
-            for (one, other, what) in [
+            for (list, other_list, message) in [
                 (&next, &self.member, "a node has joined the cluster"),
                 (&self.member, &next, "a node has left the cluster"),
             ] {
-                let is_in = |peer: &&Peer| other.all().any(|o| o.replica.node == peer.replica.node);
-                for peer in one.all().filter(|peer| !is_in(peer)) {
-                    tracing::info!(node = peer.replica.node.0, name = peer.name, "{what}");
+                let is_in_other = |peer: &&Peer| other_list.all().any(|o| o.replica.node == peer.replica.node);
+                for peer in list.all().filter(|peer| !is_in_other(peer)) {
+                    tracing::info!(node = peer.replica.node.0, name = peer.name, "{message}");
                 }
             }
 
-            // Before the write, which may hang.
+            // Accept the new members' connections before the write, which may hang.
             self.directories.admit(&member_list.members);
             self.member = next;
             self.save().await;
@@ -392,20 +428,22 @@ impl Monitor<'_> {
         None
     }
 
-    /// It is repeated at each look until it succeeds.
-    async fn save(&mut self) {
+    /// Writes `member.json`. A failed write is retried at each tick, and logged only once.
+    async fn save/*>save_members*/(&mut self) {
         let saved = self.member.save(self.rt, self.dir).await;
-        if let (Err(why), false) = (&saved, self.is_unsaved) {
-            tracing::warn!("the list of members is written later: {why}");
+        if let Err(error) = &saved
+            && !self.is_unsaved
+        {
+            tracing::warn!("cannot save the list of members, will retry: {error}");
         }
         self.is_unsaved = saved.is_err();
     }
 
-    /// The cluster as the metadata has it, but with this node's present name.
-    fn known(&self) -> ClusterView {
-        let mut founded = self.member.founded(self.identity.cluster.0);
-        founded.next_replica = self.member_list.next_replica;
-        for member in &mut founded.members {
+    /// Returns the cluster according to the metadata, but with this node's current name.
+    fn known/*>cluster_view*/(&self) -> ClusterView {
+        let mut view = self.member.founded(self.identity.cluster.0);
+        view.next_replica = self.member_list.next_replica;
+        for member in &mut view.members {
             let mut known = self.member_list.members.iter();
             member.is_new = known.any(|known| known.node == member.node && known.is_new);
             if let Some(name) = self
@@ -416,21 +454,23 @@ impl Monitor<'_> {
                 member.name.clone_from(name);
             }
         }
-        founded
+        view
     }
 
-    /// What others are answered from now on.
-    fn tell(&self) {
+    /// Updates the list of members that the transport uses and that responses to queries carry.
+    fn tell/*>publish_members*/(&self) {
         self.directories.found(self.sightings.apply(self.known()));
     }
 
-    fn removed(&self) -> End {
+    /// Returns the exit reason of a node that was removed from the cluster.
+    fn removed/*>removed_exit*/(&self) -> End {
         End::Removed(removal::words(self.identity))
     }
 
-    fn replaced(&self) -> End {
+    /// Returns the exit reason of a node whose data directory was replaced by another one.
+    fn replaced/*>replaced_exit*/(&self) -> End {
         End::Failed(Error::new(format!(
-            "node {} of cluster {} has another data directory since {dir} was in use. Keep this one: it may have \
+            "node {} of cluster {} has used another data directory since {dir} was last in use. Keep this one: it may have \
                  the only replica of some partitions. If the other one came from a start without the disk, run \
                  `corelog log reclaim {dir}` and start again. Otherwise start the node from the other one",
             self.identity.node,
@@ -440,58 +480,67 @@ impl Monitor<'_> {
     }
 }
 
-/// What the task needs that polls one member.
-struct Poll {
-    me: (Identity, Member),
+/// The state of the task that polls one other member.
+struct Poll/*>MemberPoller*/ {
+    /// The identity of the local node.
+    identity: Identity,
+    /// The local node's membership when the task started.
+    member: Member,
     credentials: Credentials,
     directories: Directories,
-    told: mpsc::Sender<Heard>,
+    /// The channel to the monitor.
+    told/*>response_sender*/: mpsc::Sender<Heard>,
+    /// The signal that a response has shown the removal of the local node.
     removed: Arc<Notify>,
 }
 
 impl Poll {
+    /// Polls the member `node` at `name` and forwards its responses, until one shows that the local
+    /// node was removed.
     async fn run(self, rt: &Runtime, node: NodeId, name: String) {
-        let mut last = rt.now();
-        for look in 1u32.. {
+        // The last time that the member was connected, or that its address didn't respond.
+        let mut last_reset = rt.now();
+        for tick in 1u32.. {
             rt.sleep(LOOK_EVERY).await;
             if self.directories.is_heard(node) {
-                last = rt.now();
-                if !look.is_multiple_of(LOOKS_PER_QUESTION) {
+                last_reset = rt.now();
+                if !tick.is_multiple_of(LOOKS_PER_QUESTION) {
                     continue;
                 }
             }
-            let Ok(says) = ask(rt, &name, &self.credentials).await else {
-                last = rt.now();
+            let Ok(peer) = ask(rt, &name, &self.credentials).await else {
+                last_reset = rt.now();
                 continue;
             };
-            if standing(self.me.0, &self.me.1, &says) == Some(Event::Removed)
-                && self.directories.is_succeeded_by(&says)
+            if standing(self.identity, &self.member, &peer) == Some(Event::Removed)
+                && self.directories.is_succeeded_by(&peer)
             {
                 return self.removed.notify_one();
             }
-            let silent = rt.now().since(last);
-            // While the monitor waits for the disk, the polls go on.
-            drop(timeout(rt, LOOK_EVERY, self.told.send(Heard { node, says, silent })).await);
+            let disconnected_for = rt.now().since(last_reset);
+            // The timeout keeps the polls going while the monitor waits for the disk.
+            drop(timeout(rt, LOOK_EVERY, self.told.send(Heard { node, says: peer, silent: disconnected_for })).await);
         }
     }
 }
 
-/// Writes down with which directory another member takes part. Durable when it returns.
-async fn note(
+/// Durably records the new incarnation of the member `node`. `member` changes only if the write
+/// succeeds.
+async fn note/*>save_peer_incarnation*/(
     rt: &Runtime,
     dir: &Path,
     member: &mut Member,
     node: NodeId,
     incarnation: u64,
 ) -> Result<(), Error> {
-    let mut noted = member.clone();
-    for peer in noted.all_mut() {
+    let mut updated = member.clone();
+    for peer in updated.all_mut() {
         if peer.replica.node == node {
             peer.incarnation = incarnation;
         }
     }
-    noted.save(rt, dir).await?;
-    *member = noted;
+    updated.save(rt, dir).await?;
+    *member = updated;
     Ok(())
 }
 

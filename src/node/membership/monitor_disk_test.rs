@@ -1,4 +1,4 @@
-//! What a member writes down of the others, and what it answers meanwhile.
+//! Tests what the monitor saves about other members, and what it reports while a write hangs.
 
 use std::pin::pin;
 
@@ -17,7 +17,7 @@ use crate::membership::responder::answer_all;
 
 const CLUSTER: [u8; 16] = [7; 16];
 
-/// Each node has its number as its replica's id and as its incarnation.
+/// Returns a list in which each node's id is also its replica id and its incarnation.
 fn member_list(nodes: &[u8], next_replica: u64) -> MemberList {
     let member = |node: &u8| MemberInfo {
         node: (*node).into(),
@@ -35,21 +35,21 @@ fn member_list(nodes: &[u8], next_replica: u64) -> MemberList {
     }
 }
 
-fn about(node: u8, incarnation: u64) -> Introduction {
+fn about/*>introduction*/(node: u8, incarnation: u64) -> Introduction {
     let name = format!("127.0.0.1:{node}");
-    let own = PeerAddress {
+    let address = PeerAddress {
         name: name.parse().unwrap(),
         listen: name.parse().unwrap(),
     };
     Introduction {
         incarnation,
         agreed: Some(CLUSTER),
-        ..introduce(&own, &Member::new(), &[], 1)
+        ..introduce(&address, &Member::new(), &[], 1)
     }
 }
 
 /// Node 2 of a cluster with node 1.
-struct Node {
+struct Node/*>TestNode*/ {
     rt: Runtime,
     dir: TempDir,
     directories: Directories,
@@ -66,7 +66,7 @@ impl Node {
         }
     }
 
-    fn watch(&self) -> Monitor<'_> {
+    fn watch/*>new_monitor*/(&self) -> Monitor<'_> {
         let mut member = Member::new().of(&ClusterView {
             cluster: CLUSTER,
             members: member_list(&[1, 2], 3).members,
@@ -74,7 +74,7 @@ impl Node {
         });
         member.incarnation = 2;
         self.directories.introduce(about(2, 2));
-        let watch = Monitor {
+        let monitor = Monitor {
             rt: &self.rt,
             dir: self.dir.path(),
             name: None,
@@ -95,18 +95,19 @@ impl Node {
             seceded_to: BTreeSet::new(),
             older: BTreeMap::new(),
         };
-        watch.tell();
-        watch
+        monitor.tell();
+        monitor
     }
 
-    /// The incarnations that its answers name.
-    fn answers(&self) -> Vec<u64> {
+    /// Returns the incarnations that the node reports to its peers.
+    fn answers/*>published_incarnations*/(&self) -> Vec<u64> {
         let members = self.directories.members();
         members.iter().map(|member| member.incarnation).collect()
     }
 
-    /// Takes a step whose write hangs and then fails. Meanwhile the thread is free, and the answers stay.
-    async fn hangs_in<O>(&self, step: impl Future<Output = Option<O>>) {
+    /// Runs a step whose write hangs and then fails. Checks that the thread stays free and the
+    /// published members don't change meanwhile.
+    async fn hangs_in/*>run_with_hanging_write*/<O>(&self, step: impl Future<Output = Option<O>>) {
         let path = self.dir.path().join("member.json.tmp");
         let hung = Hung::at(path.clone());
         let before = self.answers();
@@ -125,33 +126,33 @@ impl Node {
 #[tokio::test(flavor = "local")]
 async fn a_disk_that_hangs_while_a_node_joins_does_not_hold_the_thread() {
     let node = Node::new();
-    let mut watch = node.watch();
-    node.hangs_in(watch.update_from(member_list(&[1, 2, 3], 4)))
+    let mut monitor = node.watch();
+    node.hangs_in(monitor.update_from(member_list(&[1, 2, 3], 4)))
         .await;
-    // The metadata has the new member, whatever became of the file.
+    // The new member is published although the write has failed, because the metadata has it.
     assert_eq!(node.answers(), [1, 2, 3]);
 }
 
 #[tokio::test(flavor = "local")]
 async fn a_member_that_comes_back_is_named_only_once_it_is_written_down() {
     let node = Node::new();
-    let mut watch = node.watch();
-    let back = successor(1, 5);
-    let heard = || Heard {
+    let mut monitor = node.watch();
+    let new_incarnation = successor(1, 5);
+    let response = || Heard {
         node: NodeId(1),
-        says: about(1, back),
+        says: about(1, new_incarnation),
         silent: SILENCE_MIN,
     };
-    node.hangs_in(watch.hear(heard())).await;
+    node.hangs_in(monitor.hear(response())).await;
     assert_eq!(node.answers(), [1, 2]);
-    assert!(watch.hear(heard()).await.is_none());
-    assert_eq!(node.answers(), [back, 2]);
+    assert!(monitor.hear(response()).await.is_none());
+    assert_eq!(node.answers(), [new_incarnation, 2]);
     let written = Member::peek(node.dir.path()).unwrap().unwrap();
-    assert_eq!(written.voters[0].incarnation, back);
+    assert_eq!(written.voters[0].incarnation, new_incarnation);
 }
 
-/// Node 3 joins, and the write of that hangs. Then this node is removed. It has that from its own metadata, or only
-/// from the answers of node 1.
+/// Removes this node while the write that adds node 3 hangs. The node learns of its removal from
+/// its own metadata, or only from node 1.
 async fn check_removal(is_in_own_metadata: bool) {
     let node = Node::new();
     let Monitor {
@@ -162,8 +163,8 @@ async fn check_removal(is_in_own_metadata: bool) {
     let listener = node.rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let name = listener.local_addr().unwrap().to_string();
     member.voters[0].name.clone_from(&name);
-    let (answer, answers) = tokio::sync::watch::channel(about(1, 1));
-    let _answering = answer_all(&node.rt, listener, Credentials::default(), answers, drop);
+    let (publisher, published) = tokio::sync::watch::channel(about(1, 1));
+    let _responder = answer_all(&node.rt, listener, Credentials::default(), published, drop);
     let (list, member_list_of_core) = tokio::sync::watch::channel(MemberList::default());
     let link = MetadataLink {
         member_list: member_list_of_core,
@@ -179,7 +180,7 @@ async fn check_removal(is_in_own_metadata: bool) {
     let mut running = pin!(monitor(
         &node.rt,
         context,
-        (identity, member),
+        identity, member,
         link,
         Introductions::new()
     ));
@@ -188,14 +189,14 @@ async fn check_removal(is_in_own_metadata: bool) {
         assert_eq!(poll_once(&mut running).await, None);
     }
     assert!(!removal::is_noted(&node.rt, node.dir.path(), identity).await);
-    let without = member_list(&[1, 3], 4);
+    let after_removal = member_list(&[1, 3], 4);
     if is_in_own_metadata {
-        drop(list.send_replace(without))
+        drop(list.send_replace(after_removal))
     } else {
-        answer.send_modify(|about| {
+        publisher.send_modify(|about| {
             about.founded = Some(ClusterView {
                 cluster: CLUSTER,
-                members: without.members,
+                members: after_removal.members,
                 next_replica: 4,
             });
         })
@@ -212,16 +213,16 @@ async fn a_removal_is_a_planned_end_and_is_written_down_also_while_another_write
     check_removal(false).await;
 }
 
-/// While this node was away, node 3 joined and was removed, and another node got its id. That one is the controller, so
-/// the metadata gets no further without it.
+/// While this node was down, node 3 joined and was removed, and another node reused its id. That
+/// node is the controller, so the metadata can't catch up without it.
 #[tokio::test(flavor = "local")]
 async fn metadata_that_catches_up_does_not_lock_out_the_present_owner_of_a_node_id() {
     let node = Node::new();
-    let mut watch = node.watch();
-    assert!(watch.update_from(member_list(&[1, 2], 3)).await.is_none());
+    let mut monitor = node.watch();
+    assert!(monitor.update_from(member_list(&[1, 2], 3)).await.is_none());
     let mut members = member_list(&[1, 2, 4], 5).members;
     members[2].node = 3;
-    let says = Introduction {
+    let peer = Introduction {
         founded: Some(ClusterView {
             cluster: CLUSTER,
             members,
@@ -229,11 +230,11 @@ async fn metadata_that_catches_up_does_not_lock_out_the_present_owner_of_a_node_
         }),
         ..about(4, 4)
     };
-    watch.meet(&says);
+    monitor.meet(&peer);
     assert_eq!(node.directories.know(NodeId(3), 4), 4);
     let behind = member_list(&[1, 2, 3], 4);
-    assert!(watch.update_from(behind).await.is_none());
-    watch.meet(&says);
-    // The cores tell what their metadata says.
+    assert!(monitor.update_from(behind).await.is_none());
+    monitor.meet(&peer);
+    // The cores report the incarnation from their outdated metadata.
     assert_eq!(node.directories.know(NodeId(3), 3), 4);
 }

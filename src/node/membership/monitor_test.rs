@@ -1,4 +1,4 @@
-//! Members of a cluster lose their data directories and come back, or start from an old one.
+//! Simulates members that lose their data directories and rejoin, or start from an old directory.
 
 use corelog_base::{Random, successor};
 use corelog_cluster::ClusterId;
@@ -13,57 +13,55 @@ use corelog_base::succeeds;
 const CLUSTER: [u8; 16] = [7; 16];
 const NAMES: [&str; 5] = ["a:1", "b:1", "c:1", "d:1", "e:1"];
 
-/// What outlives a kill.
+/// The state of a node that survives a kill.
 #[derive(Clone)]
-struct Disk {
+struct Disk/*>DurableState*/ {
     member: Member,
-    /// It has a `node.json`.
+    /// Whether the directory has a `node.json`.
     is_member: bool,
 }
 
-enum State {
+enum State/*>NodeState*/ {
     Down,
-    /// It has said that its directory is out.
+    /// The node has stopped because its directory was replaced.
     Refused,
-    Looks(Box<Formation>),
-    Serves,
+    Looks/*>Joining*/(Box<Formation>),
+    Serves/*>Serving*/,
 }
 
-struct Node {
+struct Node/*>SimulatedNode*/ {
     disk: Disk,
     /// Directories that were lost, and may be found again.
-    old: Vec<Disk>,
+    old/*>lost_dirs*/: Vec<Disk>,
     state: State,
 }
 
 enum Message {
-    /// To a node that looks for its cluster.
-    Answer(Introduction),
-    /// To a member.
-    Heard(Heard),
+    Answer/*>ToBlankNode*/(Introduction),
+    Heard/*>ToMember*/(Heard),
 }
 
-struct Run {
+struct Run/*>Simulation*/ {
     random: Random,
     nodes: Vec<Node>,
-    /// (To whom, from whom, what.)
-    under_way: Vec<(usize, usize, Message)>,
+    /// The undelivered responses, as (recipient, sender, response).
+    under_way/*>in_flight*/: Vec<(usize, usize, Message)>,
 }
 
-fn id(at: usize) -> NodeId {
-    NodeId(i32::try_from(at).unwrap() + 1)
+fn id/*>node_id*/(index: usize) -> NodeId {
+    NodeId(i32::try_from(index).unwrap() + 1)
 }
 
-fn identity(at: usize) -> Identity {
+fn identity(index: usize) -> Identity {
     Identity {
-        node: id(at),
+        node: id(index),
         cluster: ClusterId(CLUSTER),
     }
 }
 
 impl Node {
-    fn knows(&self, at: usize) -> u64 {
-        self.disk.member.voters[at].incarnation
+    fn knows/*>stored_incarnation_of*/(&self, index: usize) -> u64 {
+        self.disk.member.voters[index].incarnation
     }
 }
 
@@ -71,25 +69,25 @@ impl Run {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let count = 2 + random.below(4) as usize;
-        let member = |at: usize| MemberInfo {
-            node: id(at).0,
-            name: NAMES[at].into(),
+        let member = |index: usize| MemberInfo {
+            node: id(index).0,
+            name: NAMES[index].into(),
             incarnation: random.next_u64().max(1),
             replica: 0,
             is_learner: false,
             is_new: false,
         };
-        let founded = ClusterView {
+        let view = ClusterView {
             cluster: CLUSTER,
             members: (0..count).map(member).collect(),
             next_replica: 0,
         };
         let node = |member: &MemberInfo| {
-            let mut mine = Member::new().of(&founded);
-            mine.incarnation = member.incarnation;
+            let mut local = Member::new().of(&view);
+            local.incarnation = member.incarnation;
             Node {
                 disk: Disk {
-                    member: mine,
+                    member: local,
                     is_member: true,
                 },
                 old: Vec::new(),
@@ -97,49 +95,49 @@ impl Run {
             }
         };
         Self {
-            nodes: founded.members.iter().map(node).collect(),
+            nodes: view.members.iter().map(node).collect(),
             random,
             under_way: Vec::new(),
         }
     }
 
-    fn some(&mut self) -> usize {
+    fn some/*>random_node*/(&mut self) -> usize {
         self.random.below(self.nodes.len() as u64) as usize
     }
 
-    /// Two members are connected whenever both let the other one in.
-    fn is_connected(&self, one: usize, other: usize) -> bool {
-        let a = &self.nodes[one];
-        let b = &self.nodes[other];
+    /// Returns whether both members serve and accept each other's incarnation.
+    fn is_connected(&self, first: usize, second: usize) -> bool {
+        let a = &self.nodes[first];
+        let b = &self.nodes[second];
         matches!((&a.state, &b.state), (State::Serves, State::Serves))
-            && a.knows(other) == b.disk.member.incarnation
-            && b.knows(one) == a.disk.member.incarnation
+            && a.knows(second) == b.disk.member.incarnation
+            && b.knows(first) == a.disk.member.incarnation
     }
 
-    fn answer(&self, at: usize) -> Option<Introduction> {
-        let hears =
-            (0..self.nodes.len()).filter(|other| *other != at && self.is_connected(at, *other));
-        let member = &self.nodes[at].disk.member;
-        match &self.nodes[at].state {
+    fn answer/*>respond*/(&self, index: usize) -> Option<Introduction> {
+        let connected =
+            (0..self.nodes.len()).filter(|second| *second != index && self.is_connected(index, *second));
+        let member = &self.nodes[index].disk.member;
+        match &self.nodes[index].state {
             State::Down | State::Refused => None,
             State::Looks(formation) => Some(formation.about().clone()),
             State::Serves => Some(Introduction {
                 founded: Some(member.founded(CLUSTER)),
-                hears: Some(hears.map(|other| id(other).0).collect()),
-                ..about(at, member.incarnation, self.nodes.len())
+                hears: Some(connected.map(|second| id(second).0).collect()),
+                ..about(index, member.incarnation, self.nodes.len())
             }),
         }
     }
 
-    fn ask(&mut self, from: usize, to: usize) {
-        let Some(says) = self.answer(to) else {
+    fn ask/*>query*/(&mut self, from: usize, to: usize) {
+        let Some(peer) = self.answer(to) else {
             return;
         };
         let message = match self.nodes[from].state {
-            State::Looks(_) => Message::Answer(says),
+            State::Looks(_) => Message::Answer(peer),
             State::Serves if !self.is_connected(from, to) => Message::Heard(Heard {
                 node: id(to),
-                says,
+                says: peer,
                 silent: SILENCE_MIN * u32::from(self.random.below(2) == 0),
             }),
             _ => return,
@@ -147,16 +145,16 @@ impl Run {
         self.under_way.push((from, to, message));
     }
 
-    fn deliver(&mut self, at: usize) {
-        let (to, from, message) = self.under_way.swap_remove(at);
+    fn deliver(&mut self, index: usize) {
+        let (to, from, message) = self.under_way.swap_remove(index);
         let is_connected = self.is_connected(to, from);
         let node = &mut self.nodes[to];
         match (&mut node.state, message) {
-            (State::Looks(formation), Message::Answer(says)) => {
-                formation.hear(NAMES[from], Ok(says))
+            (State::Looks(formation), Message::Answer(peer)) => {
+                formation.hear(NAMES[from], Ok(peer))
             }
-            (State::Serves, Message::Heard(heard)) => {
-                match news(identity(to), &node.disk.member, &heard) {
+            (State::Serves, Message::Heard(response)) => {
+                match news(identity(to), &node.disk.member, &response) {
                     Event::Back(incarnation) if !is_connected => {
                         node.disk.member.voters[from].incarnation = incarnation;
                     }
@@ -168,22 +166,22 @@ impl Run {
         }
     }
 
-    fn start(&mut self, at: usize) {
+    fn start(&mut self, index: usize) {
         let count = self.nodes.len();
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         if matches!(node.state, State::Down | State::Refused) {
-            let me = about(at, node.disk.member.incarnation, count);
+            let local = about(index, node.disk.member.incarnation, count);
             node.state = if node.disk.is_member {
                 State::Serves
             } else {
-                State::Looks(Box::new(Formation::new(me, None)))
+                State::Looks(Box::new(Formation::new(local, None)))
             };
         }
     }
 
-    fn step(&mut self, at: usize) {
+    fn step(&mut self, index: usize) {
         let random = self.random.next_u64();
-        let Node { disk, state, .. } = &mut self.nodes[at];
+        let Node { disk, state, .. } = &mut self.nodes[index];
         let State::Looks(formation) = state else {
             return;
         };
@@ -192,10 +190,10 @@ impl Run {
             Decision::Rejoin { cluster, lost } => {
                 formation.rejoin(cluster, successor(lost, random));
             }
-            Decision::Enter(founded) => {
+            Decision::Enter(view) => {
                 assert!(formation.is_rejoining());
                 disk.member.incarnation = formation.about().incarnation;
-                disk.member = disk.member.clone().of(&founded);
+                disk.member = disk.member.clone().of(&view);
                 disk.is_member = true;
                 *state = State::Serves;
             }
@@ -203,14 +201,14 @@ impl Run {
         }
     }
 
-    /// Somebody empties a directory.
-    fn lose(&mut self, at: usize) {
+    /// Stops a node and gives it an empty directory.
+    fn lose/*>empty_dir*/(&mut self, index: usize) {
         let mut empty = Disk {
             member: Member::new(),
             is_member: false,
         };
         empty.member.incarnation = self.random.next_u64().max(1);
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         node.state = State::Down;
         let lost = std::mem::replace(&mut node.disk, empty);
         if lost.is_member {
@@ -218,42 +216,42 @@ impl Run {
         }
     }
 
-    fn event(&mut self) {
-        let one = self.some();
-        let other = self.some();
-        // Whoever loses two directories at a time may have lost what was agreed on.
-        let others_are_whole = (0..self.nodes.len()).all(|at| at == one || self.is_whole(at));
+    fn event/*>random_event*/(&mut self) {
+        let first = self.some();
+        let second = self.some();
+        // Losing two directories at once may lose committed state, so the simulation avoids that.
+        let others_are_intact = (0..self.nodes.len()).all(|index| index == first || self.is_whole(index));
         match self.random.below(100) {
-            0..40 if one != other => self.ask(one, other),
+            0..40 if first != second => self.ask(first, second),
             40..72 if !self.under_way.is_empty() => {
-                let at = self.random.below(self.under_way.len() as u64) as usize;
-                self.deliver(at);
+                let index = self.random.below(self.under_way.len() as u64) as usize;
+                self.deliver(index);
             }
             72..75 if !self.under_way.is_empty() => drop(self.under_way.pop()),
-            75..77 => self.nodes[one].state = State::Down,
-            77..84 => self.start(one),
-            84 if others_are_whole => self.lose(one),
+            75..77 => self.nodes[first].state = State::Down,
+            77..84 => self.start(first),
+            84 if others_are_intact => self.lose(first),
             // The old directory is found again, and the present one is put aside.
-            85 if others_are_whole && !self.nodes[one].old.is_empty() => {
-                let old = self.nodes[one].old.remove(0);
-                self.lose(one);
-                self.nodes[one].disk = old;
+            85 if others_are_intact && !self.nodes[first].old.is_empty() => {
+                let old = self.nodes[first].old.remove(0);
+                self.lose(first);
+                self.nodes[first].disk = old;
             }
-            _ => self.step(one),
+            _ => self.step(first),
         }
     }
 
-    /// It has its latest directory, and nobody has heard of a later one.
-    fn is_whole(&self, at: usize) -> bool {
-        let Disk { member, is_member } = &self.nodes[at].disk;
+    /// Returns whether the node has its latest directory, and no member has stored a later one.
+    fn is_whole/*>is_intact*/(&self, index: usize) -> bool {
+        let Disk { member, is_member } = &self.nodes[index].disk;
         let mut members = self.nodes.iter().filter(|node| node.disk.is_member);
         *is_member
-            && member.incarnation == self.latest(at)
-            && members.all(|other| !succeeds(other.knows(at), member.incarnation))
+            && member.incarnation == self.latest(index)
+            && members.all(|second| !succeeds(second.knows(index), member.incarnation))
     }
 
-    /// For whoever reads why a seed fails.
-    fn states(&self) -> Vec<String> {
+    /// Describes each node, for the message of a failed seed.
+    fn states/*>describe_nodes*/(&self) -> Vec<String> {
         let state = |node: &Node| match &node.state {
             State::Down => "down".to_owned(),
             State::Refused => "refused".to_owned(),
@@ -263,39 +261,39 @@ impl Run {
         self.nodes.iter().map(state).collect()
     }
 
-    /// The latest directory with which a node was a member.
-    fn latest(&self, at: usize) -> u64 {
-        let Node { disk, old, .. } = &self.nodes[at];
+    /// Returns the latest incarnation with which the node was a member.
+    fn latest/*>latest_incarnation*/(&self, index: usize) -> u64 {
+        let Node { disk, old, .. } = &self.nodes[index];
         let were_members = old.iter().chain([disk]).filter(|disk| disk.is_member);
-        let all = were_members.map(|disk| disk.member.incarnation);
-        let latest = all.reduce(|a, b| if succeeds(b, a) { b } else { a });
-        latest.expect("it was one of the founders")
+        let incarnations = were_members.map(|disk| disk.member.incarnation);
+        let latest = incarnations.reduce(|a, b| if succeeds(b, a) { b } else { a });
+        latest.expect("every node was an initial member")
     }
 
-    /// No member lets in a directory whose place was taken.
+    /// Checks that no member accepts a directory that was replaced.
     fn check(&self, seed: u64) {
-        for (at, node) in self.nodes.iter().enumerate() {
-            let is_latest = node.disk.member.incarnation == self.latest(at);
-            for other in (0..self.nodes.len()).filter(|other| *other != at) {
-                let is_out = || succeeds(self.latest(other), node.knows(other));
+        for (index, node) in self.nodes.iter().enumerate() {
+            let is_latest = node.disk.member.incarnation == self.latest(index);
+            for second in (0..self.nodes.len()).filter(|second| *second != index) {
+                let is_replaced = || succeeds(self.latest(second), node.knows(second));
                 assert!(
-                    !node.disk.is_member || !is_latest || !is_out(),
+                    !node.disk.is_member || !is_latest || !is_replaced(),
                     "seed {seed}: {} knows an old directory of {}",
-                    NAMES[at],
-                    NAMES[other]
+                    NAMES[index],
+                    NAMES[second]
                 );
             }
         }
     }
 
-    /// Everybody is started, everything arrives, and a directory that is refused is emptied.
-    fn calm_down(&mut self) {
+    /// Starts all nodes, delivers all responses, and empties each refused directory.
+    fn calm_down/*>run_without_faults*/(&mut self) {
         for _ in 0..20 {
-            for at in 0..self.nodes.len() {
-                if matches!(self.nodes[at].state, State::Refused) {
-                    self.lose(at);
+            for index in 0..self.nodes.len() {
+                if matches!(self.nodes[index].state, State::Refused) {
+                    self.lose(index);
                 }
-                self.start(at);
+                self.start(index);
             }
             for _ in 0..20 {
                 for (from, to) in pairs(self.nodes.len()) {
@@ -304,21 +302,21 @@ impl Run {
                 while !self.under_way.is_empty() {
                     self.deliver(0);
                 }
-                (0..self.nodes.len()).for_each(|at| self.step(at));
+                (0..self.nodes.len()).for_each(|index| self.step(index));
             }
         }
     }
 }
 
 fn pairs(count: usize) -> impl Iterator<Item = (usize, usize)> {
-    let all = (0..count).flat_map(move |one| (0..count).map(move |other| (one, other)));
-    all.filter(|(one, other)| one != other)
+    let product = (0..count).flat_map(move |first| (0..count).map(move |second| (first, second)));
+    product.filter(|(first, second)| first != second)
 }
 
-fn about(at: usize, incarnation: u64, count: usize) -> Introduction {
+fn about/*>introduction*/(index: usize, incarnation: u64, count: usize) -> Introduction {
     Introduction {
         incarnation,
-        name: NAMES[at].into(),
+        name: NAMES[index].into(),
         join: NAMES[..count].iter().map(|name| (*name).into()).collect(),
         node_id: None,
         cores: 1,
@@ -332,7 +330,7 @@ fn about(at: usize, incarnation: u64, count: usize) -> Introduction {
 }
 
 #[test]
-fn a_directory_that_is_out_stays_out_and_all_come_back() {
+fn a_directory_that_is_out_stays_out_and_all_come_back/*>a_replaced_directory_stays_refused_and_all_nodes_rejoin*/() {
     let mut replaced = 0;
     for seed in 0..600 {
         let mut run = Run::new(seed);
@@ -342,10 +340,10 @@ fn a_directory_that_is_out_stays_out_and_all_come_back() {
         }
         run.calm_down();
         run.check(seed);
-        for (one, other) in pairs(run.nodes.len()) {
+        for (first, second) in pairs(run.nodes.len()) {
             assert!(
-                run.is_connected(one, other),
-                "seed {seed}: {one} and {other}: {:#?}",
+                run.is_connected(first, second),
+                "seed {seed}: {first} and {second}: {:#?}",
                 run.states()
             );
         }
@@ -354,12 +352,12 @@ fn a_directory_that_is_out_stays_out_and_all_come_back() {
     assert!(replaced > 600, "{replaced}");
 }
 
-/// It would get the metadata, and end at the first record that it can't read.
+/// An older release would receive the metadata, and exit at the first unknown record.
 #[test]
 fn a_member_comes_back_only_with_a_version_that_knows_the_clusters_level() {
     let mut member = Run::new(1).nodes[0].disk.member.clone();
     let later = successor(member.voters[1].incarnation, 5);
-    let heard = Heard {
+    let response = Heard {
         node: id(1),
         says: Introduction {
             agreed: Some(CLUSTER),
@@ -370,14 +368,14 @@ fn a_member_comes_back_only_with_a_version_that_knows_the_clusters_level() {
     };
     for (level, expected) in [(3, Event::Back(later)), (4, Event::Older(later))] {
         member.level = level;
-        assert_eq!(news(identity(0), &member, &heard), expected);
+        assert_eq!(news(identity(0), &member, &response), expected);
     }
 }
 
-/// Node 1 was removed, and its id was given again.
+/// Node 1 was removed, and its id was reused.
 #[test]
-fn what_is_said_of_an_earlier_node_with_this_id_is_no_reason_to_end() {
-    let founded = |incarnation, replica| ClusterView {
+fn what_is_said_of_an_earlier_node_with_this_id_is_no_reason_to_end/*>a_report_about_an_earlier_node_with_this_id_does_not_stop_the_node*/() {
+    let view = |incarnation, replica| ClusterView {
         cluster: CLUSTER,
         members: vec![MemberInfo {
             node: 1,
@@ -389,20 +387,20 @@ fn what_is_said_of_an_earlier_node_with_this_id_is_no_reason_to_end() {
         }],
         next_replica: replica + 1,
     };
-    let mut member = Member::new().of(&founded(70, 9));
+    let mut member = Member::new().of(&view(70, 9));
     member.incarnation = 70;
-    let hear = |incarnation, replica| {
-        let heard = Heard {
+    let is_replaced = |incarnation, replica| {
+        let response = Heard {
             node: NodeId(2),
             says: Introduction {
-                founded: Some(founded(incarnation, replica)),
+                founded: Some(view(incarnation, replica)),
                 ..about(1, 5, 2)
             },
             silent: SILENCE_MIN,
         };
-        matches!(news(identity(0), &member, &heard), Event::Out)
+        matches!(news(identity(0), &member, &response), Event::Out)
     };
     let later = successor(70, 1);
-    assert!(hear(later, 9));
-    assert!(!hear(later, 3));
+    assert!(is_replaced(later, 9));
+    assert!(!is_replaced(later, 3));
 }

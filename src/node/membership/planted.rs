@@ -1,6 +1,8 @@
-//! For the simulator: a bug on purpose, which its checkers must see, and a node that passes for an earlier release.
+//! Test hooks: a planted bug that the simulator's checkers must find, and a cap on the feature
+//! level that imitates an earlier release.
 //!
-//! Both exist only in builds with debug assertions, so never in a release. They sleep until a test wakes them.
+//! Both exist only in builds with debug assertions, so never in a release. They are off until a
+//! test enables them.
 
 use std::cell::Cell;
 use std::ops::RangeInclusive;
@@ -12,23 +14,28 @@ thread_local! {
     static LEVEL_MAX: Cell<u16> = const { Cell::new(LEVEL) };
 }
 
-/// On this thread, a node that comes back with an empty disk takes itself for one that has never promised anything.
+/// Plants a bug on this thread: a node that rejoins with an empty disk doesn't record that it has
+/// lost its state.
 pub fn forget_replacement() {
     FORGETS_REPLACEMENT.set(true);
 }
 
+/// Returns whether the bug of [`forget_replacement`] is planted on this thread.
 pub(super) fn forgets_replacement() -> bool {
     FORGETS_REPLACEMENT.get()
 }
 
-/// Nodes that start on this thread register with no higher feature level, so a cluster that they form stays there.
-pub fn register_level(level_max: u16) {
+/// Caps the feature level with which nodes on this thread register, so a cluster that they form
+/// stays at that level.
+pub fn register_level/*>cap_feature_level*/(level_max: u16) {
     LEVEL_MAX.set(level_max);
 }
 
-/// Tests of real processes set `PLANTED_LEVEL_MAX` instead.
-pub(crate) fn levels() -> RangeInclusive<u16> {
-    let of_process = std::env::var("PLANTED_LEVEL_MAX").ok();
-    let of_process = of_process.and_then(|level| level.parse().ok());
-    *LEVELS.start()..=of_process.unwrap_or(LEVEL_MAX.get())
+/// Returns the feature levels with which the node registers, up to the cap of a test.
+///
+/// Tests of real processes set the cap in the environment variable `PLANTED_LEVEL_MAX`.
+pub(crate) fn levels/*>feature_levels*/() -> RangeInclusive<u16> {
+    let from_env = std::env::var("PLANTED_LEVEL_MAX").ok();
+    let from_env = from_env.and_then(|level| level.parse().ok());
+    *LEVELS.start()..=from_env.unwrap_or(LEVEL_MAX.get())
 }

@@ -1,8 +1,9 @@
-//! Asks another node who it is, and which cluster it belongs to. `responder.rs` is the other end.
+//! Queries another node for its identity and its cluster. `responder.rs` is the other end.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -15,45 +16,52 @@ use rustix::io::Errno;
 use crate::config::peer_name::{PeerName, for_others, in_order};
 use crate::host::peer_address::look_up;
 
-/// How long after an answer the same node is asked again.
-pub(crate) const ASK_EVERY: Duration = Duration::from_millis(200);
-/// A node that takes longer for its answer is silent.
-pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Connections that wait for an answer at a time.
-pub(crate) const ASKERS_MAX: usize = 64;
+/// The pause between a response and the next query to the same node.
+pub(crate) const ASK_EVERY/*>QUERY_INTERVAL*/: Duration = Duration::from_millis(200);
+/// The longest time for one query, including the connection setup.
+pub(crate) const ANSWER_MAX/*>QUERY_TIMEOUT*/: Duration = Duration::from_secs(2);
+/// The most queries that a blank node serves at once, and the capacity of the queues of responses.
+pub(crate) const ASKERS_MAX/*>PENDING_QUERIES_MAX*/: usize = 64;
 
 /// Kafka's ApiVersions request, version 0: length, key, version, correlation id, and no client id.
-const API_VERSIONS: &[u8; 14] = b"\0\0\0\x0a\0\x12\0\0peer\xff\xff";
+const API_VERSIONS/*>API_VERSIONS_REQUEST*/: &[u8; 14] = b"\0\0\0\x0a\0\x12\0\0peer\xff\xff";
+/// The position of the correlation id in [`API_VERSIONS`].
+const REQUEST_CORRELATION_ID: Range<usize> = 8..12;
+/// The position of the correlation id in a Kafka response, after its length.
+const RESPONSE_CORRELATION_ID: Range<usize> = 4..8;
 
-/// Why a node doesn't say who it is. It is shown in a few words.
+/// The reason why a query to a peer got no introduction. It displays as a short phrase.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Unanswered {
-    /// This host has run out of something. That says nothing of the other node.
-    NotAsked(String),
-    /// There is no connection.
+pub(crate) enum Unanswered/*>QueryError*/ {
+    /// The query was not sent, because this host has run out of a resource. The peer's state is
+    /// unknown.
+    NotAsked/*>LocalShortage*/(String),
+    /// The name doesn't resolve, or no connection could be established.
     Unreachable(String),
-    /// Somebody has accepted the connection, and has not answered in time.
-    Mute,
-    /// Somebody has accepted the connection and closed it. A proxy does so while its node is down.
+    /// The connection was accepted, but no response arrived in time.
+    Mute/*>TimedOut*/,
+    /// The connection was accepted and then closed. A proxy does that while its node is down.
     Closed,
-    /// It is a port for Kafka's clients.
-    Kafka,
+    /// The address is a listener for Kafka clients, and not for peers.
+    Kafka/*>KafkaPort*/,
+    /// The query was refused, for example because the cluster secrets differ.
     Refused(Refusal),
-    /// With the words for it.
+    /// The TLS handshake has failed. The string explains the failure to the user.
     Handshake(HandshakeFailure, String),
 }
 
 impl Unanswered {
-    /// Whether asking again can't help, because a setting is wrong.
-    pub(crate) fn is_final(&self) -> bool {
+    /// Returns whether a retry can't help, because a setting is wrong.
+    pub(crate) fn is_final/*>is_permanent*/(&self) -> bool {
         matches!(
             self,
             Self::Kafka | Self::Refused(Refusal::Secret | Refusal::Stranger)
         ) || self.is_of_tls()
     }
 
-    /// Whether the two nodes can't talk because of their certificates. The words have the remedy then.
-    pub(crate) fn is_of_tls(&self) -> bool {
+    /// Returns whether a missing or foreign certificate is the cause. The message then includes the
+    /// remedy.
+    pub(crate) fn is_of_tls/*>is_tls_mismatch*/(&self) -> bool {
         matches!(
             self,
             Self::Refused(Refusal::TlsRequired) | Self::Handshake(HandshakeFailure::Foreign, _)
@@ -64,7 +72,7 @@ impl Unanswered {
 impl fmt::Display for Unanswered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotAsked(why) | Self::Unreachable(why) | Self::Handshake(_, why) => why.fmt(f),
+            Self::NotAsked(reason) | Self::Unreachable(reason) | Self::Handshake(_, reason) => reason.fmt(f),
             Self::Mute => f.write_str("no answer"),
             Self::Closed => f.write_str(
                 "it closes the connection without an answer, so this may not be its port for peers",
@@ -72,12 +80,13 @@ impl fmt::Display for Unanswered {
             Self::Kafka => f.write_str(
                 "that is a port for Kafka's clients, and the port for peers is 9292 by default",
             ),
-            Self::Refused(why) => why.fmt(f),
+            Self::Refused(reason) => reason.fmt(f),
         }
     }
 }
 
-pub(crate) async fn ask(
+/// Requests the introduction of the node at `name`, which is a `host:port`.
+pub(crate) async fn ask/*>query_peer*/(
     rt: &Runtime,
     name: &str,
     credentials: &Credentials,
@@ -85,74 +94,80 @@ pub(crate) async fn ask(
     query(rt, name, credentials, None).await
 }
 
-/// Tells the node at `name` that it can ask this node, under the name `me`.
-pub(crate) async fn call(
+/// Queries the node at `name`, and requests that it queries this node back under `local_name`.
+pub(crate) async fn call/*>announce_to_peer*/(
     rt: &Runtime,
     name: &str,
     credentials: &Credentials,
-    me: &str,
+    local_name: &str,
 ) -> Result<Introduction, Unanswered> {
-    query(rt, name, credentials, Some(me)).await
+    query(rt, name, credentials, Some(local_name)).await
 }
 
-/// Asks at all addresses of the name at once. The node that has this name counts; otherwise what comes nearest to an
-/// answer.
-async fn query(
+/// Queries all addresses of `name` concurrently. With a `local_name`, each query is an
+/// announcement.
+///
+/// Returns the response of the node that has this name, or else the outcome that comes closest to a
+/// response.
+async fn query/*>query_all_addresses*/(
     rt: &Runtime,
     name: &str,
     credentials: &Credentials,
-    me: Option<&str>,
+    local_name: Option<&str>,
 ) -> Result<Introduction, Unanswered> {
     let parsed: PeerName = name.parse().map_err(Unanswered::Unreachable)?;
     let addresses = match look_up(rt, &parsed).await {
         Err(error) if is_local(&error) => return Err(Unanswered::NotAsked(error.to_string())),
-        found => in_order(found).map_err(Unanswered::Unreachable)?,
+        resolved => in_order(resolved).map_err(Unanswered::Unreachable)?,
     };
+    // Dropping the tasks on return cancels the remaining queries.
     let mut queries = Vec::new();
-    let (done, answers) = flume::bounded(addresses.len());
-    for (place, address) in for_others(addresses).into_iter().enumerate() {
+    let (sender, receiver) = flume::bounded(addresses.len());
+    for (index, address) in for_others(addresses).into_iter().enumerate() {
         let mut nonce = [0; 16];
         rt.secret_random(&mut nonce);
-        let question = Question::new(nonce, credentials.secret.clone());
+        let request = Question::new(nonce, credentials.secret.clone());
         let credentials = credentials.clone();
-        let done = done.clone();
+        let sender = sender.clone();
         let address = SocketAddr::new(address, parsed.port);
-        let me = me.map(str::to_owned);
+        let local_name = local_name.map(str::to_owned);
         queries.push(Task::spawn(rt, async move |rt| {
-            let outcome = query_at(rt, address, &credentials, &question, me.as_deref()).await;
-            drop(done.send((place, outcome)));
+            let outcome = query_at(rt, address, &credentials, &request, local_name.as_deref()).await;
+            drop(sender.send((index, outcome)));
         }));
     }
-    drop(done);
+    drop(sender);
     let mut outcomes = Vec::new();
-    while let Ok((place, outcome)) = answers.recv_async().await {
-        let distance = match &outcome {
-            Ok(says) if says.name == name => return outcome,
+    while let Ok((index, outcome)) = receiver.recv_async().await {
+        // The lowest rank wins, and the order of the addresses breaks a tie.
+        let rank = match &outcome {
+            Ok(peer) if peer.name == name => return outcome,
             Ok(_) => 0,
             Err(Unanswered::Unreachable(_)) => 2,
             Err(_) => 1,
         };
-        outcomes.push(((distance, place), outcome));
+        outcomes.push(((rank, index), outcome));
     }
-    let nearest = outcomes.into_iter().min_by_key(|(order, _)| *order);
-    nearest.map_or(Err(Unanswered::Mute), |(_, outcome)| outcome)
+    let best = outcomes.into_iter().min_by_key(|(order, _)| *order);
+    best.map_or(Err(Unanswered::Mute), |(_, outcome)| outcome)
 }
 
-async fn query_at(
+/// Sends one query on a new connection to `address`, and classifies a failure.
+async fn query_at/*>query_address*/(
     rt: &Runtime,
     address: SocketAddr,
     credentials: &Credentials,
-    question: &Question,
-    me: Option<&str>,
+    request: &Question,
+    local_name: Option<&str>,
 ) -> Result<Introduction, Unanswered> {
     let deadline = rt.now() + ANSWER_MAX;
     let stream = connect(rt, address).await?;
-    let asking = async {
+    let exchange = async {
         let stream = credentials.dial(rt, stream).await?;
-        corelog_peers::ask(&stream, question, me).await
+        corelog_peers::ask(&stream, request, local_name).await
     };
-    match timeout(rt, deadline.since(rt.now()), asking).await {
-        Ok(Ok(answer)) => answer.map_err(Unanswered::Refused),
+    match timeout(rt, deadline.since(rt.now()), exchange).await {
+        Ok(Ok(response)) => response.map_err(Unanswered::Refused),
         Ok(Err(error)) if let Some(failure) = HandshakeFailure::of(&error) => {
             Err(Unanswered::Handshake(failure, explain_handshake(&error)))
         }
@@ -164,36 +179,38 @@ async fn query_at(
     }
 }
 
-/// A listener for Kafka's clients takes a question for a request that is too long, and closes. People name it often,
-/// because it is the port that they know.
-async fn is_kafka(rt: &Runtime, address: SocketAddr) -> io::Result<bool> {
+/// Returns whether `address` responds to Kafka's ApiVersions request.
+///
+/// Users often name the Kafka port by mistake. Its listener reads a query as an oversized request,
+/// and just closes the connection.
+async fn is_kafka/*>is_kafka_listener*/(rt: &Runtime, address: SocketAddr) -> io::Result<bool> {
     let stream = rt.connect(address).await?;
     stream.send(vec![Bytes::from_static(API_VERSIONS)]).await?;
-    // The length of the response, and its correlation id.
-    let mut start = BytesMut::with_capacity(8);
-    while start.len() < 8 {
+    let mut header = BytesMut::with_capacity(RESPONSE_CORRELATION_ID.end);
+    while header.len() < RESPONSE_CORRELATION_ID.end {
         let received;
-        (received, start) = stream.recv(start).await;
+        (received, header) = stream.recv(header).await;
         if received? == 0 {
             return Ok(false);
         }
     }
-    Ok(start[4..8] == API_VERSIONS[8..12])
+    Ok(header[RESPONSE_CORRELATION_ID] == API_VERSIONS[REQUEST_CORRELATION_ID])
 }
 
+/// Opens a TCP connection to a peer within the query timeout.
 async fn connect(rt: &Runtime, address: SocketAddr) -> Result<TcpStream, Unanswered> {
-    let why = match timeout(rt, ANSWER_MAX, rt.connect(address)).await {
+    let reason = match timeout(rt, ANSWER_MAX, rt.connect(address)).await {
         Ok(Ok(stream)) => return Ok(stream),
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => "not started".into(),
         Ok(Err(error)) if is_local(&error) => return Err(Unanswered::NotAsked(error.to_string())),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "no answer".into(),
     };
-    Err(Unanswered::Unreachable(why))
+    Err(Unanswered::Unreachable(reason))
 }
 
-/// This process gets no thread, descriptor or memory.
-fn is_local(error: &io::Error) -> bool {
+/// Returns whether `error` means that this process is out of threads, file descriptors or memory.
+fn is_local/*>is_local_shortage*/(error: &io::Error) -> bool {
     let shortages = [
         Errno::AGAIN,
         Errno::MFILE,

@@ -1,12 +1,13 @@
-//! A data directory whose place another one has taken gets that place back, on an operator's word.
+//! `corelog log reclaim`: lets a data directory that was replaced take its membership back.
 //!
-//! That happens when a node has started while its disk wasn't mounted. The real directory may have the only replica
-//! of some partitions. It comes back by the steps of an empty one (see [`crate::membership::replacement`]), under a new incarnation. Its
-//! replicas keep their logs, and start as ones that have lost their state.
+//! A directory gets replaced by accident when its node starts while the disk isn't mounted. The
+//! real directory may have the only replica of some partitions. It rejoins like an empty one (see
+//! [`crate::membership::replacement`]), under a new incarnation. Its replicas keep their logs, but
+//! start as replicas that have lost their state.
 //!
-//! `reclaim` in the data directory, sealed like `node.json`: `{"version":1,"cluster_id":"<22 characters>",
-//! "incarnation":"<16 hex digits>"}`. While `member.json` has this incarnation, a start asks for the place. The file goes
-//! once the logs say that their replicas have lost their state.
+//! `reclaim` in the data directory has a checksum like `node.json`: `{"version":1,"cluster_id":"<22
+//! characters>","incarnation":"<16 hex digits>"}`. As long as `member.json` has this incarnation, a
+//! start requests the membership. The file is removed once the logs have recorded the lost state.
 
 use std::io;
 use std::path::Path;
@@ -23,37 +24,45 @@ use crate::data_dir::sealed::{FileError, unseal_at, write};
 use crate::error::{Context, Error};
 use crate::membership::replacement::named;
 
-const NAME: &str = "reclaim";
-const VERSION: u32 = 1;
+/// The file in the data directory that requests a reclaim.
+const NAME/*>FILE_NAME*/: &str = "reclaim";
+/// The version of the `reclaim` file that this release writes.
+const VERSION/*>FORMAT_VERSION*/: u32 = 1;
 
+/// The JSON form of the `reclaim` file.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct Stored/*>StoredReclaim*/ {
     version: u32,
     cluster_id: String,
+    /// The directory's incarnation when the reclaim was requested, as 16 hex digits.
     incarnation: String,
 }
 
-/// How far a directory has come.
+/// The progress of a replaced data directory in taking its membership back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reclaim {
-    NotAsked,
-    Asked,
-    /// It has its place, and its logs may not say yet that they have lost their state.
+pub(crate) enum Reclaim/*>ReclaimState*/ {
+    /// No reclaim is in progress.
+    NotAsked/*>NotRequested*/,
+    /// `corelog log reclaim` was run, and the node has not rejoined yet.
+    Asked/*>Requested*/,
+    /// The node has rejoined, but its logs may not have recorded the lost state yet.
     Granted,
 }
 
-/// The place that a directory had.
+/// The membership that a data directory had before it was replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct FormerPlace {
+pub(crate) struct FormerPlace/*>FormerMembership*/ {
     pub(crate) identity: Identity,
-    /// Its id in the metadata's group. A node that has joined anew has another one.
+    /// The id of the node's metadata replica. A node that has joined again as a new member has
+    /// another one.
     pub(crate) replica: u64,
 }
 
-/// Lets the next start of this directory take its place again. Gives the node and its cluster. No node may run on it.
+/// Marks a replaced directory so that its next start takes its membership back. Returns its node id
+/// and cluster id. The node must be stopped.
 ///
 /// # Errors
-/// The directory has no other members; or what could not be written.
+/// If the cluster has no other members, or the write fails.
 pub async fn reclaim(rt: &Runtime, dir: &Path) -> Result<(NodeId, ClusterId), Error> {
     let (identity, member) = known(rt, dir).await?;
     if member.all().count() < 2 {
@@ -74,27 +83,30 @@ pub async fn reclaim(rt: &Runtime, dir: &Path) -> Result<(NodeId, ClusterId), Er
 }
 
 impl Reclaim {
+    /// Derives the state from the `reclaim` file and the current incarnation.
+    ///
     /// # Errors
-    /// The file is there and can't be read. Going on might count the votes of a directory that has lost them.
-    pub(crate) async fn of(
+    /// If the file exists but can't be read. Continuing could let a directory vote that has lost
+    /// its earlier votes.
+    pub(crate) async fn of/*>load*/(
         rt: &Runtime,
         dir: &Path,
         identity: Identity,
         member: &Member,
     ) -> Result<Self, Error> {
         let path = dir.join(NAME);
-        let again = |error| {
+        let with_hint = |error| {
             let hint = format!(": run `corelog log reclaim {}` again", dir.display());
             Error::in_file(path.display(), error).hint(hint)
         };
         let bytes = match rt.read_small(&path).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::NotAsked),
-            Err(error) => return Err(again(FileError::Unreadable(error))),
+            Err(error) => return Err(with_hint(FileError::Unreadable(error))),
         };
-        let stored: Stored = unseal_at(&bytes, VERSION).map_err(again)?;
+        let stored: Stored = unseal_at(&bytes, VERSION).map_err(with_hint)?;
         Ok(if stored.cluster_id != identity.cluster.to_string() {
-            // It was recovered since.
+            // The node was recovered into another cluster after the request.
             Self::NotAsked
         } else if stored.incarnation == format!("{:016x}", member.incarnation) {
             Self::Asked
@@ -104,11 +116,11 @@ impl Reclaim {
     }
 }
 
-/// The logs remember the loss from now on.
+/// Durably removes the `reclaim` file, if it exists. The logs must have recorded the lost state.
 ///
 /// # Errors
-/// What could not be removed. Each later start would lose its state again.
-pub(crate) async fn finish(rt: &Runtime, dir: &Path) -> Result<(), Error> {
+/// If the removal fails. Each later start would then lose its state again.
+pub(crate) async fn finish/*>finish_reclaim*/(rt: &Runtime, dir: &Path) -> Result<(), Error> {
     let path = dir.join(NAME);
     let removing = async {
         rt.remove_file(&path).await?;
@@ -123,14 +135,14 @@ pub(crate) async fn finish(rt: &Runtime, dir: &Path) -> Result<(), Error> {
 }
 
 impl FormerPlace {
-    /// Why the node called `name` can't have this place in the cluster that others tell of.
-    pub(crate) fn gone(self, name: &str, founded: &ClusterView) -> Option<String> {
+    /// Returns an error message if `view` no longer has this membership under `name`.
+    pub(crate) fn gone/*>refusal*/(self, name: &str, view: &ClusterView) -> Option<String> {
         let Identity { node, cluster } = self.identity;
-        let is_it = named(founded, name)
-            .is_some_and(|mine| (mine.node, mine.replica) == (node.0, self.replica));
-        (founded.cluster != cluster.0 || !is_it).then(|| {
+        let is_listed = named(view, name)
+            .is_some_and(|listed| (listed.node, listed.replica) == (node.0, self.replica));
+        (view.cluster != cluster.0 || !is_listed).then(|| {
             format!(
-                "node {node} of cluster {cluster} has no place among the nodes that run: it was removed, or they are \
+                "node {node} of cluster {cluster} is not a member according to the running nodes: it was removed, or they are \
                  another cluster. To read its records, let it go on alone with `corelog log recover`, and start it \
                  on other ports"
             )
@@ -186,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_place_in_the_same_cluster_is_taken() {
+    fn only_the_same_place_in_the_same_cluster_is_taken/*>only_the_same_membership_in_the_same_cluster_is_reclaimed*/() {
         let is_gone = |replica, name, cluster| {
             let identity = IDENTITY;
             let former = FormerPlace { identity, replica };

@@ -1,14 +1,16 @@
-//! The name under which a member starts. It keeps the one that it had as long as that one can be right. Otherwise it
-//! takes a new one, tells the others (see `sightings.rs`), and registers it in the metadata.
+//! Chooses the peer name under which a member starts.
 //!
-//! | the name that it had | the node starts as |
+//! A member keeps its stored name as long as that name can be right. Otherwise it takes a new one,
+//! announces it to the others (see `sightings.rs`), and registers it in the metadata.
+//!
+//! | the stored name | the name to use |
 //! |---|---|
-//! | any, and `--advertise-peers` is given | that name |
-//! | leads to where it listens | before |
-//! | doesn't, and `--join` has a name that does | that name |
-//! | leads to this machine, and it listens on another port | the same host, with that port |
-//! | is an address, and can't lead to where it listens | a node that joins would |
-//! | doesn't lead to this machine, and it is told where to listen | before: there may be a NAT in between |
+//! | is overridden by `--advertise-peers` | the advertised name |
+//! | resolves to the listen address | the stored name |
+//! | doesn't, but a name in `--join` does | that name |
+//! | resolves to this machine, but the listen port differs | the same host, with that port |
+//! | is an IP address that can't reach the listener | the one that a joining node would choose |
+//! | resolves elsewhere, and a listen address is set | the stored name: there may be a NAT |
 
 use std::net::IpAddr;
 
@@ -19,31 +21,32 @@ use crate::config::peer_name::PeerName;
 use crate::data_dir::member::Member;
 use crate::host::peer_address::{self, Fit, Match, PeerAddress, Unplaced};
 
-/// As [`peer_address::locate`], for a member. `names` has the advertised name, or else the one that it had.
+/// Determines the peer name and listen address of an existing member, like
+/// [`peer_address::locate`]. `names` has the advertised name, or else the stored one.
 ///
 /// # Errors
-/// What to add to the command line.
-pub(super) async fn locate(
+/// If the name is another member's or can't be determined. The message names the flag to add.
+pub(super) async fn locate/*>choose_member_address*/(
     rt: &Runtime,
     settings: &mut Settings,
     member: &Member,
     names: &[PeerName],
 ) -> Result<Option<PeerAddress>, Unplaced> {
-    let is_mine = |name: &str| names.iter().any(|mine| mine.to_string() == name);
-    let last = member.me().filter(|me| is_mine(&me.name));
-    let last = last.and_then(|me| me.address).map(|at| at.ip());
+    let is_candidate = |name: &str| names.iter().any(|candidate| candidate.to_string() == name);
+    let last_ip = member.me().filter(|local| is_candidate(&local.name));
+    let last_ip = last_ip.and_then(|local| local.address).map(|address| address.ip());
     let others = || {
         member
             .all()
             .filter(|peer| peer.incarnation != member.incarnation)
     };
-    if let ([before], None) = (names, &settings.peers_advertise) {
-        let taken: Vec<PeerName> = others().filter_map(|peer| peer.name.parse().ok()).collect();
-        if let Some(moved) = new_name(rt, settings, before, last, &taken).await? {
+    if let ([stored_name], None) = (names, &settings.peers_advertise) {
+        let peer_names: Vec<PeerName> = others().filter_map(|peer| peer.name.parse().ok()).collect();
+        if let Some(moved) = new_name(rt, settings, stored_name, last_ip, &peer_names).await? {
             let name = &moved.name;
-            if taken.contains(name) {
+            if peer_names.contains(name) {
                 return Err(format!(
-                    "this data directory belongs to {before}, and {name} is another member: start each node from its \
+                    "this data directory belongs to {stored_name}, and {name} is another member: start each node from its \
                      own data directory. If this node is to take over that name, add --advertise-peers {name}"
                 ).into());
             }
@@ -53,45 +56,47 @@ pub(super) async fn locate(
     let others: Vec<IpAddr> = others()
         .filter_map(|peer| Some(peer.address?.ip()))
         .collect();
-    peer_address::locate(rt, settings, names, last, &others).await
+    peer_address::locate(rt, settings, names, last_ip, &others).await
 }
 
-/// None if the node keeps its name. `taken` are the names of the other members.
-async fn new_name(
+/// Returns a new peer name and listen address if `stored_name` can't be right any more, or `None`
+/// if the node keeps it.
+async fn new_name/*>choose_new_address*/(
     rt: &Runtime,
     settings: &mut Settings,
-    before: &PeerName,
-    last: Option<IpAddr>,
-    taken: &[PeerName],
+    stored_name: &PeerName,
+    last_ip: Option<IpAddr>,
+    peer_names: &[PeerName],
 ) -> Result<Option<PeerAddress>, Unplaced> {
     let listen = settings.peers_listen;
-    let fit = peer_address::fit(rt, before, last, listen).await;
+    let fit = peer_address::fit(rt, stored_name, last_ip, listen).await;
     if fit == Fit::Exact {
         return Ok(None);
     }
     let mut unknown = settings.join.clone();
-    unknown.retain(|name| name != before && !taken.contains(name));
+    unknown.retain(|name| name != stored_name && !peer_names.contains(name));
     if !unknown.is_empty()
-        && !settings.join.contains(before)
-        && let Match::Here(own) = peer_address::find_among(rt, settings, &unknown).await?
+        && !settings.join.contains(stored_name)
+        && let Match::Here(local_address) = peer_address::find_among(rt, settings, &unknown).await?
     {
-        return Ok(Some(own));
+        return Ok(Some(local_address));
     }
     let other_port = listen
-        .map(|at| at.port())
-        .filter(|port| *port != before.port);
+        .map(|address| address.port())
+        .filter(|port| *port != stored_name.port);
     if let (Fit::OtherPort, Some(port)) = (fit, other_port) {
         let name = PeerName {
             port,
-            ..before.clone()
+            ..stored_name.clone()
         };
-        return peer_address::locate(rt, settings, &[name], last, &[]).await;
+        return peer_address::locate(rt, settings, &[name], last_ip, &[]).await;
     }
-    let is_told_where = listen.is_some() || !settings.kafka_listen.is_empty();
-    let may_be_right = fit == Fit::OtherMachine && is_told_where && other_port.is_none();
-    let is_address = before.host.parse::<IpAddr>().is_ok();
-    match taken.iter().chain(&unknown).next() {
-        Some(member) if is_address && !may_be_right => {
+    // With a configured listen address, a name that resolves to another machine may be a NAT.
+    let has_listen_address = listen.is_some() || !settings.kafka_listen.is_empty();
+    let may_be_right = fit == Fit::OtherMachine && has_listen_address && other_port.is_none();
+    let is_ip_address = stored_name.host.parse::<IpAddr>().is_ok();
+    match peer_names.iter().chain(&unknown).next() {
+        Some(member) if is_ip_address && !may_be_right => {
             peer_address::facing(rt, settings, member).await.map(Some)
         }
         _ => Ok(None),
@@ -104,56 +109,56 @@ mod tests {
 
     use super::*;
 
-    /// The other member is 127.0.0.1:7000.
-    async fn check(before: &str, set: &[(&str, &str)], expected: Result<&str, &str>) {
+    /// Checks which name a member chooses with these settings. The other member is 127.0.0.1:7000.
+    async fn check(stored_name: &str, overrides: &[(&str, &str)], expected: Result<&str, &str>) {
         let rt = &Runtime::housekeeping();
         let mut member = Member::new();
-        member.name = Some(before.into());
+        member.name = Some(stored_name.into());
         let mut member = member.alone(NodeId(1));
         member.learners = Member::new().alone(NodeId(2)).voters;
         member.learners[0].name = "127.0.0.1:7000".into();
         let mut settings = Settings::default();
-        for (name, value) in set {
+        for (name, value) in overrides {
             settings.set(name, value).unwrap();
         }
         let name = settings
             .peers_advertise
             .clone()
-            .unwrap_or(before.parse().unwrap());
+            .unwrap_or(stored_name.parse().unwrap());
         match (
             locate(rt, &mut settings, &member, &[name])
                 .await
                 .map_err(|error| crate::Error::from(error).to_string()),
             expected,
         ) {
-            (Ok(own), Ok(name)) => assert_eq!(own.unwrap().name.to_string(), name),
-            (Err(why), Err(says)) => assert!(why.contains(says), "{why}"),
-            (found, _) => panic!("{found:?}, not {expected:?}"),
+            (Ok(local_address), Ok(name)) => assert_eq!(local_address.unwrap().name.to_string(), name),
+            (Err(error), Err(fragment)) => assert!(error.contains(fragment), "{error}"),
+            (actual, _) => panic!("{actual:?}, not {expected:?}"),
         }
     }
 
     #[tokio::test(flavor = "local")]
     async fn a_member_keeps_its_name_while_that_can_be_right() {
-        let listen = |at| [("peers.listen", at)];
-        let here = "127.0.0.1:9292";
+        let listen = |address| [("peers.listen", address)];
+        let local = "127.0.0.1:9292";
         let named = "localhost:9292";
-        check(here, &[], Ok(here)).await;
-        check(here, &listen("0.0.0.0:9292"), Ok(here)).await;
-        check(here, &[("join", "127.0.0.1:9392")], Ok(here)).await;
-        check(here, &[("peers.advertise", named)], Ok(named)).await;
+        check(local, &[], Ok(local)).await;
+        check(local, &listen("0.0.0.0:9292"), Ok(local)).await;
+        check(local, &[("join", "127.0.0.1:9392")], Ok(local)).await;
+        check(local, &[("peers.advertise", named)], Ok(named)).await;
         check(named, &listen("0.0.0.0:9392"), Ok("localhost:9392")).await;
-        check(here, &listen("127.0.0.2:9292"), Ok("127.0.0.2:9292")).await;
+        check(local, &listen("127.0.0.2:9292"), Ok("127.0.0.2:9292")).await;
         check(named, &listen("127.0.0.2:9392"), Err("--advertise-peers")).await;
-        check(here, &listen("127.0.0.1:7000"), Err("is another member")).await;
-        // An address for documentation belongs to no machine.
+        check(local, &listen("127.0.0.1:7000"), Err("is another member")).await;
+        // This address is reserved for documentation, so no machine has it.
         let gone = "192.0.2.1:9292";
-        check(gone, &[], Ok(here)).await;
+        check(gone, &[], Ok(local)).await;
         check(
             gone,
             &[("join", "localhost:9392,127.0.0.1:7000")],
             Ok("localhost:9392"),
         )
         .await;
-        check(gone, &listen(here), Ok(gone)).await;
+        check(gone, &listen(local), Ok(gone)).await;
     }
 }

@@ -1,5 +1,7 @@
-//! A member that starts looks for the others: under the names that it has stored, those of `--join`, and those that
-//! other members tell it. All members that it knew may have moved or been replaced meanwhile.
+//! Searches for the other members while a member starts.
+//!
+//! All stored members may have moved or been replaced meanwhile. So the node queries the stored
+//! names, those in `--join`, and those that other members report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,123 +21,131 @@ use crate::membership::query::{ASK_EVERY, ASKERS_MAX, ask, call};
 use crate::membership::secession::{SAVE, seceded_to};
 use crate::membership::sightings::misses;
 
-const NOT_ASKED: &str = "not asked yet";
-const UNKNOWN: &str = "doesn't list this node. If the cluster was restored from before this node joined, keep this data \
+/// The reason shown for a voter whose first query has not finished.
+const NOT_ASKED/*>REASON_NOT_QUERIED*/: &str = "not asked yet";
+/// The reason shown for a voter whose list of members lacks this node.
+const UNKNOWN/*>REASON_NOT_LISTED*/: &str = "doesn't list this node. If the cluster was restored from before this node joined, keep this data \
                        directory, and join with an empty one";
-/// How often a member is called that doesn't know this node under its name.
-const CALL_EVERY: Duration = Duration::from_millis(500);
-/// How often any other one is called. It asks back, and so tells whether it can reach this node.
-const CHECK_EVERY: Duration = Duration::from_secs(3);
-/// Far more than the members of any cluster have had during one start.
-const NAMES_MAX: usize = 1024;
+/// How often this node announces itself to a member that doesn't list it under its current name.
+const CALL_EVERY/*>ANNOUNCE_INTERVAL*/: Duration = Duration::from_millis(500);
+/// How often this node announces itself to a member that already lists it. The member queries back,
+/// which shows whether it can reach this node.
+const CHECK_EVERY/*>REACHABILITY_CHECK_INTERVAL*/: Duration = Duration::from_secs(3);
+/// The most peer names that one start polls. It is far more than any cluster has.
+const NAMES_MAX/*>POLLED_NAMES_MAX*/: usize = 1024;
 
 /// The outcome of the latest query to each peer name. `None` until the first query has finished.
 type LatestResponses = BTreeMap<String, Option<Result<Introduction, String>>>;
 
-/// Who starts.
+/// The search of a starting member for the other members of its cluster.
 pub(crate) struct Rendezvous<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) identity: Identity,
     pub(crate) member: &'a Member,
-    /// By which others are to know this node.
+    /// The `host:port` under which peers are to reach this node.
     pub(crate) name: Option<String>,
 }
 
 impl Rendezvous<'_> {
-    /// `waits` is told which voters are missing, and `monitor` what members answer. Runs until it is dropped, unless
-    /// this data has nothing to do with the nodes that run.
+    /// Polls the peers, publishes the missing voters in `wait_reason`, and forwards the members'
+    /// responses to `monitor`.
+    ///
+    /// Returns only if so many voters belong to another cluster that no quorum is possible.
     pub(crate) async fn run(
         &self,
         rt: &Runtime,
-        waits: &watch::Sender<Option<String>>,
+        wait_reason: &watch::Sender<Option<String>>,
         monitor: mpsc::Sender<Introduction>,
     ) -> Error {
         let known = self.member.founded(self.identity.cluster.0).members;
-        let (mine, others): (Vec<_>, Vec<_>) = known
+        let (local_entries, others): (Vec<_>, Vec<_>) = known
             .into_iter()
-            .partition(|one| one.node == self.identity.node.0);
-        let (Some(me), Some(name)) = (mine.into_iter().next(), self.name.clone()) else {
+            .partition(|listed| listed.node == self.identity.node.0);
+        let (Some(local), Some(name)) = (local_entries.into_iter().next(), self.name.clone()) else {
             return std::future::pending().await;
         };
-        let me = MemberInfo { name, ..me };
-        let voters = others.into_iter().filter(|one| !one.is_learner);
+        let local = MemberInfo { name, ..local };
+        let voters = others.into_iter().filter(|listed| !listed.is_learner);
         let join = self.settings.join.iter().map(ToString::to_string);
         let mut names: Vec<String> = voters.map(|voter| voter.name).chain(join).collect();
-        let (told, mut answers) = mpsc::channel(ASKERS_MAX);
-        let mut heard = BTreeMap::new();
+        let (outcomes, mut receiver) = mpsc::channel(ASKERS_MAX);
+        let mut responses = BTreeMap::new();
         let mut tasks = Vec::new();
         loop {
             for name in std::mem::take(&mut names) {
-                if !heard.contains_key(&name) && heard.len() < NAMES_MAX {
-                    heard.insert(name.clone(), None);
+                if !responses.contains_key(&name) && responses.len() < NAMES_MAX {
+                    responses.insert(name.clone(), None);
                     let credentials = self.settings.credentials();
                     let cluster = self.identity.cluster;
-                    let me = (cluster, me.clone());
-                    let told = told.clone();
-                    tasks.push(Task::spawn(rt, async |rt| {
-                        seek(rt, name, credentials, me, told).await
+                    let local = local.clone();
+                    let outcomes = outcomes.clone();
+                    tasks.push(Task::spawn(rt, async move |rt| {
+                        seek(rt, name, credentials, cluster, local, outcomes).await
                     }));
                 }
             }
-            waits.send_replace(Some(words(
+            wait_reason.send_replace(Some(words(
                 self.identity,
                 self.member,
-                &self.voters(&heard),
+                &self.voters(&responses),
             )));
-            let (name, answer) = answers.recv().await.expect("this task has a sender");
-            if let Some(says) = answer
+            let (name, response) = receiver.recv().await.expect("this task has a sender");
+            if let Some(peer) = response
                 .as_ref()
                 .ok()
-                .filter(|says| self.is_other_member(says))
+                .filter(|peer| self.is_other_member(peer))
             {
-                let members = says.founded.iter().flat_map(|cluster| &cluster.members);
-                let others = members.filter(|one| one.node != me.node && !one.name.is_empty());
-                names.extend(others.map(|one| one.name.clone()));
-                // The same node is asked again.
-                drop(monitor.try_send(says.clone()));
+                let members = peer.founded.iter().flat_map(|cluster| &cluster.members);
+                let others = members.filter(|listed| listed.node != local.node && !listed.name.is_empty());
+                names.extend(others.map(|listed| listed.name.clone()));
+                // A full queue loses nothing for good, because the peer is queried again.
+                drop(monitor.try_send(peer.clone()));
             }
-            heard.insert(name, Some(answer));
-            if !self.has_hope(&heard)
-                && let Some(why) = stranger(self.identity, self.member, &self.voters(&heard))
+            responses.insert(name, Some(response));
+            if !self.has_hope(&responses)
+                && let Some(reason) = stranger(self.identity, self.member, &self.voters(&responses))
             {
-                return why.into();
+                return reason.into();
             }
         }
     }
 
-    fn is_other_member(&self, says: &Introduction) -> bool {
-        let cluster = says.founded.as_ref().map(|of| ClusterId(of.cluster));
-        cluster == Some(self.identity.cluster) && says.incarnation != self.member.incarnation
+    /// Returns whether `peer` belongs to this cluster and is not this node.
+    fn is_other_member(&self, peer: &Introduction) -> bool {
+        let cluster = peer.founded.as_ref().map(|view| ClusterId(view.cluster));
+        cluster == Some(self.identity.cluster) && peer.incarnation != self.member.incarnation
     }
 
-    /// The answer of each other voter, wherever it has answered.
-    fn voters(&self, heard: &LatestResponses) -> Vec<Heard> {
+    /// Returns the latest outcome for each other voter. A voter that has moved is recognized by its
+    /// incarnation.
+    fn voters/*>voter_outcomes*/(&self, responses: &LatestResponses) -> Vec<Heard> {
         let others = self
             .member
             .voters
             .iter()
             .filter(|voter| voter.replica.node != self.identity.node);
-        let answer = |name: &String, incarnation| {
-            let is_it =
-                |says: &Introduction| says.incarnation == incarnation && self.is_other_member(says);
-            let found = heard
+        let outcome_of = |name: &String, incarnation| {
+            let is_voter =
+                |candidate: &Introduction| candidate.incarnation == incarnation && self.is_other_member(candidate);
+            let by_incarnation = responses
                 .iter()
-                .find(|(_, answer)| matches!(answer, Some(Ok(peer)) if is_it(peer)));
-            let (name, answer) = found.or_else(|| heard.get_key_value(name))?;
+                .find(|(_, response)| matches!(response, Some(Ok(peer)) if is_voter(peer)));
+            let (name, response) = by_incarnation.or_else(|| responses.get_key_value(name))?;
             let pending = || Err(NOT_ASKED.to_owned());
-            Some((name.clone(), answer.clone().unwrap_or_else(pending)))
+            Some((name.clone(), response.clone().unwrap_or_else(pending)))
         };
         others
-            .filter_map(|voter| answer(&voter.name, voter.incarnation))
+            .filter_map(|voter| outcome_of(&voter.name, voter.incarnation))
             .collect()
     }
 
-    /// Whether the cluster may be at other names than the stored ones. Anybody may have those by now.
-    fn has_hope(&self, heard: &LatestResponses) -> bool {
-        let mut unknown = heard
+    /// Returns whether the cluster may be found under other names than the stored ones, which any
+    /// node may have taken since.
+    fn has_hope/*>may_have_moved*/(&self, responses: &LatestResponses) -> bool {
+        let mut unknown = responses
             .iter()
             .filter(|(name, _)| self.member.all().all(|peer| peer.name != **name));
-        unknown.any(|(_, answer)| match answer {
+        unknown.any(|(_, response)| match response {
             Some(Ok(peer)) => self.is_other_member(peer),
             Some(Err(_)) => false,
             None => true,
@@ -143,95 +153,108 @@ impl Rendezvous<'_> {
     }
 }
 
-/// Asks one name again and again. An answer's `refuses` says why that member can't reach this node.
-async fn seek(
+/// Polls the peer `name`, and periodically announces this node if the peer is a member of
+/// `cluster`.
+///
+/// Each forwarded response carries the member's latest refusal, which explains why it can't reach
+/// this node.
+async fn seek/*>poll_and_announce*/(
     rt: &Runtime,
     name: String,
     credentials: Credentials,
-    (cluster, me): (ClusterId, MemberInfo),
-    told: mpsc::Sender<Heard>,
+    cluster: ClusterId,
+    local: MemberInfo,
+    outcomes: mpsc::Sender<Heard>,
 ) {
-    let mut called = rt.now();
-    let mut refuses = None;
-    let mut every = None;
+    let mut announced_at = rt.now();
+    let mut refusal = None;
+    let mut announce_interval = None;
     loop {
-        let is_due = every.is_some_and(|every| rt.now().since(called) >= every);
-        let mut answer = if is_due {
-            call(rt, &name, &credentials, &me.name).await
+        let is_due = announce_interval.is_some_and(|announce_interval| rt.now().since(announced_at) >= announce_interval);
+        let mut response = if is_due {
+            call(rt, &name, &credentials, &local.name).await
         } else {
             ask(rt, &name, &credentials).await
         };
-        every = None;
-        if let Ok(says) = &mut answer
-            && says
+        announce_interval = None;
+        if let Ok(peer) = &mut response
+            && peer
                 .founded
                 .as_ref()
-                .is_some_and(|of| of.cluster == cluster.0)
-            && says.incarnation != me.incarnation
+                .is_some_and(|view| view.cluster == cluster.0)
+            && peer.incarnation != local.incarnation
         {
+            // Only the response to an announcement has the refusal, so keep it for the queries in
+            // between.
             if is_due {
-                (called, refuses) = (rt.now(), says.refuses.take());
+                announced_at = rt.now();
+                refusal = peer.refuses.take();
             }
-            says.refuses.clone_from(&refuses);
-            every = Some(if misses(says, cluster.0, &me) {
+            peer.refuses.clone_from(&refusal);
+            announce_interval = Some(if misses(peer, cluster.0, &local) {
                 CALL_EVERY
             } else {
                 CHECK_EVERY
             });
         }
-        let answer = answer.map_err(|why| why.to_string());
-        if told.send((name.clone(), answer)).await.is_err() {
+        let response = response.map_err(|reason| reason.to_string());
+        if outcomes.send((name.clone(), response)).await.is_err() {
             return;
         }
         rt.sleep(ASK_EVERY).await;
     }
 }
 
-fn words(identity: Identity, member: &Member, others: &[Heard]) -> String {
-    let missing = others.iter().filter_map(|(name, answer)| {
-        let why = match answer {
-            Err(why) => why.clone(),
-            Ok(says) => match seceded_to(identity, member, says) {
+/// Describes which voters the start waits for, and why.
+fn words/*>format_wait_reason*/(identity: Identity, member: &Member, others: &[Heard]) -> String {
+    let missing = others.iter().filter_map(|(name, response)| {
+        let reason = match response {
+            Err(reason) => reason.clone(),
+            Ok(peer) => match seceded_to(identity, member, peer) {
                 Some(cluster) => format!("went on without this node as cluster {cluster}: {SAVE}"),
-                None if is_unknown_to(identity, says) => UNKNOWN.to_owned(),
-                None => says.refuses.clone()?,
+                None if is_unknown_to(identity, peer) => UNKNOWN.to_owned(),
+                None => peer.refuses.clone()?,
             },
         };
-        Some((name, why))
+        Some((name, reason))
     });
     let missing: Vec<_> = missing.collect();
-    let silent = missing.iter().map(|(name, why)| (*name, &**why));
-    waits_for(silent).unwrap_or_else(|| "waits for the cluster's metadata".into())
+    let reasons = missing.iter().map(|(name, reason)| (*name, &**reason));
+    waits_for(reasons).unwrap_or_else(|| "waits for the cluster's metadata".into())
 }
 
-fn is_unknown_to(identity: Identity, says: &Introduction) -> bool {
-    let founded = says
+/// Returns whether `peer` belongs to this cluster but doesn't list this node.
+fn is_unknown_to/*>is_unlisted_by*/(identity: Identity, peer: &Introduction) -> bool {
+    let peer_view = peer
         .founded
         .as_ref()
-        .filter(|of| of.cluster == identity.cluster.0);
-    founded.is_some_and(|of| of.members.iter().all(|one| one.node != identity.node.0))
+        .filter(|view| view.cluster == identity.cluster.0);
+    peer_view.is_some_and(|view| view.members.iter().all(|listed| listed.node != identity.node.0))
 }
 
-/// So many of this cluster's members belong to another cluster that the rest is no majority: whoever copied a
-/// directory took the wrong one.
-fn stranger(identity: Identity, member: &Member, others: &[Heard]) -> Option<String> {
-    let founded = |(name, answer): &Heard| {
-        let cluster = ClusterId(answer.as_ref().ok()?.founded.as_ref()?.cluster);
+/// Returns an error message if so many voters belong to another cluster that the rest is no
+/// majority.
+///
+/// Either one of them was recovered without this node, or this node was started on the wrong
+/// directory.
+fn stranger/*>detect_wrong_cluster*/(identity: Identity, member: &Member, others: &[Heard]) -> Option<String> {
+    let foreign_cluster = |(name, response): &Heard| {
+        let cluster = ClusterId(response.as_ref().ok()?.founded.as_ref()?.cluster);
         (cluster != identity.cluster).then(|| (cluster, name.clone()))
     };
-    let elsewhere: Vec<(ClusterId, String)> = others.iter().filter_map(founded).collect();
+    let elsewhere: Vec<(ClusterId, String)> = others.iter().filter_map(foreign_cluster).collect();
     let (cluster, _) = elsewhere.first()?;
     if elsewhere.len() * 2 < member.voters.len() {
         return None;
     }
-    let says = |(name, answer): &Heard| {
-        let cluster = seceded_to(identity, member, answer.as_ref().ok()?)?;
+    let secession_message = |(name, response): &Heard| {
+        let cluster = seceded_to(identity, member, response.as_ref().ok()?)?;
         Some(format!(
             "{name} went on without this node as cluster {cluster}: {SAVE}"
         ))
     };
-    if let Some(why) = others.iter().find_map(says) {
-        return Some(why);
+    if let Some(reason) = others.iter().find_map(secession_message) {
+        return Some(reason);
     }
     let names: Vec<&str> = elsewhere.iter().map(|(_, name)| &**name).collect();
     Some(format!(
@@ -249,8 +272,9 @@ mod tests {
     use corelog_cluster::LEVELS;
     use corelog_peers::ClusterView;
 
-    /// So many of a cluster's nodes, this one included, answer from another cluster.
-    fn check(nodes: i32, elsewhere: usize, ends: bool) {
+    /// Checks whether the start fails if `elsewhere` of the cluster's `nodes` respond from another
+    /// cluster.
+    fn check(nodes: i32, elsewhere: usize, should_fail: bool) {
         let member = |node: i32| MemberInfo {
             node,
             name: format!("{node}:1"),
@@ -260,14 +284,14 @@ mod tests {
             is_new: false,
         };
         let members: Vec<MemberInfo> = (1..=nodes).map(member).collect();
-        let founded = |cluster| ClusterView {
+        let view = |cluster| ClusterView {
             cluster: [cluster; 16],
             members: members.clone(),
             next_replica: 0,
         };
-        let answer = |(number, member): (usize, &MemberInfo)| {
+        let response = |(number, member): (usize, &MemberInfo)| {
             let cluster = if number < elsewhere { 8 } else { 7 };
-            let about = Introduction {
+            let introduction = Introduction {
                 incarnation: member.incarnation,
                 name: member.name.clone(),
                 join: Vec::new(),
@@ -275,20 +299,20 @@ mod tests {
                 cores: 1,
                 versions: LEVELS,
                 agreed: None,
-                founded: Some(founded(cluster)),
+                founded: Some(view(cluster)),
                 hears: None,
                 refuses: None,
                 history: None,
             };
-            (member.name.clone(), Ok(about))
+            (member.name.clone(), Ok(introduction))
         };
-        let others: Vec<Heard> = members[1..].iter().enumerate().map(answer).collect();
+        let others: Vec<Heard> = members[1..].iter().enumerate().map(response).collect();
         let identity = Identity {
             node: NodeId(1),
             cluster: ClusterId([7; 16]),
         };
-        let why = stranger(identity, &Member::new().of(&founded(7)), &others);
-        assert_eq!(why.is_some(), ends, "{elsewhere} of {nodes}: {why:?}");
+        let reason = stranger(identity, &Member::new().of(&view(7)), &others);
+        assert_eq!(reason.is_some(), should_fail, "{elsewhere} of {nodes}: {reason:?}");
     }
 
     #[test]

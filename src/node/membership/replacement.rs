@@ -1,18 +1,20 @@
-//! Decides whether a node with an empty data directory takes its place in its cluster again. Pure, as
-//! [`crate::membership::formation`], which asks this once a node has answered that belongs to a cluster.
+//! Decides whether a member with an empty data directory may rejoin its cluster. It does no I/O.
+//! [`crate::membership::formation`] uses it once a peer has responded as a member of a cluster.
 //!
-//! The node keeps its id and the ids of its replicas. So the old directory must never take part again,
-//! because others would count the promises of both as those of one. The node gets in like this:
+//! The node keeps its id and the ids of its replicas. So the old directory must never take part
+//! again: peers would count the votes and acknowledgements of both as those of one replica.
 //!
-//! 1. It waits until all other members answer, and none of them hears the old directory.
-//! 2. It takes an incarnation that succeeds the old one, and tells it to those that ask.
-//! 3. Each member writes that incarnation down, and hears no other one from then on: see [`crate::membership::monitor`].
+//! 1. The node waits until all other members respond, and none is connected to the old directory.
+//! 2. It takes an incarnation that succeeds the old one, and reports it in its responses.
+//! 3. Each member saves that incarnation and refuses any other: see [`crate::membership::monitor`].
 //! 4. Once all of them have done so, the node is a member again.
 //!
-//! It must be all and not a majority: the old directory and a member that knows nothing could be a majority
-//! of some partition. And a member that is away may have the vote of the old directory, and soon lead by it. If it is
-//! away for long, somebody can give up the old directory with `corelog cluster remove`. Then the node becomes a new
-//! member with ids of its own, for which a majority is enough. A member that has lost its directory, too, learns the incarnation when it gets in.
+//! A majority is not enough. The old directory and one uninformed member could be the majority of
+//! a partition. A member that is down may also hold the old directory's vote, and become leader
+//! with it. A member that has lost its own directory too learns the incarnation when it rejoins.
+//!
+//! If a member stays down, an operator can give up the old directory with `corelog cluster remove`.
+//! The node then joins as a new member with new ids, for which a majority is enough.
 
 use std::collections::BTreeMap;
 
@@ -22,115 +24,121 @@ use corelog_peers::{ClusterView, Introduction, MemberInfo};
 
 use crate::membership::decision::{Decision, waits_for};
 
-/// The latest from each name, or why there is no answer.
-pub(crate) type Answers = BTreeMap<String, Result<Introduction, String>>;
+/// The latest response from each peer name, or the reason why the query failed.
+pub(crate) type Answers/*>PeerResponses*/ = BTreeMap<String, Result<Introduction, String>>;
 
-/// The cluster that others belong to, with all that any of them takes for a member, the latest data directory of
-/// each, and one of those that have answered. None if nobody has answered that belongs to a cluster.
+/// Merges the peers' views of their cluster. Returns the name of one responding member with the
+/// merged view, or `None` if no peer belongs to a cluster.
+///
+/// The view has every node that any peer lists, each with its latest incarnation.
 ///
 /// # Errors
-/// They belong to different ones.
-pub(crate) fn cluster(heard: &Answers) -> Option<Result<(&str, ClusterView), String>> {
-    let answers = heard.iter();
-    let mut known = answers.filter_map(|(name, answer)| {
-        let founded = answer.as_ref().ok()?.founded.as_ref()?;
-        Some((name, founded))
+/// If the peers belong to different clusters.
+pub(crate) fn cluster/*>existing_cluster*/(responses: &Answers) -> Option<Result<(&str, ClusterView), String>> {
+    let mut views = responses.iter().filter_map(|(name, response)| {
+        let view = response.as_ref().ok()?.founded.as_ref()?;
+        Some((name, view))
     });
-    let (name, first) = known.next()?;
-    let mut latest = first.clone();
-    for (other, founded) in known {
-        if founded.cluster != latest.cluster {
+    let (name, first) = views.next()?;
+    let mut merged = first.clone();
+    for (other, view) in views {
+        if view.cluster != merged.cluster {
             return Some(Err(format!(
                 "{name} belongs to cluster {}, and {other} to cluster {}: correct the names in --join, or stop the nodes \
                  of the cluster that you have given up",
-                ClusterId(latest.cluster),
-                ClusterId(founded.cluster)
+                ClusterId(merged.cluster),
+                ClusterId(view.cluster)
             )));
         }
-        latest = merge(latest, founded.clone());
+        merged = merge(merged, view.clone());
     }
-    Some(Ok((name, latest)))
+    Some(Ok((name, merged)))
 }
 
-/// The view that knows the newest member says who votes.
+/// Merges two views of one cluster. The view with the newest member determines who votes.
 ///
-/// A node id may be given out again, but a replica's id never is. So two entries with different replicas are different
-/// members, and the later one counts as a whole. A node that took the earlier replica's id would ignore its leader.
-fn merge(one: ClusterView, other: ClusterView) -> ClusterView {
+/// A node id may be reused, but a replica id never is. So two entries with different replica ids
+/// are different members, and the later entry replaces the earlier one entirely. A node that took
+/// the earlier replica id would ignore its leader.
+fn merge/*>merge_views*/(left: ClusterView, right: ClusterView) -> ClusterView {
     let newest = |view: &ClusterView| view.members.iter().map(|member| member.replica).max();
-    let (mut latest, earlier) = if newest(&other) > newest(&one) {
-        (other, one)
+    let (mut latest, earlier) = if newest(&right) > newest(&left) {
+        (right, left)
     } else {
-        (one, other)
+        (left, right)
     };
-    for told in earlier.members {
+    for reported in earlier.members {
         let mut members = latest.members.iter_mut();
-        match members.find(|member| member.node == told.node) {
-            // Older versions name no replicas.
-            Some(member) if told.replica == member.replica || told.replica == 0 => {
-                member.is_new &= told.is_new;
-                if succeeds(told.incarnation, member.incarnation) {
-                    member.incarnation = told.incarnation;
+        match members.find(|member| member.node == reported.node) {
+            // Older releases report no replica ids.
+            Some(member) if reported.replica == member.replica || reported.replica == 0 => {
+                member.is_new &= reported.is_new;
+                if succeeds(reported.incarnation, member.incarnation) {
+                    member.incarnation = reported.incarnation;
                 }
             }
-            Some(member) if told.replica > member.replica => *member = told,
+            Some(member) if reported.replica > member.replica => *member = reported,
             Some(_) => {}
-            None => latest.members.push(told),
+            None => latest.members.push(reported),
         }
     }
     latest
 }
 
-/// The member with a name. Two have it where one has lost its directory and was given up, and has joined as a new one:
-/// then it is the later one.
-pub(crate) fn named<'a>(founded: &'a ClusterView, name: &str) -> Option<&'a MemberInfo> {
-    let members = founded.members.iter();
+/// Returns the latest member with this name.
+///
+/// Two members share a name if a node has lost its directory, was given up, and has joined as a new
+/// member.
+pub(crate) fn named/*>find_member_by_name*/<'a>(view: &'a ClusterView, name: &str) -> Option<&'a MemberInfo> {
+    let members = view.members.iter();
     let named = members.filter(|member| member.name == name);
     named.max_by_key(|member| member.replica)
 }
 
-/// What the others are, seen from a node that comes back.
+/// The other members of a rejoining node's cluster, grouped by their responses.
 #[derive(Default)]
-struct Others<'a> {
-    /// Those of whom it is not known, with the reason.
-    silent: Vec<(&'a String, String)>,
-    /// Those that have lost their data directory, too, or have not been a member yet; and whether each decides
-    /// on the metadata.
-    lost: Vec<(&'a str, bool)>,
-    members: Vec<(&'a str, &'a Introduction, &'a ClusterView)>,
+struct Others/*>PeerStates*/<'a> {
+    /// The members whose state is unknown, each with the reason.
+    silent/*>unknown*/: Vec<(&'a String, String)>,
+    /// The members that respond with a blank data directory, each with whether it is a voter.
+    lost/*>blank*/: Vec<(&'a str, bool)>,
+    /// The members that have their data, each with its name, response and view of the cluster.
+    members/*>intact*/: Vec<(&'a str, &'a Introduction, &'a ClusterView)>,
 }
 
 impl<'a> Others<'a> {
-    fn of(mine: &MemberInfo, founded: &'a ClusterView, heard: &'a Answers) -> Self {
+    /// Groups the registered members of `view`, except `local_entry`, by their responses.
+    fn of/*>classify*/(local_entry: &MemberInfo, view: &'a ClusterView, responses: &'a Answers) -> Self {
         let mut others = Self::default();
-        for member in &founded.members {
+        for member in &view.members {
             let MemberInfo {
                 name,
                 incarnation,
                 is_learner,
                 ..
             } = member;
-            if member == mine || member.is_new {
+            if member == local_entry || member.is_new {
                 continue;
             }
-            let mut silent = |why: &str| others.silent.push((name, why.to_owned()));
-            if !name.is_empty() && named(founded, name) != Some(member) {
-                // Nobody can ask the directory that was given up. It may be in use somewhere. And members could take the new
-                // incarnation for a successor of that one, too: then this node would get the id that was given up.
-                silent("its former data directory has not left the cluster yet");
+            let mut mark_unknown = |reason: &str| others.silent.push((name, reason.to_owned()));
+            if !name.is_empty() && named(view, name) != Some(member) {
+                // The directory that was given up can't be queried, and may be in use somewhere.
+                // Members could also mistake the new incarnation for its successor, and this node
+                // would then get the id that was given up.
+                mark_unknown("its former data directory has not left the cluster yet");
                 continue;
             }
-            match heard.get(name) {
-                None => silent("not asked yet"),
-                Some(Err(why)) => silent(why),
+            match responses.get(name) {
+                None => mark_unknown("not asked yet"),
+                Some(Err(reason)) => mark_unknown(reason),
                 Some(Ok(other)) if other.name != *name => {
-                    silent(&format!("{} is there", other.name));
+                    mark_unknown(&format!("{} is there", other.name));
                 }
                 Some(Ok(other)) => match &other.founded {
                     Some(_) if succeeds(*incarnation, other.incarnation) => {
-                        silent("started from an old data directory");
+                        mark_unknown("started from an old data directory");
                     }
-                    Some(founded) => others.members.push((name, other, founded)),
+                    Some(view) => others.members.push((name, other, view)),
                     None => others.lost.push((name, !is_learner)),
                 },
             }
@@ -138,16 +146,17 @@ impl<'a> Others<'a> {
         others
     }
 
-    /// Nobody is left who could say what the metadata was.
-    fn lost_majority(&self, mine: &MemberInfo, founded: &ClusterView) -> Option<String> {
-        let voters = founded.members.iter().filter(|member| !member.is_learner);
+    /// Returns a message if a majority of the voters have lost their directories, and with them the
+    /// metadata.
+    fn lost_majority/*>lost_quorum_message*/(&self, local_entry: &MemberInfo, view: &ClusterView) -> Option<String> {
+        let voters = view.members.iter().filter(|member| !member.is_learner);
         let majority = voters.count() / 2 + 1;
-        let lost = self.lost.iter().filter(|(_, votes)| *votes).count();
-        if lost + usize::from(!mine.is_learner) < majority {
+        let blank_voters = self.lost.iter().filter(|(_, is_voter)| *is_voter).count();
+        if blank_voters + usize::from(!local_entry.is_learner) < majority {
             return None;
         }
         let names: Vec<&str> = self.lost.iter().map(|(name, _)| *name).collect();
-        let who = if names.is_empty() {
+        let subject = if names.is_empty() {
             "this node has lost its data directory, and with it".to_owned()
         } else {
             format!(
@@ -156,30 +165,31 @@ impl<'a> Others<'a> {
             )
         };
         Some(format!(
-            "{who} the controller quorum of cluster {}: start one of them from its old \
+            "{subject} the controller quorum of cluster {}: start one of them from its old \
              directory. If none is left, stop a member that has its data, and let it go on alone with `corelog log \
              recover`",
-            ClusterId(founded.cluster)
+            ClusterId(view.cluster)
         ))
     }
 }
 
-/// What a blank node does that has the name of the member `mine` of this cluster.
-pub(crate) fn rejoin(
-    me: &Introduction,
-    mine: &MemberInfo,
-    founded: &ClusterView,
-    heard: &Answers,
+/// Returns the next step of a blank node whose name belongs to the member `local_entry` of `view`.
+pub(crate) fn rejoin/*>decide_rejoin*/(
+    local: &Introduction,
+    local_entry: &MemberInfo,
+    view: &ClusterView,
+    responses: &Answers,
 ) -> Decision {
-    let cluster = ClusterId(founded.cluster);
-    if me.node_id.is_some_and(|id| id != mine.node) {
-        let name = &me.name;
-        let node = mine.node;
+    let cluster = ClusterId(view.cluster);
+    if local.node_id.is_some_and(|id| id != local_entry.node) {
+        let name = &local.name;
+        let node = local_entry.node;
         return Decision::Refuse(format!(
             "cluster {cluster} knows {name} as node {node}: leave out --node-id"
         ));
     }
-    let others = Others::of(mine, founded, heard);
+    let others = Others::of(local_entry, view, responses);
+    // Step 1: all members must respond, and none may be connected to the old directory.
     for (name, other, _) in &others.members {
         match &other.hears {
             None => {
@@ -187,43 +197,45 @@ pub(crate) fn rejoin(
                     "cluster {cluster} knows {} with another data directory, and {name} runs a version of \
                      corelog that lets no member come back without its data: start this version on {name} \
                      first",
-                    me.name
+                    local.name
                 ));
             }
-            Some(hears) if hears.contains(&mine.node) => {
+            Some(connected) if connected.contains(&local_entry.node) => {
                 return Decision::Wait(format!(
-                    "{name} has a connection with the node that is {} so far: this one takes its place once \
+                    "{name} is still connected to the previous node at {}: this node replaces it once \
                      that one is stopped",
-                    me.name
+                    local.name
                 ));
             }
             Some(_) => {}
         }
     }
-    if let Some(trouble) = others.lost_majority(mine, founded) {
-        return Decision::Wait(trouble);
+    if let Some(problem) = others.lost_majority(local_entry, view) {
+        return Decision::Wait(problem);
     }
-    let silent = others.silent.iter().map(|(name, why)| (*name, &**why));
-    if let Some(waits) = waits_for(silent) {
+    let unknown = others.silent.iter().map(|(name, reason)| (*name, &**reason));
+    if let Some(message) = waits_for(unknown) {
         return Decision::Wait(format!(
-            "{waits}: all members must know that this node comes back without its data. If one stays away, \
+            "{message}: all members must know that this node comes back without its data. If one stays away, \
              `corelog cluster remove {}` lets this node join as a new one, without --node-id. If the controller quorum \
              is lost for good, a member that has its data can go on alone with `corelog log recover`",
-            mine.node
+            local_entry.node
         ));
     }
-    let is_later = me.incarnation == mine.incarnation || succeeds(me.incarnation, mine.incarnation);
-    if me.agreed != Some(founded.cluster) || !is_later {
+    // Step 2: take a successor of the latest incarnation, unless the node already has one.
+    let is_current = local.incarnation == local_entry.incarnation || succeeds(local.incarnation, local_entry.incarnation);
+    if local.agreed != Some(view.cluster) || !is_current {
         return Decision::Rejoin {
-            cluster: founded.cluster,
-            lost: mine.incarnation,
+            cluster: view.cluster,
+            lost: local_entry.incarnation,
         };
     }
-    let knows_me = |theirs: &ClusterView| theirs.node_of(me.incarnation).is_some();
-    let unaware = others.members.iter().filter(|(_, _, f)| !knows_me(f));
+    // Steps 3 and 4: wait until each member with data reports the new incarnation.
+    let lists_local_node = |peer_view: &ClusterView| peer_view.node_of(local.incarnation).is_some();
+    let unaware = others.members.iter().filter(|(_, _, peer_view)| !lists_local_node(peer_view));
     let unaware: Vec<&str> = unaware.map(|(name, ..)| *name).collect();
     if unaware.is_empty() {
-        Decision::Enter(founded.clone())
+        Decision::Enter(view.clone())
     } else {
         Decision::Wait(format!(
             "waits for {} to let this node come back without its data",

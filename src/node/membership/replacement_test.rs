@@ -2,9 +2,9 @@ use corelog_base::successor;
 
 use super::*;
 
-const LOST: u64 = 33;
+const LOST/*>LOST_INCARNATION*/: u64 = 33;
 
-fn about(name: &str, incarnation: u64) -> Introduction {
+fn about/*>blank_response*/(name: &str, incarnation: u64) -> Introduction {
     Introduction {
         incarnation,
         name: name.into(),
@@ -20,8 +20,8 @@ fn about(name: &str, incarnation: u64) -> Introduction {
     }
 }
 
-/// What a member says that knows the node `c:1` with this incarnation.
-fn member(name: &str, incarnation: u64, c: u64) -> Introduction {
+/// Returns the response of a member that lists `c:1` with the incarnation `c`.
+fn member/*>member_response*/(name: &str, incarnation: u64, c: u64) -> Introduction {
     let names = [("a:1", 11), ("b:1", 22), ("c:1", c)];
     let member = |(node, (name, incarnation)): (i32, (&str, u64))| MemberInfo {
         node,
@@ -42,21 +42,21 @@ fn member(name: &str, incarnation: u64, c: u64) -> Introduction {
     }
 }
 
-/// What `c:1` does that is `me`, and hears this of the others.
-fn decide(me: &Introduction, a: Introduction, b: Result<Introduction, &str>) -> Decision {
+/// Returns the decision of `c:1` after these responses from `a:1` and `b:1`.
+fn decide(local: &Introduction, a: Introduction, b: Result<Introduction, &str>) -> Decision {
     let b = b.map_err(str::to_owned);
-    let heard = Answers::from([("a:1".to_owned(), Ok(a)), ("b:1".to_owned(), b)]);
-    let (_, founded) = cluster(&heard).unwrap().unwrap();
-    rejoin(me, &founded.members[2], &founded, &heard)
+    let responses = Answers::from([("a:1".to_owned(), Ok(a)), ("b:1".to_owned(), b)]);
+    let (_, view) = cluster(&responses).unwrap().unwrap();
+    rejoin(local, &view.members[2], &view, &responses)
 }
 
 #[track_caller]
-fn waits(a: Introduction, b: Result<Introduction, &str>, says: &str) {
+fn waits/*>assert_waits*/(a: Introduction, b: Result<Introduction, &str>, fragment: &str) {
     let decision = decide(&about("c:1", 9), a, b);
-    let Decision::Wait(why) = &decision else {
+    let Decision::Wait(reason) = &decision else {
         panic!("{decision:?}");
     };
-    assert!(why.contains(says), "{why}");
+    assert!(reason.contains(fragment), "{reason}");
 }
 
 #[test]
@@ -68,33 +68,33 @@ fn a_node_comes_back_once_all_others_know() {
         lost: LOST,
     };
     assert_eq!(decide(&about("c:1", 9), a.clone(), Ok(b.clone())), lost);
-    let now = successor(LOST, 1);
-    let me = Introduction {
+    let successor_incarnation = successor(LOST, 1);
+    let local = Introduction {
         agreed: Some([5; 16]),
-        ..about("c:1", now)
+        ..about("c:1", successor_incarnation)
     };
-    let a_knows = member("a:1", 11, now);
-    let b_knows = member("b:1", 22, now);
+    let a_knows = member("a:1", 11, successor_incarnation);
+    let b_knows = member("b:1", 22, successor_incarnation);
     for (a, b, missing) in [
         (&a, &b, "waits for a:1 and b:1 to let"),
         (&a, &b_knows, "waits for a:1 to let"),
     ] {
-        let decision = decide(&me, a.clone(), Ok(b.clone()));
+        let decision = decide(&local, a.clone(), Ok(b.clone()));
         assert!(
-            matches!(&decision, Decision::Wait(why) if why.contains(missing)),
+            matches!(&decision, Decision::Wait(reason) if reason.contains(missing)),
             "{decision:?}"
         );
     }
-    let founded = a_knows.founded.clone().unwrap();
-    let decision = decide(&me, a_knows.clone(), Ok(b_knows.clone()));
-    assert_eq!(decision, Decision::Enter(founded));
-    // An earlier start had come so far, and was killed.
+    let view = a_knows.founded.clone().unwrap();
+    let decision = decide(&local, a_knows.clone(), Ok(b_knows.clone()));
+    assert_eq!(decision, Decision::Enter(view));
+    // An earlier start had got this far, and was killed.
     let decision = decide(&about("c:1", 9), a_knows, Ok(b));
-    assert!(matches!(decision, Decision::Rejoin { lost, .. } if lost == now));
+    assert!(matches!(decision, Decision::Rejoin { lost, .. } if lost == successor_incarnation));
 }
 
 #[test]
-fn it_waits_and_says_for_what() {
+fn it_waits_and_says_for_what/*>a_waiting_node_reports_the_reason*/() {
     let a = member("a:1", 11, LOST);
     let b = member("b:1", 22, LOST);
     waits(
@@ -103,14 +103,14 @@ fn it_waits_and_says_for_what() {
         "waits for b:1 (not started): all members",
     );
     waits(a.clone(), Ok(a.clone()), "b:1 (a:1 is there)");
-    let hears = Introduction {
+    let connected = Introduction {
         hears: Some(vec![1, 3]),
         ..b.clone()
     };
     waits(
         a.clone(),
-        Ok(hears),
-        "b:1 has a connection with the node that is c:1 so far",
+        Ok(connected),
+        "b:1 is still connected to the previous node at c:1",
     );
     let lost = "b:1 and this node have lost their data directories";
     waits(a.clone(), Ok(about("b:1", 7)), lost);
@@ -123,37 +123,37 @@ fn it_waits_and_says_for_what() {
     );
     let mut elsewhere = b;
     elsewhere.founded.as_mut().unwrap().cluster = [6; 16];
-    let heard = [("a:1".to_owned(), Ok(a)), ("b:1".to_owned(), Ok(elsewhere))];
-    let trouble = cluster(&heard.into()).unwrap().unwrap_err();
-    // The names may be right: a member may have gone on alone, see [`crate::recover()`].
-    for transport in [
+    let responses = [("a:1".to_owned(), Ok(a)), ("b:1".to_owned(), Ok(elsewhere))];
+    let error = cluster(&responses.into()).unwrap().unwrap_err();
+    // The names may be right, because a member may have been recovered into its own cluster.
+    for advice in [
         "correct the names in --join",
         "stop the nodes of the cluster",
     ] {
-        assert!(trouble.contains(transport), "{trouble}");
+        assert!(error.contains(advice), "{error}");
     }
 }
 
 #[test]
-fn only_those_that_decide_are_a_majority_and_only_those_that_take_part_must_know() {
+fn only_those_that_decide_are_a_majority_and_only_those_that_take_part_must_know/*>only_voters_count_for_the_majority_and_only_registered_members_must_respond*/() {
     let change = |index: usize, change: fn(&mut MemberInfo)| {
         let mut a = member("a:1", 11, LOST);
         change(&mut a.founded.as_mut().unwrap().members[index]);
         a
     };
-    // Both have lost their data, and a:1 decides alone.
+    // Both have lost their data, and a:1 is the only voter.
     let mut a = change(1, |b| b.is_learner = true);
     a.founded.as_mut().unwrap().members[2].is_learner = true;
     let decision = decide(&about("c:1", 9), a, Ok(about("b:1", 7)));
     assert!(matches!(decision, Decision::Rejoin { .. }), "{decision:?}");
-    // b:1 has been let in and never came.
+    // b:1 was admitted, but has never registered.
     let a = change(1, |b| b.is_new = true);
     let decision = decide(&about("c:1", 9), a, Err("not started"));
     assert!(matches!(decision, Decision::Rejoin { .. }), "{decision:?}");
 }
 
 #[test]
-fn what_cannot_come_true_is_refused() {
+fn what_cannot_come_true_is_refused/*>an_impossible_rejoin_is_refused*/() {
     let a = member("a:1", 11, LOST);
     let b = member("b:1", 22, LOST);
     let earlier = Introduction {
@@ -164,36 +164,36 @@ fn what_cannot_come_true_is_refused() {
         node_id: Some(7),
         ..about("c:1", 9)
     };
-    for (me, b, says) in [
+    for (local, b, fragment) in [
         (about("c:1", 9), earlier, "start this version on b:1 first"),
         (other_id, b, "knows c:1 as node 3: leave out --node-id"),
     ] {
-        let decision = decide(&me, a.clone(), Ok(b));
-        let Decision::Refuse(why) = &decision else {
+        let decision = decide(&local, a.clone(), Ok(b));
+        let Decision::Refuse(reason) = &decision else {
             panic!("{decision:?}");
         };
-        assert!(why.contains(says), "{why}");
+        assert!(reason.contains(fragment), "{reason}");
     }
 }
 
 /// Node 3 has joined again as a new member, and only one of the others knows that.
 #[test]
 fn nothing_is_taken_over_from_the_earlier_owner_of_a_node_id() {
-    let says = |replica, incarnation| {
-        let mut says = member("a:1", 11, incarnation);
-        let third = &mut says.founded.as_mut().unwrap().members[2];
+    let response = |replica, incarnation| {
+        let mut response = member("a:1", 11, incarnation);
+        let third = &mut response.founded.as_mut().unwrap().members[2];
         (third.replica, third.is_new) = (replica, replica > 3);
-        says
+        response
     };
     // The incarnations of different members are random, so either may look like the later one.
     for (earlier, later) in [(LOST, successor(LOST, 1)), (successor(LOST, 1), LOST)] {
-        let stale = says(3, earlier);
-        let current = says(9, later);
+        let stale = response(3, earlier);
+        let current = response(9, later);
         for (a, b) in [(&stale, &current), (&current, &stale)] {
-            let heard =
-                [("a:1", a), ("b:1", b)].map(|(name, says)| (name.into(), Ok(says.clone())));
-            let (_, founded) = cluster(&Answers::from(heard)).unwrap().unwrap();
-            assert_eq!(Some(founded), current.founded);
+            let responses =
+                [("a:1", a), ("b:1", b)].map(|(name, response)| (name.into(), Ok(response.clone())));
+            let (_, view) = cluster(&Answers::from(responses)).unwrap().unwrap();
+            assert_eq!(Some(view), current.founded);
         }
     }
 }

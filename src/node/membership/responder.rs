@@ -1,4 +1,4 @@
-//! A node without a cluster answers questions, and notes who takes it for a member.
+//! Serves queries on a blank node, and reports the peers that expect a member at its address.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,33 +11,39 @@ use tokio::sync::watch;
 
 use crate::membership::query::{ANSWER_MAX, ASKERS_MAX};
 
-/// If no member has dialed this node for so long, none is running.
-const QUIET_MIN: Duration = REDIAL_MAX.saturating_mul(2);
-/// Several nodes form no cluster if any one of them is dialed. So each needs only one interval, and time for a greeting.
-const QUIET_AMONG_SEVERAL_MIN: Duration = REDIAL_MAX.saturating_add(Duration::from_millis(500));
+/// The time without a contact after which a blank node concludes that no member of an existing
+/// cluster is running.
+const QUIET_MIN/*>QUIET_PERIOD*/: Duration = REDIAL_MAX.saturating_mul(2);
+/// The initial quiet period when several nodes form a cluster: one redial interval, plus time for a
+/// greeting. That is enough because a contact to any one of them stops the formation.
+const QUIET_AMONG_SEVERAL_MIN/*>MULTI_NODE_QUIET_PERIOD*/: Duration = REDIAL_MAX.saturating_add(Duration::from_millis(500));
 
-/// A node that expects a member of its cluster here.
+/// A contact from a node that expects a member of its cluster at this node's address.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Contact {
-    /// It has dialed this address. That doesn't say where it can be asked.
-    Dialing {
+pub(crate) enum Contact/*>MemberContact*/ {
+    /// The peer's transport has dialed this address. That doesn't reveal a name under which to
+    /// query it.
+    Dialing/*>Dialed*/ {
         cluster: ClusterId,
         node: NodeId,
         from: IpAddr,
     },
-    /// It has called, and can be asked under this name.
-    Named(String),
+    /// The peer has announced itself, and can be queried under this name.
+    Named/*>Announced*/(String),
 }
 
-/// The time for which a node listens before it forms a cluster.
+/// The time for which a blank node listens for members of an existing cluster before it forms a new
+/// one.
 pub(crate) struct QuietPeriod {
-    until: Monotonic,
-    why: String,
+    until/*>ends_at*/: Monotonic,
+    /// The message that explains the wait to the operator.
+    why/*>reason*/: String,
 }
 
 impl QuietPeriod {
-    pub(crate) fn new(now: Monotonic, founder_count: usize) -> Self {
-        let quiet = match founder_count {
+    /// Starts the quiet period of a node that forms a cluster of `node_count` nodes.
+    pub(crate) fn new(now: Monotonic, node_count: usize) -> Self {
+        let quiet = match node_count {
             ..2 => QUIET_MIN,
             _ => QUIET_AMONG_SEVERAL_MIN,
         };
@@ -47,8 +53,8 @@ impl QuietPeriod {
         }
     }
 
-    /// The time starts again.
-    pub(crate) fn hear(&mut self, contact: &Contact, now: Monotonic) {
+    /// Restarts the period, because a member of an existing cluster has made contact.
+    pub(crate) fn hear/*>restart*/(&mut self, contact: &Contact, now: Monotonic) {
         self.until = now + QUIET_MIN;
         if let Contact::Dialing {
             cluster,
@@ -63,40 +69,42 @@ impl QuietPeriod {
         }
     }
 
-    /// Why the node forms no cluster yet. None once it may.
-    pub(crate) fn waits(&self, now: Monotonic) -> Option<String> {
+    /// Returns the reason why the node may not form a cluster yet, or `None` once the period is
+    /// over.
+    pub(crate) fn waits/*>wait_reason*/(&self, now: Monotonic) -> Option<String> {
         (now < self.until).then(|| self.why.clone())
     }
 }
 
-/// Answers other nodes until the task is dropped.
-pub(crate) fn answer_all(
+/// Spawns a task that responds to queries with the latest `introduction`, and calls `on_contact`
+/// for each dial or announcement.
+pub(crate) fn answer_all/*>spawn_responder*/(
     rt: &Runtime,
     listener: Listener,
     credentials: Credentials,
-    about: watch::Receiver<Introduction>,
-    knocked: impl Fn(Contact) + Clone + 'static,
+    introduction: watch::Receiver<Introduction>,
+    on_contact: impl Fn(Contact) + Clone + 'static,
 ) -> Task<()> {
-    let answer = async move |rt: &Runtime, stream: TcpStream| {
-        let about = about.borrow().clone();
+    let serve_connection = async move |rt: &Runtime, stream: TcpStream| {
+        let introduction = introduction.borrow().clone();
         let from = stream.peer_addr().ip();
-        let knocked = |knock| match knock {
-            Knock::Hello { cluster, node } => knocked(Contact::Dialing {
+        let on_request = |request| match request {
+            Knock::Hello { cluster, node } => on_contact(Contact::Dialing {
                 cluster: ClusterId(cluster),
                 node,
                 from,
             }),
-            Knock::Call(name) => knocked(Contact::Named(name)),
+            Knock::Call(name) => on_contact(Contact::Named(name)),
         };
-        let answering = async {
+        let exchange = async {
             let stream = credentials.accept(rt, stream).await?;
-            respond(&stream, &credentials, &about, knocked).await
+            respond(&stream, &credentials, &introduction, on_request).await
         };
-        // Whoever asked will ask again.
-        let _ = timeout(rt, ANSWER_MAX, answering).await;
+        // A peer repeats a failed query.
+        let _ = timeout(rt, ANSWER_MAX, exchange).await;
     };
     Task::spawn(rt, async |rt| {
-        listener.serve(rt, ASKERS_MAX as u64, answer).await
+        listener.serve(rt, ASKERS_MAX as u64, serve_connection).await
     })
 }
 
@@ -107,17 +115,17 @@ mod tests {
     #[test]
     fn a_node_listens_until_no_member_has_dialed_it_for_two_intervals() {
         let start = Monotonic(0);
-        let mut listening = QuietPeriod::new(start, 1);
-        assert!(listening.waits(start + REDIAL_MAX).is_some());
-        assert_eq!(listening.waits(start + 2 * REDIAL_MAX), None);
+        let mut period = QuietPeriod::new(start, 1);
+        assert!(period.waits(start + REDIAL_MAX).is_some());
+        assert_eq!(period.waits(start + 2 * REDIAL_MAX), None);
         let contact = Contact::Dialing {
             cluster: ClusterId([7; 16]),
             node: NodeId(2),
             from: [10, 0, 0, 2].into(),
         };
-        listening.hear(&contact, start + REDIAL_MAX);
-        let why = listening.waits(start + 2 * REDIAL_MAX).unwrap();
-        assert!(why.contains("10.0.0.2: name that node in --join"), "{why}");
-        assert_eq!(listening.waits(start + 3 * REDIAL_MAX), None);
+        period.hear(&contact, start + REDIAL_MAX);
+        let reason = period.waits(start + 2 * REDIAL_MAX).unwrap();
+        assert!(reason.contains("10.0.0.2: name that node in --join"), "{reason}");
+        assert_eq!(period.waits(start + 3 * REDIAL_MAX), None);
     }
 }

@@ -1,4 +1,4 @@
-//! How the other members notice a node that has left with `corelog log recover`.
+//! Detects a member that has left the cluster with `corelog log recover`.
 
 use corelog_cluster::ClusterId;
 use corelog_peers::Introduction;
@@ -6,21 +6,22 @@ use corelog_peers::Introduction;
 use crate::data_dir::identity::Identity;
 use crate::data_dir::member::Member;
 
-/// What a node says that was given up.
-pub(crate) const SAVE: &str = "somebody has given this one up with `corelog log recover`. Keep this data directory: it \
-    may have records that are missing there, and `corelog log salvage` takes them out";
+/// The advice that a node prints when another member was recovered without it.
+pub(crate) const SAVE/*>SALVAGE_ADVICE*/: &str = "this node was given up with `corelog log recover`. Keep this data directory: it \
+    may have records that are missing there, and `corelog log salvage` extracts them";
 
-/// The cluster in which another member goes on since it was recovered without this one. It has kept its data
-/// directory, and with it that one's random number.
+/// Returns the new cluster of `peer`, if it is a member that was recovered without this node.
+///
+/// A recovered member keeps its data directory, so its incarnation identifies it.
 pub(crate) fn seceded_to(
     identity: Identity,
     member: &Member,
-    says: &Introduction,
+    peer: &Introduction,
 ) -> Option<ClusterId> {
-    let cluster = ClusterId(says.founded.as_ref()?.cluster);
+    let cluster = ClusterId(peer.founded.as_ref()?.cluster);
     let mut others = member
         .all()
-        .filter(|peer| peer.replica.node != identity.node);
-    let is_known = others.any(|peer| peer.incarnation == says.incarnation);
+        .filter(|other| other.replica.node != identity.node);
+    let is_known = others.any(|other| other.incarnation == peer.incarnation);
     (cluster != identity.cluster && is_known).then_some(cluster)
 }

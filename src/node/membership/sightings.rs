@@ -1,10 +1,13 @@
-//! Members that have introduced themselves under a name that this node's metadata doesn't have yet. Pure.
+//! Tracks members that have introduced themselves under a name that this node's metadata doesn't
+//! have yet. It does no I/O.
 //!
-//! A member that has moved can't register its new name before the others answer it there. And a node that was away
-//! can't get the metadata before it answers the members that have joined since. So this node takes a member's own word
-//! for where it is. That is safe: each connection checks the secret, the cluster and the data directory by itself.
+//! A member that has moved can't register its new name until the others respond to it there. A node
+//! that was down can't get the metadata until it responds to the members that have joined since. So
+//! this node trusts the name that a member reports for itself. That is safe, because each
+//! connection checks the secret, the cluster id and the incarnation.
 //!
-//! Sightings are never stored. One that is not renewed ends, and the metadata counts again.
+//! Such a report is a *sighting*. It is never stored. It expires unless it is renewed, and then the
+//! metadata applies again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,40 +15,48 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_peers::{ClusterView, Introduction, MemberInfo};
 
-/// A member that is up is asked at least three times within this time.
-const KEPT: Duration = Duration::from_secs(20);
+/// How long a member's self-reported name stays valid. A running member is queried at least three
+/// times within this time.
+const KEPT/*>SIGHTING_TTL*/: Duration = Duration::from_secs(20);
 
+/// The members whose own reports are ahead of the local metadata, by node id, each with the time of
+/// its last report.
 #[derive(Default)]
-pub(super) struct Sightings(BTreeMap<i32, (MemberInfo, Monotonic)>);
+pub(super) struct Sightings/*>MemberSightings*/(BTreeMap<i32, (MemberInfo, Monotonic)>);
 
-/// How a member differs from what this node knows.
+/// The difference between a member's own report and the local view of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Sighted {
+pub(super) enum Sighted/*>MemberChange*/ {
+    /// A known member has a new peer name.
     Moved(MemberInfo),
-    /// It may have the node id of a member that was removed.
+    /// The member is new to this node. It may reuse the node id of a removed member.
     Joined(MemberInfo),
 }
 
 impl Sightings {
-    /// Another node has answered. `known` is the cluster without sightings. None if that is no news.
-    pub(super) fn note(
+    /// Records the name that `peer` reports for itself, and returns the change if it is seen for
+    /// the first time.
+    ///
+    /// `known` is the local view of the cluster, without sightings.
+    pub(super) fn note/*>record*/(
         &mut self,
         known: &ClusterView,
-        says: &Introduction,
+        peer: &Introduction,
         now: Monotonic,
     ) -> Option<Sighted> {
-        let theirs = says
+        let peer_view = peer
             .founded
             .as_ref()
-            .filter(|theirs| theirs.cluster == known.cluster)?;
-        let mut members = theirs.members.iter();
+            .filter(|peer_view| peer_view.cluster == known.cluster)?;
+        let mut members = peer_view.members.iter();
         let member = MemberInfo {
-            name: says.name.clone(),
+            name: peer.name.clone(),
             ..members
-                .find(|member| member.incarnation == says.incarnation)?
+                .find(|member| member.incarnation == peer.incarnation)?
                 .clone()
         };
-        let Some(sighted) = difference(known, &member) else {
+        let Some(change) = difference(known, &member) else {
+            // The report is not ahead of the metadata, so an earlier sighting is obsolete.
             self.0
                 .retain(|_, (seen, _)| seen.incarnation != member.incarnation);
             return None;
@@ -53,25 +64,25 @@ impl Sightings {
         let before = self.0.insert(member.node, (member.clone(), now));
         before
             .is_none_or(|(before, _)| before.name != member.name)
-            .then_some(sighted)
+            .then_some(change)
     }
 
-    /// Whether any has ended.
+    /// Removes the expired sightings, and returns whether there were any.
     pub(super) fn expire(&mut self, now: Monotonic) -> bool {
-        let before = self.0.len();
-        self.0.retain(|_, (_, seen)| now < *seen + KEPT);
-        self.0.len() < before
+        let count_before = self.0.len();
+        self.0.retain(|_, (_, seen_at)| now < *seen_at + KEPT);
+        self.0.len() < count_before
     }
 
-    /// The cluster with those sightings that are still ahead of it.
+    /// Returns `known` updated with the sightings that are still ahead of it.
     pub(super) fn apply(&self, mut known: ClusterView) -> ClusterView {
         for (member, _) in self.0.values() {
             let difference = difference(&known, member);
-            let before = known.members.iter_mut().find(|one| one.node == member.node);
+            let before = known.members.iter_mut().find(|listed| listed.node == member.node);
             match (difference, before) {
                 (None, _) => {}
                 (Some(Sighted::Moved(_)), Some(before)) => before.name.clone_from(&member.name),
-                // Only the metadata says who votes.
+                // Only the metadata decides who votes.
                 (Some(_), Some(before)) => {
                     *before = MemberInfo {
                         is_learner: before.is_learner,
@@ -88,27 +99,29 @@ impl Sightings {
     }
 }
 
-fn difference(known: &ClusterView, member: &MemberInfo) -> Option<Sighted> {
-    match known.members.iter().find(|one| one.node == member.node) {
+/// Returns how `member` is ahead of the view `known`, or `None` if it is unchanged or outdated.
+fn difference/*>detect_change*/(known: &ClusterView, member: &MemberInfo) -> Option<Sighted> {
+    match known.members.iter().find(|listed| listed.node == member.node) {
         Some(before) if before.incarnation == member.incarnation => {
             (before.name != member.name).then(|| Sighted::Moved(member.clone()))
         }
-        // Another data directory of the same member gets in by `replacement.rs` only.
+        // A new data directory of the same member is accepted only through `replacement.rs`.
         Some(before) if before.replica >= member.replica => None,
-        // Below that id, it was removed.
+        // An unlisted member whose replica id is already assigned was removed.
         _ => (member.replica >= known.next_replica).then(|| Sighted::Joined(member.clone())),
     }
 }
 
-/// Whether the node that `says` this is of the cluster, and doesn't know that `me` is a member under this name.
-pub(super) fn misses(says: &Introduction, cluster: [u8; 16], me: &MemberInfo) -> bool {
-    let theirs = says
+/// Returns whether `peer` belongs to `cluster` but doesn't list the `local` member under its
+/// current name.
+pub(super) fn misses/*>needs_announcement*/(peer: &Introduction, cluster: [u8; 16], local: &MemberInfo) -> bool {
+    let peer_view = peer
         .founded
         .as_ref()
-        .filter(|theirs| theirs.cluster == cluster);
-    theirs.is_some_and(|theirs| {
-        let is_me = |one: &MemberInfo| one.incarnation == me.incarnation && one.name == me.name;
-        !theirs.members.iter().any(is_me)
+        .filter(|peer_view| peer_view.cluster == cluster);
+    peer_view.is_some_and(|peer_view| {
+        let is_local = |listed: &MemberInfo| listed.incarnation == local.incarnation && listed.name == local.name;
+        !peer_view.members.iter().any(is_local)
     })
 }
 
@@ -135,7 +148,7 @@ mod tests {
         }
     }
 
-    fn says(row: Row<'_>) -> Introduction {
+    fn says/*>introduction*/(row: Row<'_>) -> Introduction {
         Introduction {
             incarnation: row.2,
             name: row.1.into(),
@@ -154,15 +167,15 @@ mod tests {
     const KNOWN: [Row<'_>; 2] = [(1, "a:1", 1), (2, "b:1", 3)];
 
     #[track_caller]
-    fn check(says: &Introduction, expected: &[Row<'_>]) {
+    fn check(peer: &Introduction, expected: &[Row<'_>]) {
         let known = cluster(&KNOWN, 5);
         let now = Monotonic(0);
         let mut sightings = Sightings::default();
         assert_eq!(
-            sightings.note(&known, says, now).is_some(),
+            sightings.note(&known, peer, now).is_some(),
             expected != KNOWN
         );
-        assert_eq!(sightings.note(&known, says, now), None, "it is news once");
+        assert_eq!(sightings.note(&known, peer, now), None, "a change is reported once");
         assert!(!sightings.expire(now + KEPT / 2));
         assert_eq!(sightings.apply(known.clone()), cluster(expected, 5));
         sightings.expire(now + KEPT);
@@ -170,12 +183,12 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_where_it_says_and_nobody_else_gets_in() {
+    fn a_member_is_where_it_says_and_nobody_else_gets_in/*>only_current_members_can_report_a_name*/() {
         let [a, b] = KNOWN;
         check(&says(b), &KNOWN);
         check(&says((2, "c:2", 3)), &[a, (2, "c:2", 3)]);
         check(&says((3, "c:1", 6)), &[a, b, (3, "c:1", 6)]);
-        // The id of a removed node was given out again.
+        // The id of a removed node was reused.
         check(&says((2, "c:1", 5)), &[a, (2, "c:1", 5)]);
         for removed in [(3, "c:1", 4), (2, "c:1", 2)] {
             check(&says(removed), &KNOWN);

@@ -1,13 +1,16 @@
-//! Another cluster, a *rival*, has members with the names of this cluster's nodes. Its nodes call those names.
+//! Detects a *rival*: another cluster that lists members with the names of this cluster's nodes.
+//! The rival's nodes announce themselves to those names.
 //!
-//! | the rival lists under other directories | what has happened | this node |
-//! |---|---|---|
-//! | all members of this cluster that have registered | nodes without their disks have formed one of the two, and only a person knows which | takes no records, and serves those that it has |
-//! | none, but it was recovered from this node's directory | this directory is a backup from before the recovery | the same |
-//! | only some; or this cluster was recovered | names were used again | warns |
+//! - The rival lists all registered members of this cluster, with other incarnations. Nodes
+//!   without their disks have formed one of the two clusters, and only an operator knows which.
+//!   This node is *fenced*: it refuses writes, but still serves its records.
+//! - The rival was recovered from this node's directory, so this is a backup from before the
+//!   recovery. This node is fenced too.
+//! - The rival lists only some members, or this cluster was recovered. Names were reused, and this
+//!   node only warns.
 //!
-//! `rival` in the data directory has a sentence per rival that stops this node, so a restart changes nothing. An empty
-//! file `dismissed-ID` says that the cluster with this id was given up.
+//! The file `rival` in the data directory has one line per rival that fences this node, so the
+//! fence survives a restart. An empty file `dismissed-ID` marks the cluster ID as given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -26,153 +29,174 @@ use tokio::sync::Notify;
 use crate::data_dir::identity::{known, new_cluster};
 use crate::error::{Context, Error};
 
-const NAME: &str = "rival";
-const DISMISSED: &str = "dismissed-";
-const SHARED_NAME: FindingKind = FindingKind::warning("name_in_other_cluster");
-/// The last bytes of a recovered cluster's id. So members that join later know it too, without a record.
-const RECOVERED: [u8; 4] = *b"rcvd";
-/// Between two looks for a dismissal, while there is a rival.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A rival that runs calls many times within this.
-const WARNING_KEPT: Duration = Duration::from_secs(30);
-/// Of each kind. Another one is heard once one of these has gone.
+/// The file in the data directory that has one message per rival cluster that fences this node.
+const NAME/*>RIVAL_FILE_NAME*/: &str = "rival";
+/// The start of the name of a file that marks a rival as given up. The cluster id follows.
+const DISMISSED/*>DISMISSED_FILE_PREFIX*/: &str = "dismissed-";
+/// The health warning that another cluster lists a member with this node's name.
+const SHARED_NAME/*>NAME_IN_OTHER_CLUSTER*/: FindingKind = FindingKind::warning("name_in_other_cluster");
+/// The last bytes of a recovered cluster's id. Members that join later recognize the recovery by
+/// them, without a metadata record.
+const RECOVERED/*>RECOVERED_ID_SUFFIX*/: [u8; 4] = *b"rcvd";
+/// The time between two scans for `dismissed-ID` files, while there is a rival.
+const LOOK_EVERY/*>DISMISSAL_CHECK_INTERVAL*/: Duration = Duration::from_secs(1);
+/// How long a warning outlasts the rival's last announcement. A running rival sends many within
+/// this time.
+const WARNING_KEPT/*>WARNING_TTL*/: Duration = Duration::from_secs(30);
+/// The most fencing rivals that are tracked, and the most overlapping ones. Others are ignored
+/// until one has gone.
 const RIVALS_MAX: usize = 16;
 
-/// All threads of the node share it.
+/// Tracks other clusters that list this node's name, and decides whether the node must refuse
+/// writes. All threads of the node share it.
 #[derive(Default)]
-pub(crate) struct SplitBrain {
+pub(crate) struct SplitBrain/*>SplitBrainGuard*/ {
+    /// The data directory.
     dir: PathBuf,
-    /// What the start has read in the file.
-    noted: String,
+    /// The contents of the `rival` file at startup.
+    noted/*>initial_contents*/: String,
     rivals: Mutex<Rivals>,
-    called: Notify,
+    /// Wakes [`SplitBrain::keep`] when a new rival is detected.
+    called/*>rival_added*/: Notify,
 }
 
-/// By the ids of their clusters.
+/// The other clusters that list this node's name, by cluster id.
 #[derive(Default)]
-struct Rivals {
-    /// With the reason why this node takes no writes.
+struct Rivals/*>RivalClusters*/ {
+    /// The rivals that make this node refuse writes, each with the message that explains it.
     fencing: BTreeMap<String, String>,
-    /// With the warning, and the time of the last call.
+    /// The rivals that only cause a warning, each with its message and the time of its last
+    /// announcement.
     overlapping: BTreeMap<String, (String, Monotonic)>,
+    /// The rivals that an operator has given up with `corelog log dismiss`.
     dismissed: BTreeSet<String>,
 }
 
 impl SplitBrain {
-    /// What earlier starts have noted. A file that can't be read says nothing: the rival calls again.
+    /// Loads the rivals and dismissals that earlier runs have saved.
+    ///
+    /// An unreadable file counts as empty, because a rival announces itself again.
     pub(crate) async fn load(rt: &Runtime, dir: &Path, cluster: ClusterId) -> Self {
         let mut rivals = Rivals {
             dismissed: read_dismissed(rt, dir).await,
             ..Rivals::default()
         };
-        let noted = read_noted(rt, dir).await;
-        for why in noted.lines() {
-            if let Some(id) = rival_in(why)
+        let saved = read_noted(rt, dir).await;
+        for message in saved.lines() {
+            if let Some(id) = rival_in(message)
                 && !rivals.dismissed.contains(id)
                 && !is_recovered(cluster)
             {
-                tracing::error!("{why}");
-                rivals.fencing.insert(id.to_owned(), why.to_owned());
+                tracing::error!("{message}");
+                rivals.fencing.insert(id.to_owned(), message.to_owned());
             }
         }
         Self {
             dir: dir.to_owned(),
-            noted,
+            noted: saved,
             rivals: Mutex::new(rivals),
             called: Notify::new(),
         }
     }
 
-    /// A member of some cluster `says` who it is. `name` and `incarnation` are this node's.
-    pub(crate) fn hear(
+    /// Fences this node or raises a warning if `peer` belongs to another cluster that lists this
+    /// node's name.
+    ///
+    /// `name` and `incarnation` are those of the local node.
+    pub(crate) fn hear/*>check_peer*/(
         &self,
-        own_cluster: &ClusterView,
-        (name, incarnation): (&str, u64),
-        says: &Introduction,
+        local_view: &ClusterView,
+        name: &str,
+        incarnation: u64,
+        peer: &Introduction,
         now: Monotonic,
     ) {
-        let ours = ClusterId(own_cluster.cluster);
-        let Some(theirs) = says.founded.as_ref().filter(|of| of.cluster != ours.0) else {
+        let local_cluster = ClusterId(local_view.cluster);
+        let Some(rival) = peer.founded.as_ref().filter(|view| view.cluster != local_cluster.0) else {
             return;
         };
-        let Some(known) = theirs.members.iter().find(|known| known.name == name) else {
+        let Some(listed) = rival.members.iter().find(|listed| listed.name == name) else {
             return;
         };
-        let id = ClusterId(theirs.cluster).to_string();
+        let id = ClusterId(rival.cluster).to_string();
         let mut rivals = self.rivals();
         if rivals.dismissed.contains(&id) || rivals.fencing.contains_key(&id) {
             return;
         }
-        let caller = &says.name;
-        let node = known.node;
+        let peer_name = &peer.name;
+        let node = listed.node;
         let dismiss = self.command(&id);
-        let knows = format!("{caller} knows {name} as node {node} of cluster {id}");
-        let is_backup = is_recovered(ClusterId(theirs.cluster)) && known.incarnation == incarnation;
+        let claim = format!("{peer_name} knows {name} as node {node} of cluster {id}");
+        let is_backup = is_recovered(ClusterId(rival.cluster)) && listed.incarnation == incarnation;
         let cause = if is_backup {
             "This data directory is a backup from before `corelog log recover`"
         } else {
             "One of the two was formed on empty data directories"
         };
-        if !is_recovered(ours)
-            && (is_backup || lists_all(theirs, own_cluster))
+        if !is_recovered(local_cluster)
+            && (is_backup || lists_all(rival, local_view))
             && rivals.fencing.len() < RIVALS_MAX
         {
-            let why = format!(
-                "this node takes no writes: it belongs to cluster {ours}, but {knows}. {cause}. \
+            // This message is stored in the `rival` file, and the rival's id is parsed from it.
+            let message = format!(
+                "this node takes no writes: it belongs to cluster {local_cluster}, but {claim}. {cause}. \
                  To keep this cluster, stop the other one and run `{dismiss}` on this machine. To keep \
                  the other one, copy the records that you need from here, then start each node of this cluster with a new \
-                 --data DIR and --join {caller}"
+                 --data DIR and --join {peer_name}"
             );
-            tracing::error!("{why}");
+            tracing::error!("{message}");
             rivals.overlapping.remove(&id);
-            rivals.fencing.insert(id, why);
+            rivals.fencing.insert(id, message);
             self.called.notify_one();
-        } else if let Some((_, called)) = rivals.overlapping.get_mut(&id) {
-            *called = now;
+        } else if let Some((_, last_contact)) = rivals.overlapping.get_mut(&id) {
+            *last_contact = now;
         } else if rivals.overlapping.len() < RIVALS_MAX {
-            let why = format!(
-                "{knows}, so clients of that cluster may write here. Remove node {node} there, or stop that cluster. If \
+            let message = format!(
+                "{claim}, so clients of that cluster may write here. Remove node {node} there, or stop that cluster. If \
                  it was given up, dismiss it on this machine"
             );
-            tracing::warn!("{why}: `{dismiss}`");
-            rivals.overlapping.insert(id, (why, now));
+            tracing::warn!("{message}: `{dismiss}`");
+            rivals.overlapping.insert(id, (message, now));
             self.called.notify_one();
         }
     }
 
-    /// Why this node takes no writes.
-    pub(crate) fn refusal(&self) -> Option<String> {
+    /// Returns the reason why this node refuses writes, if a rival fences it.
+    pub(crate) fn refusal/*>fence_reason*/(&self) -> Option<String> {
         self.rivals().fencing.values().next().cloned()
     }
 
-    /// Makes a core refuse writes or take them again, and tells health.
-    pub(crate) fn apply(&self, broker: &Broker) {
+    /// Makes one core refuse or accept writes according to the current rivals, and updates its
+    /// health findings.
+    pub(crate) fn apply/*>apply_to_broker*/(&self, broker: &Broker) {
         let rivals = self.rivals();
-        let finding = |id: &str, why: &str| Finding::new(why).with_command(self.command(id));
+        let finding = |id: &str, message: &str| Finding::new(message).with_command(self.command(id));
         let fencing = rivals.fencing.first_key_value();
-        broker.refuse_writes(fencing.map(|(id, why)| finding(id, why)));
+        broker.refuse_writes(fencing.map(|(id, message)| finding(id, message)));
         let overlapping = rivals.overlapping.first_key_value();
-        let warning = overlapping.map(|(id, (why, _))| finding(id, why));
+        let warning = overlapping.map(|(id, (message, _))| finding(id, message));
         broker.put_finding(SHARED_NAME, Subject::Node, warning);
     }
 
-    /// Writes rivals down for later starts, and looks for dismissals. A write that has failed is repeated.
-    pub(crate) async fn keep(&self, rt: &Runtime) -> Infallible {
+    /// Saves the fencing rivals for later starts, and picks up dismissals. Retries a failed write,
+    /// and never returns.
+    pub(crate) async fn keep/*>sync_with_disk*/(&self, rt: &Runtime) -> Infallible {
         let path = self.dir.join(NAME);
-        let mut noted = self.noted.clone();
+        let mut saved = self.noted.clone();
         let mut has_warned = false;
         loop {
             let dismissed = read_dismissed(rt, &self.dir).await;
             self.rivals().forget(dismissed, rt.now());
             let lines = Vec::from_iter(self.rivals().fencing.values().cloned()).join("\n");
-            if lines != noted {
+            if lines != saved {
                 match note(rt, &path, &lines).await {
-                    Ok(()) => noted = lines,
+                    Ok(()) => saved = lines,
+                    // Only the first failure is logged.
                     Err(_) if std::mem::replace(&mut has_warned, true) => {}
                     Err(error) => tracing::warn!("write {}: {error}", path.display()),
                 }
             }
-            if noted.is_empty() && self.rivals().is_empty() {
+            if saved.is_empty() && self.rivals().is_empty() {
                 self.called.notified().await;
             } else {
                 let _ = timeout(rt, LOOK_EVERY, self.called.notified()).await;
@@ -180,37 +204,40 @@ impl SplitBrain {
         }
     }
 
-    fn command(&self, id: &str) -> String {
+    /// Returns the command line that dismisses the rival with this cluster id.
+    fn command/*>dismiss_command*/(&self, id: &str) -> String {
         format!("corelog log dismiss {} --cluster {id}", self.dir.display())
     }
 
-    fn rivals(&self) -> MutexGuard<'_, Rivals> {
+    fn rivals/*>lock_rivals*/(&self) -> MutexGuard<'_, Rivals> {
         self.rivals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Rivals {
+    /// Returns whether no rival causes a fence or a warning.
     fn is_empty(&self) -> bool {
         self.fencing.is_empty() && self.overlapping.is_empty()
     }
 
-    /// Time ends only a warning.
-    fn forget(&mut self, dismissed: BTreeSet<String>, now: Monotonic) {
+    /// Removes the newly dismissed rivals and the expired warnings. A fence never expires.
+    fn forget/*>prune*/(&mut self, dismissed: BTreeSet<String>, now: Monotonic) {
         for id in dismissed.difference(&self.dismissed) {
-            tracing::info!("cluster {id} is dismissed: its calls mean nothing from now on");
+            tracing::info!("cluster {id} is dismissed: this node ignores it from now on");
             self.fencing.remove(id);
             self.overlapping.remove(id);
         }
         self.dismissed.extend(dismissed);
         self.overlapping
-            .retain(|_, (_, called)| now < *called + WARNING_KEPT);
+            .retain(|_, (_, last_contact)| now < *last_contact + WARNING_KEPT);
     }
 }
 
-/// `corelog log dismiss`: the cluster with this id never stops the node of this directory. The node may be running.
+/// Marks a rival cluster as given up, so that it never fences the node of `dir`. This is
+/// `corelog log dismiss`. The node may be running.
 ///
 /// # Errors
-/// The id is not that of another cluster, or the directory is no node's, or can't be written.
+/// If `cluster` is not the id of another cluster, `dir` belongs to no node, or the write fails.
 pub async fn dismiss(rt: &Runtime, dir: &Path, cluster: &str) -> Result<(), Error> {
     let parsed = cluster.parse::<ClusterId>();
     let cluster = parsed.map_err(|()| format!("{cluster} is not the id of a cluster"))?;
@@ -224,40 +251,46 @@ pub async fn dismiss(rt: &Runtime, dir: &Path, cluster: &str) -> Result<(), Erro
     written.with_context(|| format!("write {}", path.display()))
 }
 
-/// The id for a cluster that `corelog log recover` makes.
-pub(crate) fn recovered_cluster(rt: &Runtime) -> ClusterId {
+/// Returns a random cluster id with the suffix that marks a cluster from `corelog log recover`.
+pub(crate) fn recovered_cluster/*>new_recovered_cluster_id*/(rt: &Runtime) -> ClusterId {
     let ClusterId(mut id) = new_cluster(rt);
-    id[12..].copy_from_slice(&RECOVERED);
+    let suffix_start = id.len() - RECOVERED.len();
+    id[suffix_start..].copy_from_slice(&RECOVERED);
     ClusterId(id)
 }
 
+/// Returns whether `corelog log recover` has created this cluster id.
 pub(super) fn is_recovered(cluster: ClusterId) -> bool {
     cluster.0.ends_with(&RECOVERED)
 }
 
-/// Whether they list the name of each of our members, and none of our directories. They know a directory that an earlier
-/// version has recovered.
+/// Returns whether `rival` lists the name of every member of `local`, but none of their
+/// incarnations.
 ///
-/// The name of a node that is only admitted doesn't count. It may never come: a blank node that
-/// hears of both clusters joins neither.
-fn lists_all(theirs: &ClusterView, ours: &ClusterView) -> bool {
-    ours.members.iter().all(|member| {
-        let is_listed = theirs.members.iter().any(|known| known.name == member.name);
-        theirs.node_of(member.incarnation).is_none() && (is_listed || member.is_new)
+/// A rival does list the incarnation of a directory that an earlier release has recovered. The name
+/// of a node that is only admitted is not required. That node may never register: a blank node that
+/// finds both clusters joins neither.
+fn lists_all/*>claims_all_members*/(rival: &ClusterView, local: &ClusterView) -> bool {
+    local.members.iter().all(|member| {
+        let is_listed = rival.members.iter().any(|known| known.name == member.name);
+        rival.node_of(member.incarnation).is_none() && (is_listed || member.is_new)
     })
 }
 
-/// The id in a line of the file. Version 0.2.0 has it at the same place.
-fn rival_in(sentence: &str) -> Option<&str> {
-    Some(sentence.split_once(" of cluster ")?.1.split_once('.')?.0)
+/// Extracts the rival's cluster id from a line of the `rival` file. It also works for the lines of
+/// version 0.2.0.
+fn rival_in/*>parse_rival_id*/(line: &str) -> Option<&str> {
+    Some(line.split_once(" of cluster ")?.1.split_once('.')?.0)
 }
 
-async fn read_noted(rt: &Runtime, dir: &Path) -> String {
+/// Returns the contents of the `rival` file, or an empty string if it can't be read.
+async fn read_noted/*>read_rival_file*/(rt: &Runtime, dir: &Path) -> String {
     let bytes = rt.read_small(&dir.join(NAME)).await.unwrap_or_default();
     String::from_utf8(bytes).unwrap_or_default()
 }
 
-async fn note(rt: &Runtime, path: &Path, lines: &str) -> io::Result<()> {
+/// Writes the `rival` file, or removes it if `lines` is empty.
+async fn note/*>write_rival_file*/(rt: &Runtime, path: &Path, lines: &str) -> io::Result<()> {
     if !lines.is_empty() {
         return rt.write_small(path, lines.into()).await;
     }
@@ -267,8 +300,9 @@ async fn note(rt: &Runtime, path: &Path, lines: &str) -> io::Result<()> {
     }
 }
 
-/// Only names are read, so the files may be another user's.
-async fn read_dismissed(rt: &Runtime, dir: &Path) -> BTreeSet<String> {
+/// Returns the cluster ids of the `dismissed-ID` files. It reads only their names, so another user
+/// may own them.
+async fn read_dismissed/*>list_dismissed_clusters*/(rt: &Runtime, dir: &Path) -> BTreeSet<String> {
     let files = rt.read_dir(dir).await.unwrap_or_default();
     let ids = files
         .iter()
@@ -286,7 +320,7 @@ mod tests {
     use crate::data_dir::member::Member;
 
     fn cluster(names: &[&str]) -> ClusterView {
-        let mut all = (1..).zip(names).map(|(node, name)| {
+        let mut members = (1..).zip(names).map(|(node, name)| {
             let name = Some((*name).to_owned());
             Member {
                 name,
@@ -294,15 +328,15 @@ mod tests {
             }
             .alone(NodeId(node))
         });
-        let mut first = all.next().unwrap();
-        first.learners.extend(all.flat_map(|other| other.voters));
+        let mut first = members.next().unwrap();
+        first.learners.extend(members.flat_map(|other| other.voters));
         first.founded([8; 16])
     }
 
     #[test]
     fn a_rival_lists_all_names_under_other_directories() {
         let old = cluster(&["a:1", "b:1", "c:1"]);
-        let check = |ours: &ClusterView| lists_all(&old, ours);
+        let check = |local: &ClusterView| lists_all(&old, local);
         assert!(check(&cluster(&["a:1"])));
         assert!(check(&cluster(&["a:1", "b:1"])));
         let mut grown = cluster(&["a:1", "d:1"]);
@@ -314,8 +348,8 @@ mod tests {
 
     #[test]
     fn the_note_of_an_earlier_version_names_its_rival() {
-        let noted = "this node takes no writes: it has formed cluster X on an empty data directory, but b.c:1 knows a:1 as \
+        let saved = "this node takes no writes: it has formed cluster X on an empty data directory, but b.c:1 knows a:1 as \
                      node 1 of cluster Y. Copy the records";
-        assert_eq!(rival_in(noted), Some("Y"));
+        assert_eq!(rival_in(saved), Some("Y"));
     }
 }

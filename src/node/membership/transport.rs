@@ -1,7 +1,7 @@
 //! One core's connections to other nodes: adapts `corelog-peers` to the broker, and resolves the nodes' names.
 //!
-//! The transport opens before the broker, because the broker sends from its first moment. Other nodes
-//! are let in once the broker hears them: news is told only once.
+//! The transport opens before the broker, because the broker sends as soon as it starts. Peers are
+//! accepted only once the broker is attached, because each event is delivered only once.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,40 +24,48 @@ use crate::config::peer_name::PeerName;
 use crate::error::Error;
 use crate::host::resolver::Resolver;
 
-/// How often a node that isn't reached is looked for under its name.
-const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
-/// How often core 0 looks for members that its metadata doesn't have yet.
-const MEET_EVERY: Duration = Duration::from_millis(500);
+/// How often the name of an unreachable node is resolved again.
+const LOOK_UP_EVERY/*>RESOLVE_INTERVAL*/: Duration = Duration::from_secs(1);
+/// How often core 0 checks for members that its metadata doesn't have yet.
+const MEET_EVERY/*>NEW_MEMBER_CHECK_INTERVAL*/: Duration = Duration::from_millis(500);
+/// The slot for the addresses of the name that a node has registered in the metadata.
+const REGISTERED_SLOT: usize = 0;
+/// The slot for the addresses of the name that a node has announced since it registered.
+const ANNOUNCED_SLOT: usize = 1;
 
-/// What all cores of a node know about reaching other nodes.
+/// The settings and shared state with which each core opens its connections to other nodes.
 #[derive(Clone)]
-pub(crate) struct TransportPlan {
-    /// Where each core listens for other nodes.
+pub(crate) struct TransportPlan/*>PeerTransportConfig*/ {
+    /// The address on which each core listens for other nodes.
     pub(crate) listen: Vec<SocketAddr>,
+    /// The incarnation of this node's data directory.
     pub(crate) incarnation: u64,
-    pub(crate) process: [u8; 3],
+    /// Random bytes that identify this process, so that peers notice a restart.
+    pub(crate) process/*>process_nonce*/: [u8; 3],
+    /// The versions of the protocol between nodes that this release supports.
     pub(crate) versions: RangeInclusive<u16>,
     pub(crate) credentials: Credentials,
-    /// Who decides on the metadata with this node, and where they were last: the metadata itself
-    /// says it later.
-    pub(crate) known: Vec<(Node, Option<SocketAddr>)>,
-    /// With which data directories they take part, and what this node answers to those that look for their
-    /// cluster.
+    /// The other members from `member.json`, each with its last address. They apply until the
+    /// metadata is available.
+    pub(crate) known/*>initial_peers*/: Vec<(Node, Option<SocketAddr>)>,
+    /// The members' incarnations and this node's response to queries, shared by all cores.
     pub(crate) directories: Directories,
     pub(crate) resolver: Resolver,
     pub(crate) relays: Relays,
 }
 
-/// Clones share the connections.
-pub(crate) struct Transport {
+/// One core's connections to the other nodes. Clones share the connections.
+pub(crate) struct Transport/*>PeerTransport*/ {
     rt: Runtime,
-    me: NodeId,
+    me/*>local_node*/: NodeId,
     peers: Peers,
     resolver: Resolver,
+    /// The members and their incarnations, which the housekeeping thread keeps current.
     directories: Directories,
-    /// As they were told last.
+    /// The latest description of each other node.
     nodes: Shared<BTreeMap<NodeId, Node>>,
-    /// On core 0, once the start has compared.
+    /// The keeper of the counter that reveals a restored directory. It is set on core 0, after the
+    /// check at startup.
     age_keeper: Shared<Option<AgeKeeper>>,
 }
 
@@ -76,49 +84,49 @@ impl Clone for Transport {
 }
 
 impl Transport {
-    /// Listens for other nodes, and knows those that were there last.
+    /// Listens for other nodes, and registers the members from `member.json` as peers.
     ///
     /// # Errors
     /// If this core's address cannot be listened on.
     pub(crate) async fn open(
         rt: &Runtime,
-        transport_plan: &TransportPlan,
+        config: &TransportPlan,
         cluster: ClusterId,
         node: &Node,
     ) -> io::Result<Self> {
         let core = rt.core();
-        let me = Me {
+        let local_node = Me {
             cluster: cluster.0,
             node: node.id,
-            incarnation: transport_plan.incarnation,
+            incarnation: config.incarnation,
             core,
             cores: node.cores,
-            process: transport_plan.process,
-            versions: transport_plan.versions.clone(),
-            secret: transport_plan.credentials.secret.clone(),
+            process: config.process,
+            versions: config.versions.clone(),
+            secret: config.credentials.secret.clone(),
         };
-        let listen = transport_plan.listen[usize::from(core.0)];
+        let listen = config.listen[usize::from(core.0)];
         let options = corelog_peers::Options {
             long_frames_version: Some(LEVEL_OF_SAFETY_RULES),
             ..Default::default()
         };
-        let peers = Peers::open(rt.clone(), me, listen, options).await?;
-        if let Some(tls) = &transport_plan.credentials.tls {
+        let peers = Peers::open(rt.clone(), local_node, listen, options).await?;
+        if let Some(tls) = &config.credentials.tls {
             peers.secure(tls);
         }
-        peers.share(&transport_plan.directories);
-        peers.relay(&transport_plan.relays);
+        peers.share(&config.directories);
+        peers.relay(&config.relays);
         let transport = Self {
             rt: rt.clone(),
             me: node.id,
             peers,
-            resolver: transport_plan.resolver.clone(),
-            directories: transport_plan.directories.clone(),
+            resolver: config.resolver.clone(),
+            directories: config.directories.clone(),
             nodes: Shared::new(BTreeMap::new()),
             age_keeper: Shared::new(None),
         };
-        for (node, last) in &transport_plan.known {
-            if let Some(address) = last {
+        for (node, last_address) in &config.known {
+            if let Some(address) = last_address {
                 transport.peers.know(node.id, place(node, *address));
             }
             corelog_broker::Peers::know(&transport, node);
@@ -130,55 +138,60 @@ impl Transport {
         Ok(transport)
     }
 
-    /// Tells the transport where a node is, and again when it has moved: machines that start together get
-    /// their names late, and a node may come back with another address.
+    /// Keeps the addresses of `node` current until its description changes.
     ///
-    /// It is looked for under its registered name, and under the one that it has announced: see `sightings.rs`.
-    async fn find(&self, node: &Node) {
+    /// The names of machines that start together resolve late, and a node may return with another
+    /// address. Both the registered name and an announced one are resolved: see `sightings.rs`.
+    async fn find/*>track_node_addresses*/(&self, node: &Node) {
         let announced = || {
             let mut members = self.directories.members().into_iter();
             let member = members.find(|member| member.node == node.id.0)?;
             let name = reached(node.id, &member.name, member.incarnation)?.peers;
             name.filter(|name| Some(name) != node.peers.as_ref())
         };
-        let found = Shared::new([Vec::new(), Vec::new()]);
-        // Each by itself, because the old name may hang in the resolver.
-        let registered = self.track(node, (&found, 0), || node.peers.clone());
-        zip(registered, self.track(node, (&found, 1), announced)).await;
+        let resolved = Shared::new([Vec::new(), Vec::new()]);
+        // Track the two names independently, because the old one may hang in the resolver.
+        let registered = self.track(node, &resolved, REGISTERED_SLOT, || node.peers.clone());
+        zip(registered, self.track(node, &resolved, ANNOUNCED_SLOT, announced)).await;
     }
 
-    /// Keeps the addresses of one name in its slot of `found`, until the metadata has news of the node.
-    async fn track(
+    /// Resolves one name of `node` while the node is unreachable, and keeps its addresses in
+    /// `resolved[slot]`. Returns when the node's description changes.
+    async fn track/*>track_name*/(
         &self,
         node: &Node,
-        (found, slot): (&Shared<[Vec<SocketAddr>; 2]>, usize),
+        resolved: &Shared<[Vec<SocketAddr>; 2]>,
+        slot: usize,
         name: impl Fn() -> Option<Endpoint>,
     ) {
         let is_latest = || self.nodes.with(|nodes| nodes.get(&node.id) == Some(node));
         while is_latest() {
-            let is_missing = found.with(|found| found[0].is_empty());
+            let is_missing = resolved.with(|resolved| resolved[REGISTERED_SLOT].is_empty());
             if (is_missing || self.peers.fails(node.id))
                 && let Some(Endpoint { host, port }) = name()
             {
                 let addresses = self.resolver.addresses(&self.rt, &host).await.into_iter();
-                let addresses: Vec<_> = addresses.map(|at| SocketAddr::new(at, port)).collect();
-                let is_news = found.with(|found| found[slot] != addresses);
-                if is_news && !addresses.is_empty() && is_latest() {
-                    let mut all = found.with(|found| {
-                        found[slot] = addresses;
-                        found.concat()
+                let addresses: Vec<_> = addresses.map(|ip| SocketAddr::new(ip, port)).collect();
+                let has_changed = resolved.with(|resolved| resolved[slot] != addresses);
+                // Check again, because the description may have changed during the lookup.
+                if has_changed && !addresses.is_empty() && is_latest() {
+                    let mut candidates = resolved.with(|resolved| {
+                        resolved[slot] = addresses;
+                        resolved.concat()
                     });
-                    let first = place(node, all.remove(0));
-                    self.peers.know_any_of(node.id, first, all);
+                    let first = place(node, candidates.remove(0));
+                    self.peers.know_any_of(node.id, first, candidates);
                 }
             }
             self.rt.sleep(LOOK_UP_EVERY).await;
         }
     }
 
-    /// Gets to know the members that the housekeeping thread has heard of. Until this node has the latest metadata,
-    /// nobody else says where they are. Never returns.
-    async fn meet(&self) {
+    /// Periodically registers the members that the housekeeping thread has discovered. Never
+    /// returns.
+    ///
+    /// There is no other source for their addresses until this node has the latest metadata.
+    async fn meet/*>register_new_members*/(&self) {
         loop {
             for member in self.directories.members() {
                 let id = NodeId(member.node);
@@ -193,21 +206,25 @@ impl Transport {
         }
     }
 
-    /// See [`AgeKeeper::prove`].
+    /// Compares the data directory's counter with a quorum of peers, and stores the keeper. See
+    /// [`AgeKeeper::prove`].
     pub(crate) async fn prove_age(&self, dir: &Path, quorum: Quorum) -> Result<AgeKeeper, Error> {
         let keeper = AgeKeeper::prove(&self.peers, dir, quorum).await?;
         Ok(self.age_keeper.with(|slot| slot.insert(keeper).clone()))
     }
 
+    /// Returns the keeper of the directory's counter. Only core 0 has one, after
+    /// [`Transport::prove_age`].
     pub(crate) fn age_keeper(&self) -> Option<AgeKeeper> {
         self.age_keeper.with(|keeper| keeper.clone())
     }
 
-    /// From now on the broker hears what comes.
+    /// Starts to deliver received frames and connection events to `broker`.
     pub(crate) fn attach(&self, broker: &Broker) {
         self.peers.attach(BrokerReceiver(broker.clone()));
     }
 
+    /// Stops the directory's counter, and closes all connections.
     pub(crate) async fn close(&self) {
         if let Some(keeper) = self.age_keeper() {
             keeper.stop().await;
@@ -218,11 +235,11 @@ impl Transport {
 
 impl corelog_broker::Peers for Transport {
     fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Gathered) -> bool {
-        let lane = match traffic {
+        let class = match traffic {
             Traffic::Urgent => Lane::Urgent,
             Traffic::Bulk => Lane::Bulk,
         };
-        self.peers.send(to, core, lane, frame) == Sent::Queued
+        self.peers.send(to, core, class, frame) == Sent::Queued
     }
 
     fn redial_interval(&self) -> Duration {
@@ -242,12 +259,13 @@ impl corelog_broker::Peers for Transport {
     }
 }
 
-/// What is known of a member without the metadata; None if its name leads nowhere.
-pub(crate) fn reached(id: NodeId, name: &str, incarnation: u64) -> Option<Node> {
+/// Describes a member well enough to connect to it without the metadata. Returns `None` if `name`
+/// is not a valid `host:port`.
+pub(crate) fn reached/*>node_from_member*/(id: NodeId, name: &str, incarnation: u64) -> Option<Node> {
     let PeerName { host, port } = name.parse().ok()?;
     Some(Node {
         id,
-        // The metadata is on the first core. What else there is, it tells itself.
+        // The metadata is on core 0, and supplies the real number of cores later.
         cores: 1,
         peers: Some(Endpoint { host, port }),
         incarnation,
@@ -255,7 +273,8 @@ pub(crate) fn reached(id: NodeId, name: &str, incarnation: u64) -> Option<Node> 
     })
 }
 
-fn place(node: &Node, address: SocketAddr) -> Place {
+/// Returns what the transport needs in order to dial `node` at `address`.
+fn place/*>peer_location*/(node: &Node, address: SocketAddr) -> Place {
     Place {
         address,
         cores: node.cores,
@@ -263,7 +282,7 @@ fn place(node: &Node, address: SocketAddr) -> Place {
     }
 }
 
-/// What the transport tells.
+/// Forwards the transport's frames and connection events to the broker.
 struct BrokerReceiver(Broker);
 
 impl Receiver for BrokerReceiver {
@@ -291,11 +310,11 @@ mod tests {
 
     use super::*;
 
-    const RETRY: Duration = Duration::from_millis(10);
-    /// Far more than it takes on a loaded machine.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const RETRY/*>RETRY_INTERVAL*/: Duration = Duration::from_millis(10);
+    /// A limit far above the time that a test takes on a loaded machine.
+    const PATIENCE/*>TEST_TIMEOUT*/: Duration = Duration::from_secs(60);
 
-    fn transport_plan(resolver: Resolver) -> TransportPlan {
+    fn transport_plan/*>test_config*/(resolver: Resolver) -> TransportPlan {
         TransportPlan {
             listen: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
             incarnation: 1,
@@ -321,33 +340,33 @@ mod tests {
         }
     }
 
-    /// Node 1 connects with node 2, which listens `there`, once `know` has told it of that node.
+    /// Checks that node 1 connects to node 2 at `listener` once `register` has run.
     fn check<F: Future<Output = ()>>(
-        transport_plan: &TransportPlan,
-        there: TcpListener,
-        know: impl Fn(Transport) -> F + Clone + Send + Sync + 'static,
+        config: &TransportPlan,
+        listener: TcpListener,
+        register: impl Fn(Transport) -> F + Clone + Send + Sync + 'static,
     ) {
-        let (found, end) = flume::bounded::<()>(1);
-        let transport_plan = transport_plan.clone();
+        let (accepted, end) = flume::bounded::<()>(1);
+        let config = config.clone();
         let main = move |rt: Runtime| {
-            let transport_plan = transport_plan.clone();
+            let config = config.clone();
             let end = end.clone();
-            let know = know.clone();
+            let register = register.clone();
             async move {
                 let transport =
-                    Transport::open(&rt, &transport_plan, ClusterId([7; 16]), &node(1, 1)).await;
+                    Transport::open(&rt, &config, ClusterId([7; 16]), &node(1, 1)).await;
                 let transport = transport.unwrap();
-                let seeking = async {
+                let sending = async {
                     while timeout(&rt, RETRY, end.recv_async()).await.is_err() {
                         transport.send(NodeId(2), CoreId(0), Traffic::Urgent, Gathered::default());
                     }
                 };
-                let knowing = async {
-                    know(transport.clone()).await;
+                let registering = async {
+                    register(transport.clone()).await;
                     pending().await
                 };
-                let found = timeout(&rt, PATIENCE, or(seeking, knowing)).await;
-                assert!(found.is_ok(), "nobody finds the node");
+                let result = timeout(&rt, PATIENCE, or(sending, registering)).await;
+                assert!(result.is_ok(), "node 1 did not connect to node 2");
                 transport.close().await;
             }
         };
@@ -358,17 +377,17 @@ mod tests {
         let options = corelog_rt::Options::default();
         let cores = corelog_rt::start(RuntimeKind::Ring, vec![plan], options, main).unwrap();
         std::thread::spawn(move || {
-            there.accept().unwrap();
-            found.send(()).unwrap();
+            listener.accept().unwrap();
+            accepted.send(()).unwrap();
         });
         cores.join();
     }
 
     #[test]
     fn a_node_is_found_where_it_has_moved() {
-        let there = TcpListener::bind("127.0.0.2:0").unwrap();
-        let port = there.local_addr().unwrap().port();
-        // The first answer is the address that it had before.
+        let listener = TcpListener::bind("127.0.0.2:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        // The first lookup returns the node's previous address.
         let moved = AtomicBool::new(false);
         let find = move || {
             if moved.swap(true, Ordering::Relaxed) {
@@ -377,37 +396,37 @@ mod tests {
                 vec![IpAddr::from([127, 0, 0, 1])]
             }
         };
-        let transport_plan = transport_plan(Resolver::answering(Duration::ZERO, find));
-        check(&transport_plan, there, move |transport| async move {
+        let config = transport_plan(Resolver::answering(Duration::ZERO, find));
+        check(&config, listener, move |transport| async move {
             transport.know(&node(2, port));
         });
     }
 
     #[test]
     fn a_node_is_found_at_the_last_of_its_addresses() {
-        let there = TcpListener::bind("127.0.0.3:0").unwrap();
-        let port = there.local_addr().unwrap().port();
+        let listener = TcpListener::bind("127.0.0.3:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
         let find = || [1, 2, 3].map(|n| IpAddr::from([127, 0, 0, n])).to_vec();
-        let transport_plan = transport_plan(Resolver::answering(Duration::ZERO, find));
-        check(&transport_plan, there, move |transport| async move {
+        let config = transport_plan(Resolver::answering(Duration::ZERO, find));
+        check(&config, listener, move |transport| async move {
             transport.know(&node(2, port));
         });
     }
 
     #[test]
-    fn a_member_that_others_tell_of_is_found_without_the_metadata() {
-        let there = TcpListener::bind("127.0.0.1:0").unwrap();
-        let name = there.local_addr().unwrap().to_string();
+    fn a_member_that_others_tell_of_is_found_without_the_metadata/*>a_member_that_peers_report_is_found_without_the_metadata*/() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let name = listener.local_addr().unwrap().to_string();
         let find = || vec![IpAddr::from([127, 0, 0, 1])];
-        let transport_plan = transport_plan(Resolver::answering(Duration::ZERO, find));
-        let about = format!(
+        let config = transport_plan(Resolver::answering(Duration::ZERO, find));
+        let introduction = format!(
             r#"{{"incarnation":1,"name":"a","join":[],"cores":1,"versions":{{"start":1,"end":1}},"founded":
             {{"cluster":{:?},"members":[{{"node":2,"name":"{name}","incarnation":2}}]}}}}"#,
             [7; 16]
         );
-        transport_plan
+        config
             .directories
-            .introduce(serde_json::from_str(&about).unwrap());
-        check(&transport_plan, there, |_| async {});
+            .introduce(serde_json::from_str(&introduction).unwrap());
+        check(&config, listener, |_| async {});
     }
 }

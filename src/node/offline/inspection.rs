@@ -1,4 +1,4 @@
-//! The node's own files of a stopped node, looked at and not changed.
+//! Checks `node.json`, `member.json` and `placement` of a stopped node, without changing them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,43 +9,43 @@ use corelog_rt::Runtime;
 use crate::data_dir::identity;
 use crate::data_dir::placement::{self, Placement};
 
-/// One of the node's own files that keeps it from starting.
+/// A problem with one of the node's own files that prevents it from starting.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Flaw {
+pub(crate) struct Flaw/*>FileProblem*/ {
     pub(crate) path: PathBuf,
-    /// In words, lower case.
-    pub(crate) what: String,
+    /// The problem as a lower-case phrase that follows the path, such as "is gone".
+    pub(crate) what/*>description*/: String,
 }
 
-/// What is wrong with `node.json`, `member.json` and `placement`; a directory in which no node has served has no
-/// flaws.
+/// Returns the problems with `node.json`, `member.json` and `placement`, and any missing journals.
+/// A directory from which no node has served has none.
 ///
 /// # Errors
 /// If the directory cannot be listed.
-pub(crate) async fn inspect(rt: &Runtime, dir: &Path) -> io::Result<Vec<Flaw>> {
-    let mut flaws = Vec::new();
-    for (name, what) in identity::flaws(rt, dir).await {
+pub(crate) async fn inspect/*>inspect_node_files*/(rt: &Runtime, dir: &Path) -> io::Result<Vec<Flaw>> {
+    let mut problems = Vec::new();
+    for (name, description) in identity::flaws(rt, dir).await {
         let path = dir.join(name);
-        flaws.push(Flaw { path, what });
+        problems.push(Flaw { path, what: description });
     }
     let present = placement::journals(rt, dir).await?;
     let path = dir.join(placement::NAME);
     match Placement::load(rt, dir).await {
-        Err(error) => flaws.push(Flaw {
+        Err(error) => problems.push(Flaw {
             path,
             what: format!("is corrupt ({error})"),
         }),
         Ok(Some(placement)) => {
             let is_lost = |id: &&JournalId| !present.contains(id);
-            flaws.extend(placement.journals.iter().filter(is_lost).map(|id| Flaw {
+            problems.extend(placement.journals.iter().filter(is_lost).map(|id| Flaw {
                 path: dir.join("journal").join(format!("{:016x}", id.0)),
                 what: "is gone".to_owned(),
             }));
         }
-        // A first start may have been killed.
+        // The first start may have been killed before it wrote the placement.
         Ok(None) => {}
     }
-    Ok(flaws)
+    Ok(problems)
 }
 
 #[cfg(test)]
@@ -68,20 +68,20 @@ mod tests {
         fs::create_dir_all(dir.path().join(journal)).unwrap();
         placement.commit(rt, dir.path()).await.unwrap();
         change(dir.path());
-        let flaws = inspect(rt, dir.path()).await.unwrap();
-        let names: Vec<_> = flaws
+        let problems = inspect(rt, dir.path()).await.unwrap();
+        let names: Vec<_> = problems
             .iter()
-            .map(|flaw| flaw.path.strip_prefix(dir.path()).unwrap())
+            .map(|problem| problem.path.strip_prefix(dir.path()).unwrap())
             .map(|path| path.to_str().unwrap().split('/').next().unwrap())
             .collect();
         assert_eq!(names, expected);
         let refused = read_state(rt, dir.path(), None).await.is_err();
-        let own = ["node.json", "member.json"];
-        assert_eq!(refused, own.iter().any(|name| expected.contains(name)));
+        let identity_files = ["node.json", "member.json"];
+        assert_eq!(refused, identity_files.iter().any(|name| expected.contains(name)));
     }
 
     #[tokio::test(flavor = "local")]
-    async fn what_is_damaged_or_gone_is_named() {
+    async fn what_is_damaged_or_gone_is_named/*>corrupt_and_missing_files_are_reported*/() {
         let rt = &Runtime::housekeeping();
         check(rt, |_| (), &[]).await;
         for name in ["node.json", "member.json", "placement"] {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn an_empty_directory_has_no_flaws() {
+    async fn an_empty_directory_has_no_flaws/*>an_empty_directory_has_no_problems*/() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(inspect(rt, dir.path()).await.unwrap(), vec![]);

@@ -1,4 +1,5 @@
-//! What can be done with the data directory of a stopped node, on a core of its own.
+//! The blocking entry points of the `corelog log` subcommands. Each starts one core for its work on
+//! the data directory.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -19,32 +20,32 @@ use crate::offline::inspection::inspect;
 use crate::offline::recovery::{self, Remains};
 use crate::security::tls_of_a_tool;
 
-/// Checks the node's own files, every journal, map and segment, and names each flaw. Changes
-/// nothing.
+/// Checks the node's own files and every journal, map and segment, and returns the problems.
+/// Changes nothing.
 ///
 /// # Errors
-/// What could not be read, in words.
+/// If the directory can't be read.
 pub fn verify(dir: &Path) -> Result<Vec<Finding>, Error> {
     on_core(dir, async |rt, dir| {
-        let found = corelog_log::verify_with(rt, dir, &corelog_broker::aside_files).await;
-        let flaws = inspect(rt, dir)
+        let log_findings = corelog_log::verify_with(rt, dir, &corelog_broker::aside_files).await;
+        let problems = inspect(rt, dir)
             .await
             .with_context(|| format!("list {}", dir.display()))?;
-        let own = flaws.into_iter().map(|flaw| Finding {
-            path: flaw.path,
+        let node_findings = problems.into_iter().map(|problem| Finding {
+            path: problem.path,
             bytes: 0..0,
             group: None,
             offsets: None,
-            what: flaw.what,
+            what: problem.what,
         });
-        Ok(own.chain(found.map_err(Error::new)?).collect())
+        Ok(node_findings.chain(log_findings.map_err(Error::new)?).collect())
     })
 }
 
-/// One line a journal frame and a segment.
+/// Describes the logs in `dir`, with one line per journal frame and per segment.
 ///
 /// # Errors
-/// What could not be read, in words.
+/// If the directory can't be read.
 pub fn dump(dir: &Path) -> Result<Vec<String>, Error> {
     on_core(dir, async |rt, dir| {
         let mut lines = Vec::new();
@@ -53,11 +54,11 @@ pub fn dump(dir: &Path) -> Result<Vec<String>, Error> {
     })
 }
 
-/// Copies every intact batch to plain Kafka segments in `out`, and tells what is lost. Of `dir` it
-/// only reads.
+/// Copies every intact batch to plain Kafka segments in `out`, and reports what is lost. Only reads
+/// `dir`.
 ///
 /// # Errors
-/// What could not be read or written, in words.
+/// If `dir` can't be read, or `out` can't be written.
 pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<Salvaged>, Error> {
     let out = out.to_owned();
     on_core(dir, async move |rt, dir| {
@@ -66,64 +67,70 @@ pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<Salvaged>, Error> {
     })
 }
 
+/// Lists a stopped node's partitions. With the ids of the `lost` nodes, also turns it into a
+/// single-node cluster.
+///
 /// Runs [`recovery::recover`] with the node's own credentials.
 ///
 /// # Errors
-/// Also if the directory is in use, or is another user's.
+/// If the recovery fails, or the directory is in use or belongs to another user.
 pub fn recover(dir: &Path, lost: Option<Vec<i32>>) -> Result<Remains, Error> {
+    // Without `lost` nothing is written, so no lock is needed.
     let _lock = lost
         .is_some()
         .then(|| is_own(dir).and_then(|()| lock(dir)))
         .transpose()?;
     on_core(dir, async move |rt, dir| {
         let (_, member) = known(rt, dir).await?;
-        let said = std::env::var("CORELOG_CLUSTER__SECRET");
+        let secret = std::env::var("CORELOG_CLUSTER__SECRET");
         let credentials = Credentials {
-            secret: said.map_or_else(|_| Secret::default(), |said| Secret::new(&said)),
+            secret: secret.map_or_else(|_| Secret::default(), |secret| Secret::new(&secret)),
             tls: tls_of_a_tool(dir, member.tls)?,
         };
         recovery::recover(rt, dir, lost.as_deref(), &credentials).await
     })
 }
 
-/// Runs [`reclamation::reclaim`].
+/// Locks a replaced directory, and marks it to take its membership back at the next start.
 ///
 /// # Errors
-/// Also if the directory is in use.
+/// If the directory is in use, or [`reclamation::reclaim`] fails.
 pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), Error> {
     let _lock = lock(dir)?;
     on_core(dir, reclamation::reclaim)
 }
 
-/// Runs [`crate::dismiss`].
+/// Marks a rival cluster as given up, so that it no longer makes the node refuse writes.
 ///
 /// # Errors
-/// As that function.
+/// If [`crate::dismiss`] fails.
 pub fn dismiss(dir: &Path, cluster: String) -> Result<(), Error> {
     on_core(dir, async move |rt, dir| {
         crate::dismiss(rt, dir, &cluster).await
     })
 }
 
-/// The node could not read files that another user has made.
-fn is_own(dir: &Path) -> Result<(), Error> {
-    let owner = |path: &Path| fs::metadata(path).map(|found| found.uid());
-    let (Ok(theirs), Ok(mine)) = (
+/// Checks that this process runs as the owner of `member.json`. The node could not read files that
+/// another user has created.
+fn is_own/*>check_same_user*/(dir: &Path) -> Result<(), Error> {
+    let owner = |path: &Path| fs::metadata(path).map(|metadata| metadata.uid());
+    let (Ok(owner_uid), Ok(process_uid)) = (
         owner(&dir.join(member::NAME)),
         owner(Path::new("/proc/self")),
     ) else {
         return Ok(());
     };
-    if theirs == mine {
+    if owner_uid == process_uid {
         return Ok(());
     }
     Err(Error::new(format!(
-        "{} belongs to the user with the id {theirs}: run this command as that user, such as with `sudo -u '#{theirs}'`",
+        "{} belongs to the user with the id {owner_uid}: run this command as that user, such as with `sudo -u '#{owner_uid}'`",
         dir.display()
     )))
 }
 
-fn on_core<T: Send + 'static>(
+/// Starts a runtime with one core, runs `work` on it, and blocks until it has finished.
+fn on_core/*>block_on_core*/<T: Send + 'static>(
     dir: &Path,
     work: impl AsyncFnOnce(&Runtime, &Path) -> Result<T, Error> + Clone + Send + Sync + 'static,
 ) -> Result<T, Error> {
@@ -139,11 +146,11 @@ fn on_core<T: Send + 'static>(
         let dir = dir.clone();
         let sender = sender.clone();
         async move {
-            // The receiver waits for it.
+            // The send can't fail, because the receiver outlives the core.
             let _ = sender.send(work(&rt, &dir).await);
         }
     });
     cores.context("start a core")?.join();
-    let done = receiver.recv();
-    done.map_err(|_| "the work ended early")?
+    let result = receiver.recv();
+    result.map_err(|_| "the core stopped before the command had finished")?
 }

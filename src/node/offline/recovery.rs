@@ -1,17 +1,18 @@
-//! `corelog log recover`: one node goes on alone with what it has, because the majority of its cluster is gone for
-//! good.
+//! `corelog log recover`: turns one node into a single-node cluster with the data that it has,
+//! after the majority of its cluster is lost for good.
 //!
-//! It does so as a cluster of its own, which has another id. So the nodes that were given up can neither join it by
-//! mistake nor harm it, nor it them, if they are there after all. Their data directories may hold records that this
-//! one lacks, and they say so: see [`crate::membership::secession`].
+//! The new cluster has another id. So if the lost nodes do return, they can't join it by mistake,
+//! and neither side can harm the other. Their data directories may hold records that this one
+//! lacks, and they report that: see [`crate::membership::secession`].
 //!
-//! From the first change on, `member.json` says that this is under way, and the node doesn't start. Each step may be
-//! repeated. The last one writes `node.json` and `member.json` of the new cluster.
+//! Before the first change, `member.json` records that a recovery is in progress, and the node
+//! refuses to start. Each step can be repeated. The last one writes `node.json` and `member.json`
+//! of the new cluster.
 
 use std::path::Path;
 
 use corelog_base::NodeId;
-use corelog_broker::{Left, Remains as Found};
+use corelog_broker::{Left, Remains as ScannedLogs};
 use corelog_cluster::{ClusterId, LEVEL, core_of};
 use corelog_log::{Options, scan};
 use corelog_peers::{Credentials, Introduction};
@@ -24,26 +25,34 @@ use crate::error::{Context, Error};
 use crate::membership::query::{Unanswered, ask};
 use crate::membership::split_brain::recovered_cluster;
 
-/// Free space that each core's log needs, beside what is not in segments yet.
-const SPACE_BYTES: u64 = 64 << 20;
+/// The free space that each core's log needs for a recovery, in addition to the records that are
+/// not in segments yet.
+const SPACE_BYTES/*>FREE_BYTES_PER_CORE_MIN*/: u64 = 64 << 20;
 
-/// What one node has of its cluster.
+/// The result of `corelog log recover`: the partitions that the node has, and its old and new
+/// cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Remains {
+pub struct Remains/*>RecoveryReport*/ {
     pub node: NodeId,
+    /// The cluster id before the recovery.
     pub cluster: String,
-    /// The other members, and the names by which they are known.
-    pub others: Vec<(NodeId, String)>,
-    /// The cluster in which this node is alone from its next start on. None if nothing was changed.
-    pub alone: Option<String>,
+    /// The ids and peer names of the other members.
+    pub others/*>other_members*/: Vec<(NodeId, String)>,
+    /// The id of the single-node cluster that the node starts in from now on. `None` if nothing was
+    /// changed.
+    pub alone/*>new_cluster*/: Option<String>,
+    /// The node's remaining data, per partition.
     pub partitions: Vec<Left>,
 }
 
-/// Lists what a stopped node has of its cluster's partitions, and changes nothing. If all other members are `lost`,
-/// it goes on alone with that. `rt` is a core.
+/// Lists what a stopped node has of its cluster's partitions. If `lost` names all other members,
+/// also turns the node into a single-node cluster with that data.
+///
+/// Without `lost`, nothing is changed. `rt` must be the runtime of a core.
 ///
 /// # Errors
-/// Why that cannot be, in words. If it was cut short, it can be done again.
+/// If `lost` doesn't match the members, one of them still runs, or the disk fails or is too full.
+/// An interrupted recovery can be repeated.
 pub fn recover<'a>(
     rt: &'a Runtime,
     dir: &'a Path,
@@ -53,6 +62,7 @@ pub fn recover<'a>(
     Box::pin(list_or_recover(rt, dir, lost, credentials))
 }
 
+/// Implements [`recover`]: lists the partitions, and recovers the node if `lost` is given.
 async fn list_or_recover(
     rt: &Runtime,
     dir: &Path,
@@ -60,182 +70,202 @@ async fn list_or_recover(
     credentials: &Credentials,
 ) -> Result<Remains, Error> {
     let (identity, mut member) = known(rt, dir).await?;
-    let me = member.me().ok_or("this node is no member any more")?;
-    let me = me.clone();
-    let others = member.all().filter(|peer| peer.replica != me.replica);
+    let local = member.me().ok_or("this node is no longer a member")?;
+    let local = local.clone();
+    let others = member.all().filter(|peer| peer.replica != local.replica);
     let mut others: Vec<Peer> = others.cloned().collect();
-    let looked = if others.is_empty() {
-        Some(look_beyond_the_list(rt, dir, (identity.node, &member), &mut others).await?)
+    let scanned = if others.is_empty() {
+        Some(look_beyond_the_list(rt, dir, identity.node, &member, &mut others).await?)
     } else {
         None
     };
-    let is_copy = lost.is_some() && is_running(rt, &me, credentials).await;
+    let is_copy = lost.is_some() && is_running(rt, &local, credentials).await;
     if let Some(lost) = lost.filter(|_| !is_copy && !others.is_empty()) {
         judge(lost, &member, &others)?;
         are_gone(rt, identity, &member, &others, credentials).await?;
     }
-    let (found, placement) = match looked {
-        Some(looked) => looked,
+    let (logs, placement) = match scanned {
+        Some(scanned) => scanned,
         None => look(rt, dir, identity.node).await?,
     };
-    let partitions = found.list();
-    let mut alone = None;
+    let partitions = logs.list();
+    let mut new_cluster = None;
     if lost.is_some() {
-        has_space(rt, dir, found.unsettled_bytes, &placement).await?;
+        has_space(rt, dir, logs.unsettled_bytes, &placement).await?;
+        // Save the new id before any log changes. It blocks a start, and a repeated recovery reuses
+        // it.
         let cluster = *member.recovers.get_or_insert_with(|| recovered_cluster(rt));
         member.save(rt, dir).await?;
-        go_on_alone(rt, dir, found, (cluster, me.replica), placement).await?;
-        let me = if is_copy {
+        go_on_alone(rt, dir, logs, cluster, local.replica, placement).await?;
+        // The copy of a running node gets no peer name, because the original uses it.
+        let local = if is_copy {
             Peer {
                 name: String::new(),
                 address: None,
-                ..me
+                ..local
             }
         } else {
-            me
+            local
         };
         let member = Member {
             name: member.name.filter(|_| !is_copy),
-            voters: vec![me],
+            voters: vec![local],
             learners: Vec::new(),
             level: LEVEL,
-            // Nobody is left to whom anything was promised.
+            // No member is left that could rely on the lost directory's votes.
             replaces: false,
             recovers: None,
             ..member
         };
         let node = identity.node;
         store_recovered(rt, dir, Identity { node, cluster }, &member).await?;
-        alone = Some(cluster.to_string());
+        new_cluster = Some(cluster.to_string());
     }
     let others = others.into_iter();
     Ok(Remains {
         node: identity.node,
         cluster: identity.cluster.to_string(),
         others: others.map(|peer| (peer.replica.node, peer.name)).collect(),
-        alone,
+        alone: new_cluster,
         partitions,
     })
 }
 
-async fn look(rt: &Runtime, dir: &Path, node: NodeId) -> Result<(Found, Placement), Error> {
+/// Loads the journal placement and reads the node's logs, without changing them.
+async fn look/*>scan_logs*/(rt: &Runtime, dir: &Path, node: NodeId) -> Result<(ScannedLogs, Placement), Error> {
     let placement = Placement::load(rt, dir)
         .await
         .context("read the placement")?;
     let placement = placement.ok_or("this node has never served")?;
     Ok((
-        Found::look(rt, node, options(dir), &placement.journals).await?,
+        ScannedLogs::look(rt, node, options(dir), &placement.journals).await?,
         placement,
     ))
 }
 
-/// `member.json` names no other node. The metadata's log may name `others`. Or the directory is a backup from before they came.
-async fn look_beyond_the_list(
+/// Reads the logs of a node whose `member.json` lists no other member, and adds those in the
+/// metadata's log to `others`.
+///
+/// The directory may also be a backup from before any other member joined.
+///
+/// # Errors
+/// If the logs can't be read, or the node is a single node that needs no recovery.
+async fn look_beyond_the_list/*>scan_for_unlisted_members*/(
     rt: &Runtime,
     dir: &Path,
-    (node, member): (NodeId, &Member),
+    node: NodeId,
+    member: &Member,
     others: &mut Vec<Peer>,
-) -> Result<(Found, Placement), Error> {
-    let alone = format!("node {node} is the only member of its cluster: start it");
-    let (found, placement) = look(rt, dir, node)
+) -> Result<(ScannedLogs, Placement), Error> {
+    let advice = format!("node {node} is the only member of its cluster: start it");
+    let (logs, placement) = look(rt, dir, node)
         .await
-        .with_context(|| format!("{alone}. If it doesn't start"))?;
-    let logged = found
+        .with_context(|| format!("{advice}. If it doesn't start"))?;
+    let logged = logs
         .members()
         .into_iter()
-        .filter(|one| one.replica.node != node);
-    others.extend(logged.map(|one| Peer {
-        replica: one.replica,
-        name: one.name,
-        incarnation: one.incarnation,
+        .filter(|entry| entry.replica.node != node);
+    others.extend(logged.map(|entry| Peer {
+        replica: entry.replica,
+        name: entry.name,
+        incarnation: entry.incarnation,
         address: None,
     }));
-    if others.is_empty() && !found.is_forked && member.recovers.is_none() {
-        Err(alone.into())
+    if others.is_empty() && !logs.is_forked && member.recovers.is_none() {
+        Err(advice.into())
     } else {
-        Ok((found, placement))
+        Ok((logs, placement))
     }
 }
 
-/// Nobody gives up anything by mistake: each other member is named. If only some are lost, either the others can do
-/// without them, or nobody can.
-fn judge(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), Error> {
+/// Checks that `lost` names exactly the other members, so that none is given up by mistake.
+///
+/// If only some are lost, the rest either still has a controller quorum, or can't continue
+/// together.
+fn judge/*>check_lost_nodes*/(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), Error> {
     let is_lost = |peer: &&Peer| lost.contains(&peer.replica.node.0);
     let is_other = |id: &&i32| others.iter().any(|peer| peer.replica.node.0 == **id);
-    if let Some(stranger) = lost.iter().find(|id| !is_other(id)) {
+    if let Some(unknown_id) = lost.iter().find(|id| !is_other(id)) {
         return Err(Error::new(format!(
-            "node {stranger} is no other member of this cluster"
+            "node {unknown_id} is not one of the other members of this cluster"
         )));
     }
-    // One node may decide alone, and have no copy of what was on the others.
+    // Allow this even for the only voter, which may have no replica of the partitions on the
+    // others.
     if others.iter().all(|peer| is_lost(&peer)) {
         return Ok(());
     }
-    let voters = member.voters.len();
-    let left = voters - member.voters.iter().filter(is_lost).count();
-    if 2 * left > voters {
+    let voter_count = member.voters.len();
+    let surviving_voters = voter_count - member.voters.iter().filter(is_lost).count();
+    if 2 * surviving_voters > voter_count {
         return Err(Error::new(format!(
             "the nodes that are left have a controller quorum without the lost ones: start them all. `corelog cluster recover` lets \
              partitions go on that have lost their quorum, and `corelog cluster remove N` removes a lost node. A copy \
              of this directory may be recovered while the node runs ({NEEDS_SECRET})"
         )));
     }
-    let all: Vec<String> = others.iter().map(|p| p.replica.node.to_string()).collect();
+    let other_ids: Vec<String> = others.iter().map(|p| p.replica.node.to_string()).collect();
     Err(Error::new(format!(
         "this node can only go on without all others, because no controller quorum is left. See first which of the nodes that \
-         are left has the most, and say --lost {} there",
-        all.join(",")
+         are left has the most data, and pass --lost {} there",
+        other_ids.join(",")
     )))
 }
 
-/// Without it, a copy is taken for the node itself.
-const NEEDS_SECRET: &str = "if the cluster has a secret, this command needs it in CORELOG_CLUSTER__SECRET; and if it uses TLS, \
+/// The advice on how to give the command the cluster's credentials. Without them, it mistakes a
+/// copy of the directory for the node itself.
+const NEEDS_SECRET/*>CREDENTIALS_HINT*/: &str = "if the cluster has a secret, this command needs it in CORELOG_CLUSTER__SECRET; and if it uses TLS, \
     the node's security directory in CORELOG_SECURITY__DIR";
 
-fn is_member(identity: Identity, says: &Introduction) -> bool {
-    let founded = says.founded.as_ref();
-    founded.is_some_and(|founded| founded.cluster == identity.cluster.0)
+fn is_member/*>is_in_same_cluster*/(identity: Identity, peer: &Introduction) -> bool {
+    let view = peer.founded.as_ref();
+    view.is_some_and(|view| view.cluster == identity.cluster.0)
 }
 
-/// The node runs, and not from here: this is a copy of its directory. Nothing is given up with that. It gets no
-/// name, because that one is in use. The node may have been recovered itself since the copy was made, so its cluster
-/// says nothing.
-async fn is_running(rt: &Runtime, me: &Peer, credentials: &Credentials) -> bool {
-    let says = ask(rt, &me.name, credentials).await;
-    says.is_ok_and(|says| says.incarnation == me.incarnation)
+/// Returns whether this node is running from another directory, so that the one to recover is a
+/// copy.
+///
+/// Recovering a copy gives up nothing. Only the incarnation is compared, because the running node
+/// may itself have been recovered since the copy was made.
+async fn is_running/*>is_running_elsewhere*/(rt: &Runtime, local: &Peer, credentials: &Credentials) -> bool {
+    let peer = ask(rt, &local.name, credentials).await;
+    peer.is_ok_and(|peer| peer.incarnation == local.incarnation)
 }
 
-/// None of the others runs. A blank node that waits to take the place of one is none of them, nor is one that was
-/// recovered alone.
-async fn are_gone(
+/// Checks that none of the other members is running.
+///
+/// A blank node that waits to replace a member doesn't count, nor does a node that was recovered
+/// into its own cluster.
+async fn are_gone/*>check_members_are_down*/(
     rt: &Runtime,
     identity: Identity,
     member: &Member,
     others: &[Peer],
     credentials: &Credentials,
 ) -> Result<(), Error> {
-    let way_back = match member.recovers {
+    let remedy = match member.recovers {
         None => "start this one again",
-        // Some of its logs may say already that they have no other member.
+        // An interrupted recovery may already have removed the other members from some logs.
         Some(_) => "put back the copy of this directory that was made before, and start it",
     };
     for peer in others {
-        let mut answer = ask(rt, &peer.name, credentials).await;
-        // The name server may be down. Anybody may have the last address by now, so only a node's answer counts there.
-        if let (Err(Unanswered::Unreachable(_)), Some(last)) = (&answer, peer.address) {
-            answer = ask(rt, &last.to_string(), credentials).await.or(answer);
+        let mut response = ask(rt, &peer.name, credentials).await;
+        // The name server may be down, so try the last address. Any program may have it by now, so
+        // only a node's response counts there.
+        if let (Err(Unanswered::Unreachable(_)), Some(last_address)) = (&response, peer.address) {
+            response = ask(rt, &last_address.to_string(), credentials).await.or(response);
         }
-        let why = match answer {
-            Ok(says) if !is_member(identity, &says) => continue,
+        let evidence = match response {
+            Ok(introduction) if !is_member(identity, &introduction) => continue,
             Ok(_) => "it is a member of this cluster".to_owned(),
             Err(Unanswered::Unreachable(_)) => continue,
             Err(Unanswered::NotAsked(reason)) => {
-                return Err(reason).with_context(|| format!("ask whether {} runs", peer.name));
+                return Err(reason).with_context(|| format!("check whether {} runs", peer.name));
             }
-            Err(why) => format!("{why}; {NEEDS_SECRET}"),
+            Err(evidence) => format!("{evidence}; {NEEDS_SECRET}"),
         };
         return Err(Error::new(format!(
-            "somebody answers at {}, where node {} was ({why}). If that node is not lost, {way_back}. If it is given \
+            "a process responds at {}, where node {} was ({evidence}). If that node is not lost, {remedy}. If it is given \
              up, stop it first",
             peer.name, peer.replica.node
         )));
@@ -243,41 +273,45 @@ async fn are_gone(
     Ok(())
 }
 
-/// On a full disk, the logs would wait for space without a word.
-async fn has_space(
+/// Checks that the disk has enough free space for the recovery. On a full disk, the logs would wait
+/// silently.
+async fn has_space/*>check_free_space*/(
     rt: &Runtime,
     dir: &Path,
     unsettled_bytes: u64,
     placement: &Placement,
 ) -> Result<(), Error> {
-    let space = rt.space(dir).await.context("look at the free space")?;
+    let space = rt.space(dir).await.context("read the free disk space")?;
     let needed = unsettled_bytes + SPACE_BYTES * placement.journals.len() as u64;
     if space.free_bytes >= needed {
         return Ok(());
     }
     let dir = dir.display();
-    let free = space.free_bytes >> 20;
-    let needed = needed >> 20;
+    let free_mib = space.free_bytes >> 20;
+    let needed_mib = needed >> 20;
     Err(Error::new(format!(
-        "{dir} has {free} MiB free, and {needed} MiB are needed"
+        "{dir} has {free_mib} MiB free, and {needed_mib} MiB are needed"
     )))
 }
 
-fn options(dir: &Path) -> Options {
+/// Returns the options with which a recovery opens the logs in `dir`.
+fn options/*>log_options*/(dir: &Path) -> Options {
     Options {
         dir: dir.to_path_buf(),
         disk_reserve_bytes: 0,
-        // The logs of all cores are open in one process.
+        // Keep few files open per log, because the logs of all cores are open at once.
         segment_files_max: 8,
         ..Options::default()
     }
 }
 
-async fn go_on_alone(
+/// Reconfigures every log so that this node is the only member of its group, in the new `cluster`.
+async fn go_on_alone/*>force_single_member*/(
     rt: &Runtime,
     dir: &Path,
-    found: Found,
-    alone: (ClusterId, corelog_base::Member),
+    logs: ScannedLogs,
+    cluster: ClusterId,
+    metadata_replica: corelog_base::Member,
     placement: Placement,
 ) -> Result<(), Error> {
     let cores = u16::try_from(placement.journals.len()).map_err(Error::new)?;
@@ -287,7 +321,7 @@ async fn go_on_alone(
     let scanned = scanned.map_err(Error::new)?;
     let owner = |group: &corelog_log::RestoredGroup| core_of(group.group, cores);
     let shares = scanned.share_out(&placement.journals, placement.epoch, owner);
-    Ok(found.go_on_alone(rt, alone.0, alone.1, options, shares).await?)
+    Ok(logs.go_on_alone(rt, cluster, metadata_replica, options, shares).await?)
 }
 
 #[cfg(test)]
@@ -297,7 +331,8 @@ mod tests {
     use corelog_peers::{ClusterView, MemberInfo};
     use tokio::net::TcpListener;
 
-    /// So many nodes, of which the first ones decide about the metadata. This is the first one.
+    /// Returns a cluster of `nodes` members, of which the first `voters` vote. Node 1 is the local
+    /// node.
     fn cluster(id: u8, voters: i32, nodes: i32) -> ClusterView {
         let member = |node: i32| MemberInfo {
             node,
@@ -314,40 +349,40 @@ mod tests {
         }
     }
 
-    fn member(founded: &ClusterView) -> Member {
-        let mut member = Member::new().of(founded);
+    fn member(view: &ClusterView) -> Member {
+        let mut member = Member::new().of(view);
         member.incarnation = 101;
         member
     }
 
-    fn check((voters, nodes): (i32, i32), lost: &[i32], expected: Result<(), &str>) {
+    fn check(voters: i32, nodes: i32, lost: &[i32], expected: Result<(), &str>) {
         let member = member(&cluster(7, voters, nodes));
         let others: Vec<Peer> = member.all().skip(1).cloned().collect();
         match (judge(lost, &member, &others), expected) {
-            (Err(why), Err(says)) => assert!(why.to_string().contains(says), "{why}"),
-            (judged, expected) => assert_eq!(judged, expected.map_err(Error::new)),
+            (Err(error), Err(fragment)) => assert!(error.to_string().contains(fragment), "{error}"),
+            (actual, expected) => assert_eq!(actual, expected.map_err(Error::new)),
         }
     }
 
     #[test]
     fn a_cluster_is_given_up_as_a_whole_and_only_without_a_majority() {
-        check((3, 3), &[2, 3], Ok(()));
-        check((2, 2), &[2], Ok(()));
-        check((3, 5), &[2, 3, 4, 5], Ok(()));
-        check((1, 2), &[2], Ok(()));
-        check((3, 3), &[2], Err("have a controller quorum without"));
-        check((3, 5), &[4, 5], Err("have a controller quorum without"));
-        check((5, 5), &[3, 4, 5], Err("say --lost 2,3,4,5 there"));
-        check((3, 3), &[1, 2, 3], Err("node 1 is no other member"));
-        check((3, 3), &[], Err("have a controller quorum without"));
+        check(3, 3, &[2, 3], Ok(()));
+        check(2, 2, &[2], Ok(()));
+        check(3, 5, &[2, 3, 4, 5], Ok(()));
+        check(1, 2, &[2], Ok(()));
+        check(3, 3, &[2], Err("have a controller quorum without"));
+        check(3, 5, &[4, 5], Err("have a controller quorum without"));
+        check(5, 5, &[3, 4, 5], Err("pass --lost 2,3,4,5 there"));
+        check(3, 3, &[1, 2, 3], Err("node 1 is not one of the other members"));
+        check(3, 3, &[], Err("have a controller quorum without"));
     }
 
-    /// Somebody is at each other member's name, and says nothing.
+    /// Each other member's address accepts connections and closes them without a response.
     #[tokio::test(flavor = "local")]
     async fn after_a_try_that_was_cut_short_only_the_copy_can_join_the_others_again() {
         let rt = &Runtime::housekeeping();
-        let somebody = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let name = somebody.local_addr().unwrap().to_string();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let name = listener.local_addr().unwrap().to_string();
         let mut member = member(&cluster(7, 3, 3));
         member
             .voters
@@ -359,7 +394,7 @@ mod tests {
             cluster: ClusterId([7; 16]),
         };
         let credentials = Credentials::default();
-        for (recovers, way_back) in [
+        for (recovers, remedy) in [
             (None, "start this one again"),
             (Some(ClusterId([8; 16])), "put back the copy"),
         ] {
@@ -367,29 +402,29 @@ mod tests {
             let gone = are_gone(rt, identity, &member, &others, &credentials);
             let hangs_up = async {
                 loop {
-                    drop(somebody.accept().await);
+                    drop(listener.accept().await);
                 }
             };
-            let why = tokio::select! {
+            let error = tokio::select! {
                 gone = gone => gone.unwrap_err().to_string(),
                 () = hangs_up => unreachable!(),
             };
             assert!(
-                why.contains(way_back) && why.contains(NEEDS_SECRET),
-                "{why}"
+                error.contains(remedy) && error.contains(NEEDS_SECRET),
+                "{error}"
             );
         }
     }
 
     #[test]
     fn a_node_that_was_recovered_is_known_by_its_data() {
-        let founded = cluster(7, 3, 3);
-        let mine = member(&founded);
+        let view = cluster(7, 3, 3);
+        let local = member(&view);
         let identity = Identity {
             node: NodeId(1),
-            cluster: ClusterId(founded.cluster),
+            cluster: ClusterId(view.cluster),
         };
-        let says = |cluster, incarnation| Introduction {
+        let peer = |cluster, incarnation| Introduction {
             incarnation,
             name: "2:1".to_owned(),
             join: Vec::new(),
@@ -403,12 +438,12 @@ mod tests {
             history: None,
         };
         let seceded_to =
-            |cluster, incarnation| seceded_to(identity, &mine, &says(cluster, incarnation));
+            |cluster, incarnation| seceded_to(identity, &local, &peer(cluster, incarnation));
         let other = || Some(cluster(8, 1, 1));
         assert_eq!(seceded_to(other(), 102), Some(ClusterId([8; 16])));
-        // It has another disk, and has joined another cluster with it.
+        // The peer has joined another cluster with another disk.
         assert_eq!(seceded_to(other(), 99), None);
-        assert_eq!(seceded_to(Some(founded.clone()), 102), None);
+        assert_eq!(seceded_to(Some(view.clone()), 102), None);
         assert_eq!(seceded_to(None, 102), None);
     }
 }
