@@ -277,7 +277,7 @@ impl<'a> Server<'a> {
         let watching = monitor(
             self.rt,
             context,
-            (identity, member.clone()),
+            identity, member.clone(),
             link,
             introductions,
         );

@@ -101,7 +101,7 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
         "{said}"
     );
     assert_eq!(said.matches("NO REPLICA IS HERE").count(), 2, "{said}");
-    is_refused(&nodes[0], &["--lost", "4"], "no other member");
+    is_refused(&nodes[0], &["--lost", "4"], "not one of the other members");
     is_refused(&nodes[0], &["--lost", "2"], "quorum without");
     assert!(bytes(nodes[0].data()) == files, "a listing changes nothing");
     // One that was replaced already is not there.
@@ -154,7 +154,7 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
 fn a_majority_that_was_given_up_by_mistake_serves_on() {
     let (mut nodes, join, written) = three_with_records();
     nodes[0].kill();
-    is_refused(&nodes[0], &["--lost", "2,3"], "somebody answers at");
+    is_refused(&nodes[0], &["--lost", "2,3"], "a process responds at");
     nodes[1..].iter_mut().for_each(Node::kill);
     recover(&nodes[0], &["--lost", "2,3"]).unwrap();
     for node in &mut nodes[1..] {

@@ -4,7 +4,7 @@ use super::failover::until_healthy;
 use super::founding::{Node, cluster};
 use super::*;
 
-const OUTDATED: &str = "the data directory is older than what the other nodes have heard";
+const OUTDATED: &str = "the data directory is older than what the other nodes have received";
 
 /// Of a node that is stopped.
 fn backup(node: &Node) -> TempDir {
@@ -78,7 +78,7 @@ fn a_directory_that_was_replaced_by_mistake_brings_its_only_replicas_back() {
     nodes[2].stop();
     let empty = nodes[2].put_data(real);
     nodes[2].join(&join);
-    let why = nodes[2].says("has another data directory since");
+    let why = nodes[2].says("has used another data directory since");
     assert_eq!(nodes[2].ends(), Some(1));
     let reclaim = format!("log reclaim {}", nodes[2].data().display());
     assert!(why.contains(&reclaim) && !why.contains("empty"), "{why}");
@@ -98,7 +98,7 @@ fn a_directory_that_was_replaced_by_mistake_brings_its_only_replicas_back() {
     nodes[2].stop();
     let real = nodes[2].put_data(empty);
     nodes[2].join(&join);
-    nodes[2].says("has another data directory since");
+    nodes[2].says("has used another data directory since");
     assert_eq!(nodes[2].ends(), Some(1));
     nodes[2].put_data(real);
     nodes[2].join(&join);

@@ -284,7 +284,7 @@ async fn check_age(rt: &Runtime, plan: &Plan, stage: &Stage, order: &Order) -> R
         (_, Stage::Opened(opened, Some(transport), _), Some(peers)) => {
             let (quorum, epoch) = plan.quorum(opened);
             peers.directories.set_members_epoch(epoch);
-            compare(rt, (opened, transport), &plan.dir, quorum, &plan.staleness).await?;
+            compare(rt, opened, transport, &plan.dir, quorum, &plan.staleness).await?;
         }
         _ => {}
     }

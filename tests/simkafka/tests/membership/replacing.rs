@@ -18,14 +18,14 @@ fn a_member_without_its_data_takes_its_place_and_the_old_data_is_out() {
         assert_eq!(c.identity(), identity);
         let new = c.put_data(&old);
         c.join(join);
-        c.exits(1, "has another data directory since");
+        c.exits(1, "has used another data directory since");
         // The others have not forgotten it when they start again.
         for other in [&a, &b] {
             other.kill();
             other.join(&all);
         }
         c.join(join);
-        c.exits(1, "has another data directory since");
+        c.exits(1, "has used another data directory since");
         c.put_data(&new);
         c.join(join);
     }
@@ -37,7 +37,7 @@ fn a_member_that_is_heard_keeps_its_place() {
     let ([_, _, c], join) = world.cluster();
     let other = world.node();
     other.start(&format!("--join {join} {}", other.flags_as(&c.name())));
-    let heard = format!("has a connection with the node that is {} so far", c.name());
+    let heard = format!("is still connected to the previous node at {}", c.name());
     other.says(&heard);
     other.is_unready(&heard);
     assert_eq!(other.identity(), None);

@@ -6,7 +6,7 @@ use corelog_simkafka::Command;
 
 use crate::world::{Node, World};
 
-const OUTDATED: &str = "the data directory is older than what the other nodes have heard";
+const OUTDATED: &str = "the data directory is older than what the other nodes have received";
 
 /// Three nodes, whose only partition has 100 records.
 fn three(world: &World) -> ([Node; 3], String) {
