@@ -1,4 +1,4 @@
-//! Decides whether a group is due for compaction, and runs the passes that wait.
+//! Decides whether a group is due for compaction, and runs the queued passes.
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
@@ -25,10 +25,10 @@ impl<'a> Compactor<'a> {
         &self,
         group: GroupId,
         now: TimestampMs,
-        upto: Offset,
+        stable_end: Offset,
     ) -> Option<LogStart> {
         roll_if_due(self.log, group, now);
-        match self.compaction_due(group, now, upto)? {
+        match self.compaction_due(group, now, stable_end)? {
             Due::Nothing => None,
             Due::Start(start) => Some(start),
             Due::Ends => {
@@ -44,7 +44,7 @@ impl<'a> Compactor<'a> {
                 self.enqueue_compaction(Request {
                     group,
                     now,
-                    upto,
+                    upto: stable_end,
                     job,
                 });
                 None
@@ -52,22 +52,26 @@ impl<'a> Compactor<'a> {
         }
     }
 
-    fn compaction_due(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<Due> {
-        let clock = self.log.rt.now();
-        self.log.with(|c| {
-            let state = c.groups.get_mut(&group)?;
-            let due = CompactionPlanner::new(state).compaction_due(group, now, upto);
-            if matches!(due, Due::Nothing | Due::Ends) || c.disk.is_short() {
-                return Some(due);
+    /// Returns the next step of a group's compaction. Returns `None` if the group is unknown, or if
+    /// compaction must wait for another replica that copies the group's segments.
+    fn compaction_due/*>next_step*/(&self, group: GroupId, now: TimestampMs, stable_end: Offset) -> Option<Due> {
+        let monotonic_now = self.log.rt.now();
+        self.log.with(|core| {
+            let state = core.groups.get_mut(&group)?;
+            let step = CompactionPlanner::new(state).compaction_due(group, now, stable_end);
+            // When disk space is short, compaction doesn't wait for a replica that copies segments.
+            if matches!(step, Due::Nothing | Due::Ends) || core.disk.is_short() {
+                return Some(step);
             }
-            let bytes = state.segments.bytes();
-            let waits = state.loan.holds_back_pass(clock, bytes);
-            (!waits).then_some(due)
+            let log_bytes = state.segments.bytes();
+            let must_wait = state.loan.holds_back_pass(monotonic_now, log_bytes);
+            (!must_wait).then_some(step)
         })
     }
 
-    fn enqueue_compaction(&self, request: Request) {
-        if self.log.with(|c| c.compaction.push(request)) {
+    /// Queues a pass, and starts the task that runs the queue unless it is running.
+    fn enqueue_compaction/*>enqueue_pass*/(&self, request: Request) {
+        if self.log.with(|core| core.compaction.push(request)) {
             let log = self.log.clone();
             self.log.start_work(WorkKind::Compaction, async move {
                 Compactor::new(&log).compact_waiting().await
@@ -75,11 +79,12 @@ impl<'a> Compactor<'a> {
         }
     }
 
-    async fn compact_waiting(&self) {
+    /// Runs the queued passes until the queue is empty or the log stops.
+    async fn compact_waiting/*>run_queued_passes*/(&self) {
         loop {
             let next = self
                 .log
-                .with(|c| c.compaction.next().filter(|_| !c.disk.is_stopping()));
+                .with(|core| core.compaction.next().filter(|_| !core.disk.is_stopping()));
             let Some(request) = next else {
                 return;
             };
@@ -87,28 +92,30 @@ impl<'a> Compactor<'a> {
         }
     }
 
-    async fn compact_now(&self, request: Request) {
+    /// Runs one requested pass if it is still due, and counts its outcome.
+    async fn compact_now/*>run_pass*/(&self, request: Request) {
         let Request {
             group,
             now,
-            upto,
+            upto: stable_end,
             job,
         } = request;
-        let Some(Due::Pass(mut plan)) = self.compaction_due(group, now, upto) else {
+        // Plan again, because the segments may have changed while the request was queued.
+        let Some(Due::Pass(mut plan)) = self.compaction_due(group, now, stable_end) else {
             return;
         };
         plan.stamp = self.log.stamp_at(now);
         match CompactionPass::new(self.log, &plan, job).run().await {
-            Ok(()) => self.log.with(|c| {
-                c.stats.compaction.passes += 1;
-                if let Some(state) = c.groups.get_mut(&group) {
+            Ok(()) => self.log.with(|core| {
+                core.stats.compaction.passes += 1;
+                if let Some(state) = core.groups.get_mut(&group) {
                     state.loan.note_pass();
                 }
             }),
             Err(error) => {
-                self.log.with(|c| c.stats.compaction.given_up += 1);
+                self.log.with(|core| core.stats.compaction.given_up += 1);
                 match error.kind {
-                    // The group was trimmed or removed, or the log ends.
+                    // The group was trimmed or removed, or the log is stopping.
                     Kind::OutOfRange | Kind::NoSuchGroup | Kind::Closed | Kind::Fenced => {}
                     _ => tracing::warn!(
                         partition = self.log.name(group),

@@ -1,13 +1,13 @@
-//! The hash by which a pass knows keys: SipHash-2-4 with 128 bits, so that nobody who does not know the
-//! pass's own secret finds two keys with one hash.
+//! The hash that identifies record keys in a compaction pass: SipHash-2-4 with 128 bits. Nobody can
+//! construct two keys with the same hash without the secret of the pass.
 
 use siphasher::sip128::SipHasher24;
 
-/// Drawn for each pass.
+/// The secret 128-bit key of SipHash, chosen at random for each pass.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct HashKey(pub u64, pub u64);
+pub(super) struct HashKey/*>SipHashKey*/(pub u64, pub u64);
 
-/// The hash of some bytes.
+/// Returns the 128-bit SipHash-2-4 of `bytes`.
 pub(super) fn siphash(key: HashKey, bytes: &[u8]) -> [u64; 2] {
     let hash = SipHasher24::new_with_keys(key.0, key.1).hash(bytes);
     [hash.h1, hash.h2]
@@ -17,15 +17,15 @@ pub(super) fn siphash(key: HashKey, bytes: &[u8]) -> [u64; 2] {
 mod tests {
     use super::*;
 
-    /// Of the reference code's own vectors: key 00 to 0f, input 00, 01, 02...
+    /// The test vectors of the reference implementation: key 00 to 0f, input 00, 01, 02 and so on.
     #[test]
     fn the_reference_vectors() {
         let key = HashKey(0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908);
         let check = |length: u8, expected: [u8; 16]| {
             let input: Vec<u8> = (0..length).collect();
             let [first, second] = siphash(key, &input);
-            let found = [first.to_le_bytes(), second.to_le_bytes()].concat();
-            assert_eq!(found, expected, "{length}");
+            let actual = [first.to_le_bytes(), second.to_le_bytes()].concat();
+            assert_eq!(actual, expected, "{length}");
         };
         check(
             0,

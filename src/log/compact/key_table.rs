@@ -1,68 +1,77 @@
-//! The last offset of each key, by the key's hash, in a bounded table.
+//! A bounded hash table from record keys to their last offsets, like Kafka's `OffsetMap`.
 
 use corelog_base::Offset;
 
 use super::key_hash::HashKey;
 use crate::codec::{count, index};
 
-/// The hash, and the offset plus one; 0 is an empty slot.
-type Slot = [u64; 3];
+/// One slot of the table: two words of a key's hash, then its last offset plus one. The third word
+/// is 0 in an empty slot.
+type Slot/*>KeySlot*/ = [u64; 3];
 
 const SLOT_BYTES: u64 = size_of::<Slot>() as u64;
 const _: () = assert!(SLOT_BYTES == 24);
+/// The size of the smallest table, whatever its memory limit is.
 const SLOTS_MIN: u64 = 16;
 
-/// Open addressing, at most three quarters full. Two keys with one hash would count as one key: of
-/// 128 bits under a random key, that is less likely than a disk's silent error.
-pub(super) struct KeyTable {
+/// Maps the hash of each record key to the last offset of that key.
+///
+/// The table uses open addressing, and is at most three quarters full. Two keys with the same hash
+/// would count as one key. With 128 bits and a random secret, that is less likely than a silent
+/// disk error.
+pub(super) struct KeyTable/*>KeyOffsetTable*/ {
     slots: Vec<Slot>,
-    used: u64,
+    used/*>used_slots*/: u64,
+    /// The secret with which all record keys of this table are hashed.
     pub hash_key: HashKey,
 }
 
-/// Whether a key's offset was noted.
+/// Whether a key's offset was stored in the [`KeyTable`].
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Noted {
-    Yes,
-    /// The key is new, and there is no room.
-    Full,
+pub(super) enum Noted/*>InsertOutcome*/ {
+    Yes/*>Inserted*/,
+    /// The key is new, and the table is at its capacity.
+    Full/*>TableFull*/,
 }
 
 impl KeyTable {
-    /// For so many keys, but no more than `bytes_max` hold. The memory is touched as it fills.
-    pub(super) fn new(keys: u64, bytes_max: u64, hash_key: HashKey) -> Self {
-        let wanted = keys.saturating_add(keys / 2).max(SLOTS_MIN);
-        let slots = wanted.min(bytes_max / SLOT_BYTES).max(SLOTS_MIN);
+    /// Creates a table for `keys_max` keys, or for as many as fit into `bytes_max`. Its memory is
+    /// only touched as it fills.
+    pub(super) fn new(keys_max: u64, bytes_max: u64, hash_key: HashKey) -> Self {
+        // With 1.5 slots per key, the table stays below its limit of three quarters.
+        let wanted_slots = keys_max.saturating_add(keys_max / 2).max(SLOTS_MIN);
+        let slot_count = wanted_slots.min(bytes_max / SLOT_BYTES).max(SLOTS_MIN);
         Self {
-            slots: vec![[0; 3]; index(slots)],
+            slots: vec![[0; 3]; index(slot_count)],
             used: 0,
             hash_key,
         }
     }
 
-    /// The key's slot, or the empty one where it belongs.
-    fn place(&self, hash: [u64; 2]) -> usize {
-        let slots = self.slots.len();
-        let spread = u128::from(hash[0]) * u128::from(count(slots));
-        let mut at = index((spread >> 64) as u64);
-        // There is always an empty one.
+    /// Returns the index of the key's slot, or of the empty slot where the key belongs.
+    fn place/*>find_slot*/(&self, hash: [u64; 2]) -> usize {
+        let slot_count = self.slots.len();
+        // Multiplying and shifting maps the hash to a slot without a division.
+        let scaled_hash = u128::from(hash[0]) * u128::from(count(slot_count));
+        let mut slot_index = index((scaled_hash >> 64) as u64);
+        // The probing ends, because a quarter of the slots is always empty.
         loop {
-            let slot = &self.slots[at];
+            let slot = &self.slots[slot_index];
             if slot[2] == 0 || slot[..2] == hash {
-                return at;
+                return slot_index;
             }
-            at = (at + 1) % slots;
+            slot_index = (slot_index + 1) % slot_count;
         }
     }
 
-    /// Of a key that was noted before, the larger offset counts.
-    pub(super) fn note(&mut self, hash: [u64; 2], offset: Offset) -> Noted {
-        let at = self.place(hash);
-        let room = count(self.slots.len()) / 4 * 3;
-        let slot = &mut self.slots[at];
+    /// Records that a key occurs at `offset`. If the key is present, the larger offset is kept.
+    pub(super) fn note/*>insert*/(&mut self, hash: [u64; 2], offset: Offset) -> Noted {
+        let slot_index = self.place(hash);
+        let capacity = count(self.slots.len()) / 4 * 3;
+        let slot = &mut self.slots[slot_index];
         if slot[2] == 0 {
-            if self.used >= room {
+            if self.used >= capacity {
                 return Noted::Full;
             }
             self.used += 1;
@@ -72,7 +81,8 @@ impl KeyTable {
         Noted::Yes
     }
 
-    pub(super) fn last(&self, hash: [u64; 2]) -> Option<Offset> {
+    /// Returns the largest offset that was inserted for a key.
+    pub(super) fn last/*>last_offset*/(&self, hash: [u64; 2]) -> Option<Offset> {
         let offset = self.slots[self.place(hash)][2].checked_sub(1)?;
         Some(Offset(offset.cast_signed()))
     }
@@ -117,8 +127,8 @@ mod tests {
             }
         }
         assert_eq!(fitted, 75);
-        let known = hash(&table, 10);
-        assert_eq!(table.note(known, Offset(500)), Noted::Yes);
-        assert_eq!(table.last(known), Some(Offset(500)));
+        let existing_key = hash(&table, 10);
+        assert_eq!(table.note(existing_key, Offset(500)), Noted::Yes);
+        assert_eq!(table.last(existing_key), Some(Offset(500)));
     }
 }

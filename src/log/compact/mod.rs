@@ -1,20 +1,20 @@
-//! Compaction: of a group's sealed segments only the last record of each key stays.
+//! Log compaction: keeps only the last record of each key in a group's sealed segments.
 //!
-//! One pass at a time on a core, as a task among the others: it works in slices of a fraction of a
-//! millisecond, reads past the caches, and gives what takes longer to the thread for cold work. It
-//! never touches the newest segment, what consensus may still ask for, or what lies behind the last
-//! stable offset. See *Compaction* in the formats.
+//! A core runs one pass at a time, as an ordinary task. The pass works in time slices of a fraction
+//! of a millisecond, bypasses the block cache, and offloads longer work to the compute thread. It
+//! never touches the newest segment, entries that consensus may still request, or records beyond
+//! the last stable offset. See *Compaction* in `docs/internals/formats.md`.
 //!
 //! `Compactor` is the only entry point. It gets a plan from `CompactionPlanner`, queues the group,
 //! and runs a `CompactionPass`.
 
-mod batch;
+mod batch/*>batch_cleaner*/;
 pub(crate) mod compactor;
 mod key_hash;
 mod key_table;
 mod pass;
 mod plan;
-mod sink;
-mod source;
+mod sink/*>segment_writer*/;
+mod source/*>batch_reader*/;
 mod swap;
 mod time_slice;

@@ -1,4 +1,5 @@
-//! One pass: notes the last offset of each key, then writes what stays, segment after segment.
+//! One compaction pass: indexes the last offset of each key, and then rewrites the segments with
+//! the retained records.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -28,7 +29,7 @@ use crate::{Error, Kind, Log};
 /// pass indexes the same keys again if this one fails.
 pub(super) struct CompactionPass<'a> {
     plan: &'a Plan,
-    worker: Worker,
+    worker/*>cleaner*/: Worker,
     phase: PassPhase,
 }
 
@@ -54,7 +55,7 @@ impl<'a> CompactionPass<'a> {
             plan.segments.iter().all(|segment| segment.end.is_some()),
             "the ends of all planned segments are known"
         );
-        let bytes_max = log.with(|c| c.options.compaction_bytes_max);
+        let bytes_max = log.with(|core| core.options.compaction_bytes_max);
         let dirty_offsets = plan.end.0.saturating_sub(plan.clean.0);
         let keys_max = u64::try_from(dirty_offsets).unwrap_or(0);
         let hash_key = HashKey(log.rt.random(), log.rt.random());
@@ -71,27 +72,29 @@ impl<'a> CompactionPass<'a> {
         let outcome = self.index_and_rewrite().await;
         let Worker {
             log,
-            mut pace,
-            sieve,
+            pace: mut time_slice,
+            sieve: filter,
             ..
         } = self.worker;
-        log.with(|c| c.stats.compaction.removed_records += sieve.removed_records);
-        // Freeing the table takes long, so the thread for cold work does it. If that thread refuses
-        // the job, the table is freed all the same.
-        drop(pace.away(log.rt.compute(move || drop(sieve))).await);
+        log.with(|core| core.stats.compaction.removed_records += filter.removed_records);
+        // Freeing the table takes long, so the compute thread does it. If that thread refuses the
+        // job, the table is freed all the same.
+        drop(time_slice.away(log.rt.compute(move || drop(filter))).await);
         outcome
     }
 
+    /// Runs both phases of the pass.
     async fn index_and_rewrite(&mut self) -> Result<(), Error> {
         self.note_keys().await?;
-        for parts in &self.finish_indexing() {
-            let clean = self.begin_rewrite(parts);
-            self.rewrite_remaining(parts, clean).await?;
+        for segments in &self.finish_indexing() {
+            let clean_offset = self.begin_rewrite(segments);
+            self.rewrite_remaining(segments, clean_offset).await?;
         }
         Ok(())
     }
 
-    /// Closes the table of keys. Returns the lists of neighbours that each become one segment.
+    /// Closes the table of keys. Returns the lists of adjacent segments that are each merged into
+    /// one.
     fn finish_indexing(&mut self) -> Vec<Vec<SegmentMeta>> {
         assert_eq!(self.phase, PassPhase::Indexing, "keys are indexed once");
         let indexed_end = self.worker.sieve.mapped;
@@ -103,8 +106,9 @@ impl<'a> CompactionPass<'a> {
         self.plan.parts(indexed_end)
     }
 
-    /// Moves the pass beyond `parts`. Returns the clean offset for the segment that replaces them.
-    fn begin_rewrite(&mut self, parts: &[SegmentMeta]) -> Offset {
+    /// Moves the pass beyond `segments`. Returns the clean offset for the segment that replaces
+    /// them.
+    fn begin_rewrite(&mut self, segments: &[SegmentMeta]) -> Offset {
         let PassPhase::Rewriting {
             indexed_end,
             next_segment,
@@ -117,10 +121,10 @@ impl<'a> CompactionPass<'a> {
             "the table is closed"
         );
         assert!(
-            self.plan.segments[*next_segment..].starts_with(parts),
+            self.plan.segments[*next_segment..].starts_with(segments),
             "segments are rewritten in order"
         );
-        *next_segment += parts.len();
+        *next_segment += segments.len();
         let next = self.plan.segments.get(*next_segment);
         // Offsets are clean only when every record below them was compared with the table.
         if next.is_some_and(|segment| segment.base_offset < *indexed_end) {
@@ -130,19 +134,19 @@ impl<'a> CompactionPass<'a> {
         }
     }
 
-    /// Rewrites those of `parts` that retention has left, and starts over if it deletes more.
+    /// Rewrites the `segments` that retention has not deleted, and starts over if it deletes more.
     async fn rewrite_remaining(
         &mut self,
-        parts: &[SegmentMeta],
-        clean: Offset,
+        segments: &[SegmentMeta],
+        clean_offset: Offset,
     ) -> Result<(), Error> {
         loop {
-            let first = parts.iter().position(|part| !self.is_deleted(part));
-            let remaining = first.map_or(&[][..], |first| &parts[first..]);
+            let first = segments.iter().position(|segment| !self.is_deleted(segment));
+            let remaining = first.map_or(&[][..], |first| &segments[first..]);
             let open_transactions = self.worker.sieve.open.clone();
-            match self.rewrite(remaining, clean).await {
-                // Each repetition has fewer parts, and meets their transaction markers again.
-                Err(_) if remaining.first().is_some_and(|part| self.is_deleted(part)) => {
+            match self.rewrite(remaining, clean_offset).await {
+                // Each retry has fewer segments, and reads their transaction markers again.
+                Err(_) if remaining.first().is_some_and(|segment| self.is_deleted(segment)) => {
                     self.worker.sieve.open = open_transactions;
                 }
                 outcome => return outcome,
@@ -151,7 +155,7 @@ impl<'a> CompactionPass<'a> {
     }
 
     /// Fills the table with the keys of the dirty segments, until it is full.
-    async fn note_keys(&mut self) -> Result<(), Error> {
+    async fn note_keys/*>index_keys*/(&mut self) -> Result<(), Error> {
         for segment in self.plan.dirty_segments() {
             match self.note_segment(segment).await {
                 Ok(ControlFlow::Break(())) => break,
@@ -162,12 +166,12 @@ impl<'a> CompactionPass<'a> {
         Ok(())
     }
 
-    /// Breaks if the table of keys is full.
-    async fn note_segment(&mut self, segment: &SegmentMeta) -> Result<ControlFlow<()>, Error> {
+    /// Adds the dirty keys of one segment to the table. Returns `Break` if the table is full.
+    async fn note_segment/*>index_segment*/(&mut self, segment: &SegmentMeta) -> Result<ControlFlow<()>, Error> {
         assert_eq!(self.phase, PassPhase::Indexing, "the table is still open");
-        let mut source = self.open(segment).await?;
-        source.skip_to(self.plan.clean);
-        while let Some((header, batch)) = source.next(&mut self.worker.pace).await? {
+        let mut batches = self.open(segment).await?;
+        batches.skip_to(self.plan.clean);
+        while let Some((header, batch)) = batches.next(&mut self.worker.pace).await? {
             if !self.worker.note(&header, &batch).await {
                 return Ok(ControlFlow::Break(()));
             }
@@ -175,51 +179,53 @@ impl<'a> CompactionPass<'a> {
                 self.worker.pace.rest().await;
             }
         }
-        let end = source.segment.map().settled.next_offset;
+        let end = batches.segment.map().settled.next_offset;
         self.worker.sieve.mapped = self.worker.sieve.mapped.max(end);
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Writes what stays of some neighbours, and puts it in their place.
-    async fn rewrite(&mut self, parts: &[SegmentMeta], clean: Offset) -> Result<(), Error> {
+    /// Writes the retained records of adjacent segments into one new segment, which replaces them.
+    /// After a failure, the new file is removed unless it may be in use.
+    async fn rewrite/*>rewrite_segments*/(&mut self, segments: &[SegmentMeta], clean_offset: Offset) -> Result<(), Error> {
         let log = self.worker.log.clone();
-        let (Some(first), Some(last)) = (parts.first(), parts.last()) else {
+        let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
             return Ok(());
         };
         let first_map = self.open(first).await?.segment.map().clone();
         let last_map = self.open(last).await?.segment.map().clone();
         let generation = first.generation.checked_add(1);
         let generation = generation.ok_or_else(|| {
-            Error::new(Kind::OutOfRange, "count generations").group(self.plan.group)
+            Error::new(Kind::OutOfRange, "increment segment generation").group(self.plan.group)
         })?;
-        let map = SegmentMap::begin_compacted(&first_map, &last_map, generation, clean);
+        let map = SegmentMap::begin_compacted(&first_map, &last_map, generation, clean_offset);
         let path = self.plan.folder.segment(first.base_offset, generation);
-        let file = self.create(parts, &path).await?;
-        let mut sink = Sink::new(&log, self.worker.job.clone(), map, file, path.clone());
-        let written = match self.fill(parts, &mut sink).await {
+        let file = self.create(segments, &path).await?;
+        let mut writer = Sink::new(&log, self.worker.job.clone(), map, file, path.clone());
+        let written = match self.fill(segments, &mut writer).await {
             Ok(()) => {
-                let block = log.with(|c| c.block);
-                sink.finish(block, &mut self.worker.pace).await
+                let block = log.with(|core| core.block);
+                writer.finish(block, &mut self.worker.pace).await
             }
             Err(error) => Err(error),
         };
         let replaced = match written {
-            Ok(map) => replace(&log, self.plan, parts, map, &mut self.worker.pace).await,
+            Ok(map) => replace(&log, self.plan, segments, map, &mut self.worker.pace).await,
             Err(error) => Err(error),
         };
         if let Err(error) = replaced {
-            // Another log may have taken the group's place, with a file of this name.
+            // Another log may have replaced the group's log, and have a file of this name. After a
+            // fence, it is unknown whether the new map counts, so the file must stay.
             let hold = self
                 .worker
                 .pace
                 .away(log.hold_in_background(self.plan.group))
                 .await;
-            let is_left = log.with(|c| {
-                let state = c.groups.get(&self.plan.group);
-                let named = state.and_then(|g| g.segments.find(first.base_offset));
-                !c.disk.is_fenced() && named.is_none_or(|named| named.generation != generation)
+            let is_unused = log.with(|core| {
+                let state = core.groups.get(&self.plan.group);
+                let listed = state.and_then(|state| state.segments.find(first.base_offset));
+                !core.disk.is_fenced() && listed.is_none_or(|listed| listed.generation != generation)
             });
-            if is_left {
+            if is_unused {
                 self.worker
                     .pace
                     .away(remove_unused_file(&log.rt, &path))
@@ -231,17 +237,19 @@ impl<'a> CompactionPass<'a> {
         Ok(())
     }
 
-    /// Nobody removes the group's folder meanwhile, or puts another log's in its place: that may have a file of
-    /// this name.
-    async fn create(&mut self, parts: &[SegmentMeta], path: &Path) -> Result<File, Error> {
+    /// Creates the empty file for the segment that will replace `segments`.
+    ///
+    /// The group is held meanwhile. Otherwise its directory could be removed, or replaced by that
+    /// of another log with a file of this name.
+    async fn create/*>create_segment_file*/(&mut self, segments: &[SegmentMeta], path: &Path) -> Result<File, Error> {
         let log = self.worker.log.clone();
         let hold = self
             .worker
             .pace
             .away(log.hold_in_background(self.plan.group))
             .await;
-        let known = log.with(|c| c.still_there(self.plan.group, parts));
-        let made = match known {
+        let unchanged = log.with(|core| core.still_there(self.plan.group, segments));
+        let created = match unchanged {
             Ok(()) => self
                 .worker
                 .pace
@@ -251,18 +259,18 @@ impl<'a> CompactionPass<'a> {
             Err(error) => Err(error),
         };
         log.release_hold(hold);
-        made
+        created
     }
 
-    /// Writes the records of `parts` that stay to `sink`.
-    async fn fill(&mut self, parts: &[SegmentMeta], sink: &mut Sink) -> Result<(), Error> {
-        for segment in parts {
-            let mut source = self.open(segment).await?;
-            while let Some((header, batch)) = source.next(&mut self.worker.pace).await? {
+    /// Writes the retained records of `segments` to `writer`.
+    async fn fill/*>write_retained*/(&mut self, segments: &[SegmentMeta], writer: &mut Sink) -> Result<(), Error> {
+        for segment in segments {
+            let mut batches = self.open(segment).await?;
+            while let Some((header, batch)) = batches.next(&mut self.worker.pace).await? {
                 match self.worker.left_of(&header, &batch).await {
                     Left::Nothing => {}
-                    Left::Whole => sink.put(&batch, &mut self.worker.pace).await?,
-                    Left::Batch(left) => sink.put(&left, &mut self.worker.pace).await?,
+                    Left::Whole => writer.put(&batch, &mut self.worker.pace).await?,
+                    Left::Batch(filtered) => writer.put(&filtered, &mut self.worker.pace).await?,
                 }
                 if self.worker.pace.is_over() {
                     self.worker.pace.rest().await;
@@ -272,8 +280,8 @@ impl<'a> CompactionPass<'a> {
         Ok(())
     }
 
-    /// Opens a segment of the plan, and gives the sieve its aborted transactions.
-    async fn open(&mut self, segment: &SegmentMeta) -> Result<Source, Error> {
+    /// Opens a segment of the plan, and loads its aborted transactions into the filter.
+    async fn open/*>open_segment*/(&mut self, segment: &SegmentMeta) -> Result<Source, Error> {
         let log = self.worker.log.clone();
         let reader = GroupReader::new(&log, self.plan.group);
         let opened = self
@@ -285,31 +293,31 @@ impl<'a> CompactionPass<'a> {
         if map.generation != segment.generation || !map.sealed {
             return Err(Error::new(Kind::OutOfRange, "compact").group(self.plan.group));
         }
-        let from = map.base_offset;
-        let upto = map.settled.next_offset;
-        let (mut aborted, aside) = log.checkpoints.with(|c| {
-            let known = c.aborted(self.plan.group, from, upto);
-            (known, c.aborted_aside(self.plan.group, from, upto))
+        let start = map.base_offset;
+        let end = map.settled.next_offset;
+        let (mut aborted, aside) = log.checkpoints.with(|checkpoints| {
+            let in_memory = checkpoints.aborted(self.plan.group, start, end);
+            (in_memory, checkpoints.aborted_aside(self.plan.group, start, end))
         });
         let aside_files = AsideFiles::new(&log, self.plan.group);
         for file in aside {
             let read = aside_files.read(file.last);
-            if let Some(aside) = self.worker.pace.away(read).await? {
-                let more = log.checkpoints.with(|c| c.read_aborted(&aside, from, upto));
-                aborted.extend(more);
+            if let Some(contents) = self.worker.pace.away(read).await? {
+                let from_file = log.checkpoints.with(|checkpoints| checkpoints.read_aborted(&contents, start, end));
+                aborted.extend(from_file);
             }
         }
         self.worker.sieve.set_aborted(aborted);
         Ok(Source::new(&log, opened.with_job(Some(&self.worker.job))))
     }
 
-    /// Whether retention has deleted a segment of the plan. The pass goes on without it: under a steady load, the oldest
-    /// segment may go during every pass.
+    /// Whether retention has deleted a segment of the plan. The pass continues without it, because
+    /// under a steady load the oldest segment may be deleted during every pass.
     fn is_deleted(&self, segment: &SegmentMeta) -> bool {
-        self.worker.log.with(|c| {
-            c.group(self.plan.group).is_ok_and(|state| {
-                let is_below = |end: SegmentEnd| end.last.next_offset <= state.flushed_start.offset;
-                segment.end.is_some_and(is_below)
+        self.worker.log.with(|core| {
+            core.group(self.plan.group).is_ok_and(|state| {
+                let is_below_start = |end: SegmentEnd| end.last.next_offset <= state.flushed_start.offset;
+                segment.end.is_some_and(is_below_start)
                     && state.segments.find(segment.base_offset).is_none()
             })
         })

@@ -1,4 +1,4 @@
-//! When a group is due for a pass, and over what.
+//! Decides when a group is due for a compaction pass, and which segments the pass covers.
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
@@ -9,41 +9,50 @@ use crate::segment::meta::{SegmentEnd, SegmentMeta};
 use crate::settle::rollover::before;
 use crate::state::group::Group;
 
-/// Segments are merged only within so many offsets: Kafka counts them from the first. One with fillers may have more.
-const SPAN_MAX: i64 = i32::MAX as i64;
+/// The most offsets that a merged segment may span, because Kafka stores offsets relative to the
+/// segment's first. A single segment with filler batches may span more.
+const SPAN_MAX/*>MERGED_OFFSET_SPAN_MAX*/: i64 = i32::MAX as i64;
 
-/// A pass over a group. Owns all that it needs.
+/// The denominator of a ratio in parts per million.
+const PARTS_PER_MILLION: u128 = 1_000_000;
+
+/// The segments and settings of one compaction pass. It borrows nothing from the group.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct Plan/*>CompactionPlan*/ {
     pub group: GroupId,
-    pub folder: Folder,
+    pub folder/*>dir*/: Folder,
+    /// The time by which the pass decides whether tombstones and markers have expired.
     pub now: TimestampMs,
-    /// Tombstones that this pass finds are kept from then on. It is `now` or later.
-    pub stamp: TimestampMs,
+    /// The time from which `delete.retention.ms` counts for the tombstones that this pass finds. It
+    /// is `now` or later.
+    pub stamp/*>horizon_base*/: TimestampMs,
     pub config: CompactionConfig,
+    /// The size up to which adjacent segments are merged.
     pub segment_bytes_max: u64,
-    /// Records below were deleted.
-    pub start: Offset,
-    /// Earlier passes have looked at every record below.
-    pub clean: Offset,
-    /// From the first on.
+    /// The flushed log start offset. Records below it were deleted.
+    pub start/*>log_start*/: Offset,
+    /// The first dirty offset. Earlier passes have processed every record below it.
+    pub clean/*>clean_offset*/: Offset,
+    /// The segments to compact, in order, beginning with the first of the log.
     pub segments: Vec<SegmentMeta>,
-    /// Where the last of them ends.
-    pub end: Offset,
+    /// The exclusive end of the last planned segment.
+    pub end/*>end_offset*/: Offset,
 }
 
-/// What a group needs.
+/// The next thing to do for the compaction of a group.
 #[derive(Debug)]
-pub(super) enum Due {
-    Nothing,
-    /// The maps of some segments were not read since the start.
-    Ends,
-    /// The log must begin here first: consensus could still ask for what is to be compacted.
-    Start(LogStart),
-    Pass(Plan),
+pub(super) enum Due/*>CompactionStep*/ {
+    /// No pass is due, or none can run yet.
+    Nothing/*>Idle*/,
+    /// The maps of some segments were not read since startup, and must be read first.
+    Ends/*>LoadSegmentEnds*/,
+    /// The log start must move here first, because consensus could still request the entries that
+    /// are to be compacted.
+    Start/*>MoveLogStart*/(LogStart),
+    Pass/*>RunPass*/(Plan),
 }
 
-/// Decides from a group's state in memory whether it is due for compaction, and over what.
+/// Decides from a group's state in memory whether it is due for compaction, and which segments.
 pub(super) struct CompactionPlanner<'a> {
     state: &'a Group,
 }
@@ -53,55 +62,58 @@ impl<'a> CompactionPlanner<'a> {
         Self { state }
     }
 
-    /// `upto`: records from there on may belong to open transactions.
-    pub(super) fn compaction_due(&self, id: GroupId, now: TimestampMs, upto: Offset) -> Due {
+    /// Returns the next step of the group's compaction. Records from `stable_end` on may belong to
+    /// open transactions, and are not compacted.
+    pub(super) fn compaction_due/*>next_step*/(&self, group: GroupId, now: TimestampMs, stable_end: Offset) -> Due {
         let Some(config) = self.state.config.compaction else {
             return Due::Nothing;
         };
-        let usable = Framing::of(id) == Framing::Kafka
+        let is_eligible = Framing::of(group) == Framing::Kafka
             && self.state.corruption.is_empty()
             && !self.state.is_removed();
-        if !usable {
+        if !is_eligible {
             return Due::Nothing;
         }
-        let older = self.state.segments.older();
-        if older.iter().any(|s| s.end.is_none()) {
+        let older_segments = self.state.segments.older();
+        if older_segments.iter().any(|segment| segment.end.is_none()) {
             return Due::Ends;
         }
-        // A merged segment would cover a gap, which nobody could tell from compacted records afterwards. Without a list
-        // of aborted transactions, their records would replace committed ones.
+        // A merged segment would cover a gap, which would then look like records that compaction
+        // has removed. Without the list of aborted transactions, aborted records would replace
+        // committed ones.
         if self.state.first_gap().is_some() || self.state.has_lost_aside() {
             return Due::Nothing;
         }
-        let mut segments = self.compactable(older, config, now, upto);
+        let mut segments = self.compactable(older_segments, config, now, stable_end);
         if !self.is_worth_it(&segments, config, now) {
             return Due::Nothing;
         }
-        let Some(SegmentEnd { last: wanted, .. }) = segments.last().and_then(|s| s.end) else {
+        let Some(SegmentEnd { last: desired_end, .. }) = segments.last().and_then(|segment| segment.end) else {
             return Due::Nothing;
         };
-        // Moving the start takes time, and producers close more segments meanwhile. So a pass takes what the start has
-        // passed already. If it asked for a newer start first, it would never run under a steady load.
-        segments.retain(|s| {
-            s.end
+        // Moving the log start takes time, and producers fill more segments meanwhile. So a pass
+        // takes the segments that the start has already passed. If it requested a newer start
+        // first, it would never run under a steady load.
+        segments.retain(|segment| {
+            segment.end
                 .is_some_and(|end| end.last.index < self.state.flushed_start.index)
         });
-        let passed = segments.last().and_then(|s| s.end).map(|end| end.last);
-        let Some(last) = passed.filter(|last| last.next_offset > self.state.segments.clean())
+        let last_below_start = segments.last().and_then(|segment| segment.end).map(|end| end.last);
+        let Some(last) = last_below_start.filter(|last| last.next_offset > self.state.segments.clean())
         else {
-            return if wanted.index >= self.state.start.index {
+            return if desired_end.index >= self.state.start.index {
                 Due::Start(LogStart {
-                    index: wanted.index.next(),
-                    term_before: wanted.term,
+                    index: desired_end.index.next(),
+                    term_before: desired_end.term,
                     offset: self.state.start.offset,
                 })
             } else {
-                // That start is not flushed yet.
+                // The log start has moved far enough, but is not flushed yet.
                 Due::Nothing
             };
         };
         Due::Pass(Plan {
-            group: id,
+            group,
             folder: self.state.segments.folder(),
             now,
             stamp: now,
@@ -114,85 +126,91 @@ impl<'a> CompactionPlanner<'a> {
         })
     }
 
-    fn compactable(
+    /// Returns the leading segments that end at or below `stable_end`, and are clean or older than
+    /// `min.compaction.lag.ms`.
+    fn compactable/*>compactable_segments*/(
         &self,
-        older: &[SegmentMeta],
+        older_segments: &[SegmentMeta],
         config: CompactionConfig,
         now: TimestampMs,
-        upto: Offset,
+        stable_end: Offset,
     ) -> Vec<SegmentMeta> {
-        let young = before(now, config.lag_min);
-        let fits = |end: SegmentEnd| {
-            let known = end.last.next_offset <= self.state.segments.clean();
-            let rests = config.lag_min.is_zero() || known || end.max_timestamp <= young;
-            end.last.next_offset <= upto && rests
+        let timestamp_max = before(now, config.lag_min);
+        let is_compactable = |end: SegmentEnd| {
+            let is_clean = end.last.next_offset <= self.state.segments.clean();
+            let is_old_enough = config.lag_min.is_zero() || is_clean || end.max_timestamp <= timestamp_max;
+            end.last.next_offset <= stable_end && is_old_enough
         };
-        let fit = older.iter().take_while(|s| s.end.is_some_and(fits));
-        fit.copied().collect()
+        let compactable = older_segments.iter().take_while(|segment| segment.end.is_some_and(is_compactable));
+        compactable.copied().collect()
     }
 
-    fn is_worth_it(
+    /// Whether the dirty share of `segments` exceeds `min.cleanable.dirty.ratio`, or the oldest
+    /// dirty segment has reached `max.compaction.lag.ms`.
+    fn is_worth_it/*>needs_pass*/(
         &self,
         segments: &[SegmentMeta],
         config: CompactionConfig,
         now: TimestampMs,
     ) -> bool {
-        let is_dirty = |s: &&SegmentMeta| {
-            s.end
-                .is_some_and(|e| e.last.next_offset > self.state.segments.clean())
+        let is_dirty = |segment: &&SegmentMeta| {
+            segment.end
+                .is_some_and(|end| end.last.next_offset > self.state.segments.clean())
         };
-        let total: u64 = segments.iter().map(|s| s.bytes).sum();
-        let dirty: u64 = segments.iter().filter(is_dirty).map(|s| s.bytes).sum();
-        if dirty == 0 {
+        let total_bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
+        let dirty_bytes: u64 = segments.iter().filter(is_dirty).map(|segment| segment.bytes).sum();
+        if dirty_bytes == 0 {
             return false;
         }
-        let share = u128::from(dirty) * 1_000_000;
-        let enough = share > u128::from(total) * u128::from(config.dirty_ppm_min);
-        let oldest = segments.iter().find(is_dirty).and_then(|s| s.end);
-        let late = match (config.lag_max, oldest) {
+        let scaled_dirty_bytes = u128::from(dirty_bytes) * PARTS_PER_MILLION;
+        let is_dirty_enough = scaled_dirty_bytes > u128::from(total_bytes) * u128::from(config.dirty_ppm_min);
+        let oldest_dirty = segments.iter().find(is_dirty).and_then(|segment| segment.end);
+        let is_overdue = match (config.lag_max, oldest_dirty) {
             (Some(lag), Some(end)) => end.begun <= before(now, lag),
             _ => false,
         };
-        enough || late
+        is_dirty_enough || is_overdue
     }
 }
 
 impl Plan {
-    /// The segments with records that no earlier pass has seen.
+    /// Returns the segments with records that no earlier pass has processed.
     pub(super) fn dirty_segments(&self) -> impl Iterator<Item = &SegmentMeta> {
-        let is_dirty = |s: &&SegmentMeta| s.end.is_some_and(|e| e.last.next_offset > self.clean);
+        let is_dirty = |segment: &&SegmentMeta| segment.end.is_some_and(|end| end.last.next_offset > self.clean);
         self.segments.iter().filter(is_dirty)
     }
 
-    /// The most that the pass reads and writes: the dirty segments for their keys, and then all.
+    /// Returns the most bytes that the pass transfers. It reads the dirty segments for their keys,
+    /// and then reads and writes all segments.
     pub(super) fn disk_bytes_max(&self) -> u64 {
         let dirty_bytes: u64 = self.dirty_segments().map(|segment| segment.bytes).sum();
-        dirty_bytes + 2 * self.segments.iter().map(|s| s.bytes).sum::<u64>()
+        dirty_bytes + 2 * self.segments.iter().map(|segment| segment.bytes).sum::<u64>()
     }
 
-    /// Neighbours that become one segment.
-    pub(super) fn parts(&self, mapped: Offset) -> Vec<Vec<SegmentMeta>> {
-        let mut all: Vec<Vec<SegmentMeta>> = Vec::new();
-        let mut bytes = 0;
-        let reached = self.segments.iter().take_while(|s| s.base_offset < mapped);
-        for segment in reached {
-            let first = all.last().and_then(|part| part.first());
+    /// Splits the segments that begin below `indexed_end` into lists of adjacent segments. Each
+    /// list is merged into one compacted segment.
+    pub(super) fn parts/*>merge_lists*/(&self, indexed_end: Offset) -> Vec<Vec<SegmentMeta>> {
+        let mut lists: Vec<Vec<SegmentMeta>> = Vec::new();
+        let mut list_bytes = 0;
+        let indexed = self.segments.iter().take_while(|segment| segment.base_offset < indexed_end);
+        for segment in indexed {
+            let first = lists.last().and_then(|list| list.first());
             let fits = first.is_some_and(|first| {
-                let end = segment.end.map_or(Offset(i64::MAX), |e| e.last.next_offset);
+                let end = segment.end.map_or(Offset(i64::MAX), |end| end.last.next_offset);
                 let span = end.0.saturating_sub(first.base_offset.0);
-                bytes + segment.bytes <= self.segment_bytes_max && span <= SPAN_MAX
+                list_bytes + segment.bytes <= self.segment_bytes_max && span <= SPAN_MAX
             });
-            match all.last_mut() {
-                Some(part) if fits => {
-                    bytes += segment.bytes;
-                    part.push(*segment);
+            match lists.last_mut() {
+                Some(list) if fits => {
+                    list_bytes += segment.bytes;
+                    list.push(*segment);
                 }
                 _ => {
-                    bytes = segment.bytes;
-                    all.push(vec![*segment]);
+                    list_bytes = segment.bytes;
+                    lists.push(vec![*segment]);
                 }
             }
         }
-        all
+        lists
     }
 }

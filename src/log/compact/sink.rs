@@ -1,4 +1,5 @@
-//! Writing a compacted segment and its map, up to the moment at which it may replace others.
+//! Writes a compacted segment and builds its map, up to the point where it can replace the original
+//! segments.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,22 +14,23 @@ use crate::segment::framing::Framing;
 use crate::segment::map::SegmentMap;
 use crate::{Error, Log};
 
-/// Written at once: copying and summing it is part of one slice.
-const PIECE_BYTES: usize = 256 << 10;
+/// The size of one write. Copying and checksumming this much is part of one time slice.
+const PIECE_BYTES/*>WRITE_BUFFER_BYTES*/: usize = 256 << 10;
 
-pub(super) struct Sink {
+/// Buffers the retained batches, writes them to a new segment file, and builds that segment's map.
+pub(super) struct Sink/*>CompactedSegmentWriter*/ {
     log: Log,
     job: DiskJob,
     path: PathBuf,
     file: File,
     map: SegmentMap,
-    /// What is not written yet, from `written` on.
+    /// The bytes that are not written yet. They belong at position `written_bytes`.
     buf: AlignedBuf,
-    written: u64,
+    written/*>written_bytes*/: u64,
 }
 
 impl Sink {
-    /// `map`: of a segment in which nothing is yet. The file is empty.
+    /// Creates a writer for an empty `file`, whose `map` has no batch yet.
     pub(super) fn new(log: &Log, job: DiskJob, map: SegmentMap, file: File, path: PathBuf) -> Self {
         Self {
             log: log.clone(),
@@ -41,67 +43,71 @@ impl Sink {
         }
     }
 
-    /// The next batch that stays.
-    pub(super) async fn put(&mut self, batch: &[u8], pace: &mut TimeSlice) -> Result<(), Error> {
+    /// Appends the next retained batch, and writes the buffer each time it is full.
+    pub(super) async fn put/*>append*/(&mut self, batch: &[u8], time_slice: &mut TimeSlice) -> Result<(), Error> {
         if let Some(unit) = Framing::Kafka.parse(batch) {
             self.map.add_left(&unit);
         }
         let mut rest = batch;
         while !rest.is_empty() {
-            let room = PIECE_BYTES - self.buf.len();
-            let (here, behind) = rest.split_at(rest.len().min(room));
-            self.buf.extend_from_slice(here);
-            rest = behind;
+            let free_bytes = PIECE_BYTES - self.buf.len();
+            let (fitting, overflow) = rest.split_at(rest.len().min(free_bytes));
+            self.buf.extend_from_slice(fitting);
+            rest = overflow;
             if self.buf.len() == PIECE_BYTES {
-                self.write(pace).await?;
+                self.write(time_slice).await?;
             }
         }
         Ok(())
     }
 
-    async fn write(&mut self, pace: &mut TimeSlice) -> Result<(), Error> {
+    /// Adds the checksums of the full buffer to the map, and writes the buffer.
+    async fn write/*>write_full_buffer*/(&mut self, time_slice: &mut TimeSlice) -> Result<(), Error> {
         self.map.extend(&self.buf);
         let buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
-        self.write_out(buf, pace).await
+        self.write_out(buf, time_slice).await
     }
 
-    async fn write_out(&mut self, buf: AlignedBuf, pace: &mut TimeSlice) -> Result<(), Error> {
+    /// Writes `buf` at the end of the file, and then reuses it as the empty buffer.
+    async fn write_out/*>write_buffer*/(&mut self, buf: AlignedBuf, time_slice: &mut TimeSlice) -> Result<(), Error> {
         let bytes = count(buf.len());
-        let (result, mut buf) = pace
+        let (result, mut buf) = time_slice
             .away(self.job.write(&self.file, buf, self.written))
             .await;
         result.map_err(|e| self.failed(e))?;
         self.written += bytes;
-        self.log.with(|c| c.stats.compaction.written_bytes += bytes);
+        self.log.with(|core| core.stats.compaction.written_bytes += bytes);
         buf.set_len(0);
         self.buf = buf;
         Ok(())
     }
 
-    fn failed(&self, error: io::Error) -> Error {
+    /// Adds the path and the group to an I/O error.
+    fn failed/*>write_error*/(&self, error: io::Error) -> Error {
         Error::io("write compacted segment", &self.path, error).group(self.map.group)
     }
 
-    /// Everything is durable under its own name, and nothing refers to it yet.
+    /// Writes the remaining bytes, seals the file, and returns its map. The data are durable then,
+    /// and no map on disk refers to them yet.
     pub(super) async fn finish(
         mut self,
-        block: u32,
-        pace: &mut TimeSlice,
+        block_bytes: u32,
+        time_slice: &mut TimeSlice,
     ) -> Result<SegmentMap, Error> {
         let mut buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
         self.map.extend(&buf);
-        buf.pad_to(index(u64::from(block)));
+        buf.pad_to(index(u64::from(block_bytes)));
         if !buf.is_empty() {
-            self.write_out(buf, pace).await?;
+            self.write_out(buf, time_slice).await?;
         }
-        assert_eq!(self.map.bytes, self.map.whole, "all that stays is written");
+        assert_eq!(self.map.bytes, self.map.whole, "all retained batches are written");
         #[cfg(debug_assertions)]
         if crate::planted::is_awake(crate::planted::Bug::ReplacesEarly) {
-            let cut = self.file.set_len(self.map.bytes);
-            pace.away(cut).await.map_err(|e| self.failed(e))?;
+            let truncation = self.file.set_len(self.map.bytes);
+            time_slice.away(truncation).await.map_err(|e| self.failed(e))?;
             return Ok(self.map);
         }
-        let sealed = pace.away(seal(&self.file, self.map.bytes)).await;
+        let sealed = time_slice.away(seal(&self.file, self.map.bytes)).await;
         sealed.map_err(|e| self.failed(e))?;
         Ok(self.map)
     }

@@ -1,4 +1,4 @@
-//! Puts a compacted segment in the place of those that it was made of.
+//! Replaces segments with the compacted segment that was made from them.
 
 use super::plan::Plan;
 use super::time_slice::TimeSlice;
@@ -9,52 +9,59 @@ use crate::segment::meta::SegmentMeta;
 use crate::settle::deletion::SegmentDeletion;
 use crate::{Error, Log};
 
-/// The new segment's file is durable; `map` says what it holds. On an error the old ones count,
-/// unless the log is fenced: then nobody knows what a power loss would leave.
-pub(super) async fn replace(
+/// Replaces `old_segments` with the compacted segment that `map` describes, and deletes their
+/// files. The new segment's file must be durable.
+///
+/// # Errors
+/// After an error the old segments remain valid, unless the log is fenced. In that case it is
+/// unknown which segments a power loss would leave.
+pub(super) async fn replace/*>replace_segments*/(
     log: &Log,
     plan: &Plan,
-    parts: &[SegmentMeta],
+    old_segments: &[SegmentMeta],
     map: SegmentMap,
-    pace: &mut TimeSlice,
+    time_slice: &mut TimeSlice,
 ) -> Result<(), Error> {
-    let hold = pace.away(log.hold_in_background(plan.group)).await;
-    let replaced = replace_held(log, plan, parts, map, pace).await;
+    let hold = time_slice.away(log.hold_in_background(plan.group)).await;
+    let replaced = replace_held(log, plan, old_segments, map, time_slice).await;
     log.release_hold(hold);
     replaced
 }
 
-async fn replace_held(
+/// Performs the steps of [`replace`] while the caller holds the group.
+async fn replace_held/*>replace_segments_held*/(
     log: &Log,
     plan: &Plan,
-    parts: &[SegmentMeta],
+    old_segments: &[SegmentMeta],
     mut map: SegmentMap,
-    pace: &mut TimeSlice,
+    time_slice: &mut TimeSlice,
 ) -> Result<(), Error> {
-    log.with(|c| c.still_there(plan.group, parts))?;
+    log.with(|core| core.still_there(plan.group, old_segments))?;
     let path = plan.folder.map(map.base_offset);
-    let folder = pace.away(log.rt.sync_dir(&plan.folder)).await;
-    folder.map_err(|e| Error::io("flush folder", &plan.folder, e))?;
-    let block = log.with(|c| c.block);
-    let beside = pace
-        .away(write_beside(&log.rt, &mut map, &path, block))
+    // The new file's name must be durable before a map refers to it.
+    let synced = time_slice.away(log.rt.sync_dir(&plan.folder)).await;
+    synced.map_err(|e| Error::io("flush directory", &plan.folder, e))?;
+    let block_bytes = log.with(|core| core.block);
+    let written = time_slice
+        .away(write_beside(&log.rt, &mut map, &path, block_bytes))
         .await;
-    beside.map_err(|e| Error::io("write compacted map", &path, e))?;
-    if let Err(error) = pace.away(put_in_place(&log.rt, &path)).await {
+    written.map_err(|e| Error::io("write compacted map", &path, e))?;
+    if let Err(error) = time_slice.away(put_in_place(&log.rt, &path)).await {
         let error = Error::io("replace segments", &path, error);
-        log.with(|c| c.fence(error.to_string()));
+        log.with(|core| core.fence(error.to_string()));
         log.wake.events.notify();
         return Err(error);
     }
-    log.with(|c| c.apply_compacted(plan.group, parts, map));
-    let deletion = SegmentDeletion::begin(log, plan.group, parts);
-    for (at, part) in parts.iter().enumerate() {
-        if at > 0 {
-            let map = plan.folder.map(part.base_offset);
-            pace.away(remove_unused_file(&log.rt, &map)).await;
+    log.with(|core| core.apply_compacted(plan.group, old_segments, map));
+    let deletion = SegmentDeletion::begin(log, plan.group, old_segments);
+    for (segment_index, old_segment) in old_segments.iter().enumerate() {
+        // The rename has already replaced the first segment's map.
+        if segment_index > 0 {
+            let map_path = plan.folder.map(old_segment.base_offset);
+            time_slice.away(remove_unused_file(&log.rt, &map_path)).await;
         }
-        let segment = plan.folder.segment(part.base_offset, part.generation);
-        pace.away(deletion.delete(&segment, part.bytes)).await;
+        let segment_path = plan.folder.segment(old_segment.base_offset, old_segment.generation);
+        time_slice.away(deletion.delete(&segment_path, old_segment.bytes)).await;
     }
     Ok(())
 }

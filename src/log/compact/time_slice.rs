@@ -1,4 +1,4 @@
-//! How long a pass holds the core: a slice, then everybody else's turn.
+//! Limits how long a compaction pass runs before it yields the core to other tasks.
 
 use std::future::Future;
 
@@ -7,14 +7,16 @@ use corelog_base::Monotonic;
 use crate::Log;
 use crate::scheduler::TIME_SLICE;
 
-/// The clock is looked at once in so many steps: a step takes a microsecond, more or less.
-const STEPS_A_LOOK: u32 = 16;
-/// Where no time passes, as in the simulator, this many end a slice.
-const STEPS_MAX: u32 = 2_048;
+/// The number of steps between two readings of the clock. A step takes about a microsecond.
+const STEPS_A_LOOK/*>STEPS_PER_CLOCK_CHECK*/: u32 = 16;
+/// The number of steps that end a slice even if no time passes, as in the simulator.
+const STEPS_MAX/*>STEPS_PER_SLICE_MAX*/: u32 = 2_048;
 
+/// Measures how long a compaction pass has run since it last yielded the core.
 pub(super) struct TimeSlice {
     log: Log,
-    since: Monotonic,
+    since/*>started_at*/: Monotonic,
+    /// The number of records and batches processed in this slice.
     steps: u32,
 }
 
@@ -27,9 +29,10 @@ impl TimeSlice {
         }
     }
 
-    /// A step was made; true if it is time to [`TimeSlice::rest`].
+    /// Counts one short step of work. Returns true if the slice is used up, so that the caller
+    /// should call [`TimeSlice::rest`].
     #[must_use]
-    pub(super) fn is_over(&mut self) -> bool {
+    pub(super) fn is_over/*>count_step*/(&mut self) -> bool {
         self.steps += 1;
         if self.steps.is_multiple_of(STEPS_A_LOOK)
             && self.log.rt.now().since(self.since) >= TIME_SLICE
@@ -39,29 +42,29 @@ impl TimeSlice {
         self.steps >= STEPS_MAX
     }
 
-    /// The same after a step that takes long by itself.
+    /// Whether the slice is used up. Always reads the clock, so it suits a step that takes long.
     #[must_use]
-    pub(super) fn is_late(&self) -> bool {
+    pub(super) fn is_late/*>is_expired*/(&self) -> bool {
         self.log.rt.now().since(self.since) >= TIME_SLICE
     }
 
-    /// Lets others run.
-    pub(super) async fn rest(&mut self) {
-        let rest = self.log.rt.yield_now();
-        self.away(rest).await;
+    /// Lets other tasks run, and starts a new slice.
+    pub(super) async fn rest/*>yield_now*/(&mut self) {
+        let yielded = self.log.rt.yield_now();
+        self.away(yielded).await;
     }
 
-    /// Waits for something; the core is others' meanwhile.
-    pub(super) async fn away<T>(&mut self, waits: impl Future<Output = T>) -> T {
-        let held = self.log.rt.now().since(self.since);
-        let us = u64::try_from(held.as_micros()).unwrap_or(u64::MAX);
-        self.log.with(|c| {
-            let stats = &mut c.stats.compaction;
-            stats.held_us_max = stats.held_us_max.max(us);
+    /// Ends the slice and records its length, awaits `future`, and starts a new slice.
+    pub(super) async fn away/*>wait_for*/<T>(&mut self, future: impl Future<Output = T>) -> T {
+        let elapsed = self.log.rt.now().since(self.since);
+        let elapsed_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+        self.log.with(|core| {
+            let stats = &mut core.stats.compaction;
+            stats.held_us_max = stats.held_us_max.max(elapsed_us);
         });
-        let out = waits.await;
+        let output = future.await;
         self.since = self.log.rt.now();
         self.steps = 0;
-        out
+        output
     }
 }

@@ -18,10 +18,11 @@ pub(super) struct SegmentCursor<'a> {
     segment: &'a Segment,
     /// The verified bytes that were read last.
     window: Stretch,
-    /// The position of the unit that was returned last. None unless the last step returned one.
+    /// The position of the unit that was returned last. `None` unless the last step returned one.
     unit_position: Option<u64>,
     /// The position of the next unit.
     next_position: u64,
+    /// Whether each read from disk also starts to load the bytes that follow it.
     reads_ahead: bool,
 }
 
@@ -93,7 +94,7 @@ impl<'a> SegmentCursor<'a> {
     }
 
     /// Returns the positions of the next unit, or of its header, if the window lacks some of them.
-    pub(super) fn next_missing(&self) -> Option<Range<u64>> {
+    pub(super) fn next_missing/*>next_unbuffered_range*/(&self) -> Option<Range<u64>> {
         self.window
             .missing(self.segment.map().framing, self.next_position)
     }
@@ -145,6 +146,7 @@ impl<'a> EntryCursor<'a> {
             return Ok(None);
         }
         self.next_index = index.next();
+        // Entries that take no offset are stored in the map, and not in the segment's file.
         if let Some(entry) = map.bare_at(index) {
             return Ok(Some(entry.clone()));
         }

@@ -28,61 +28,62 @@ impl<'a> GroupReader<'a> {
     }
 
     /// Returns batches from memory, or a plan to read them from disk. See [`Log::read`].
-    pub(crate) fn batches(
+    pub(crate) fn batches/*>read_batches*/(
         &self,
         from: Offset,
-        upto: Offset,
+        end: Offset,
         bytes_max: u32,
-        first_whole: bool,
+        at_least_one: bool,
     ) -> Result<Read, Error> {
         let group = self.group;
-        self.log.with(|c| {
-            let state = c.group(group)?;
-            // Corruption at the end reaches further than what the log holds.
+        self.log.with(|core| {
+            let state = core.group(group)?;
+            // Check this before the range, because corruption may extend beyond the last entry in
+            // the log.
             if let Some(range) = state.corruption_at(from)
-                && (state.start.offset..upto).contains(&from)
+                && (state.start.offset..end).contains(&from)
             {
                 return Err(Error::corrupt("read", group, range));
             }
             if from < state.start.offset || from > state.last().next_offset {
                 return Err(Error::new(Kind::OutOfRange, "read").group(group));
             }
-            let upto = state.corruption_after(from).map_or(upto, |d| upto.min(d));
-            let upto = upto.min(state.last().next_offset);
-            if from >= upto {
+            let end = state.corruption_after(from).map_or(end, |corrupt_start| end.min(corrupt_start));
+            let end = end.min(state.last().next_offset);
+            if from >= end {
                 return Ok(Read::Ready(Vec::new()));
             }
-            let tail = state.read_tail(from, upto, bytes_max.into(), first_whole, Fillers::Last);
+            let tail = state.read_tail(from, end, bytes_max.into(), at_least_one, Fillers::Last);
             if let Some(parts) = tail {
                 return Ok(Read::Ready(parts));
             }
             Ok(Read::Disk(ReadPlan {
                 group,
                 from,
-                upto,
+                upto: end,
                 bytes_max,
-                first_whole,
+                first_whole: at_least_one,
             }))
         })
     }
 
     /// Returns entries from memory, or a plan to read them from disk. See [`Log::entries`].
-    pub(crate) fn entries(
+    pub(crate) fn entries/*>read_entries*/(
         &self,
         from: LogIndex,
         to: LogIndex,
         bytes_max: u32,
     ) -> Result<Entries, Error> {
         let group = self.group;
-        self.log.with(|c| {
-            let state = c.group(group)?;
+        self.log.with(|core| {
+            let state = core.group(group)?;
             if from < state.start.index || from > state.last().index {
                 return Err(Error::new(Kind::OutOfRange, "read entries").group(group));
             }
             if let Some(corruption) = state
                 .corruption
                 .iter()
-                .find(|d| d.first <= from && from <= d.last)
+                .find(|range| range.first <= from && from <= range.last)
             {
                 let range = corruption.base_offset..corruption.next_offset;
                 return Err(Error::corrupt("read entries", group, range));
@@ -106,26 +107,28 @@ impl<'a> GroupReader<'a> {
         loop {
             let (start, last) = self
                 .log
-                .with(|c| c.group(group).map(|g| (g.start, g.last())))?;
+                .with(|core| core.group(group).map(|state| (state.start, state.last())))?;
             if start.index > last.index {
                 return Ok((start, last.next_offset));
             }
-            let found = match self.entries(start.index, start.index.next(), 1) {
+            let result = match self.entries(start.index, start.index.next(), 1) {
                 Ok(Entries::Ready(entries)) => Ok(entries),
                 Ok(Entries::Disk(plan)) => plan.run(self.log).await,
                 Err(error) => Err(error),
             };
-            if self.log.with(|c| c.group(group).map(|g| g.start.index))? != start.index {
+            // The start may have moved during the read, which makes the result or the error
+            // obsolete.
+            if self.log.with(|core| core.group(group).map(|state| state.start.index))? != start.index {
                 continue;
             }
-            let lost = || Error::new(Kind::OutOfRange, "find log start").group(group);
-            let first = found?.into_iter().next().ok_or_else(lost)?;
+            let not_found = || Error::new(Kind::OutOfRange, "find log start").group(group);
+            let first = result?.into_iter().next().ok_or_else(not_found)?;
             return Ok((start, first.base_offset));
         }
     }
 
-    /// The segment that begins at `base_offset`.
-    pub(crate) async fn segment(&self, base_offset: Offset) -> Result<Segment, Error> {
+    /// Opens the segment that begins at `base_offset`, using the caches of maps and files.
+    pub(crate) async fn segment/*>open_segment*/(&self, base_offset: Offset) -> Result<Segment, Error> {
         let map = self.segment_map(base_offset).await?;
         let mut file = None;
         if map.bytes > 0 {
@@ -134,47 +137,50 @@ impl<'a> GroupReader<'a> {
         Ok(Segment::new(self.log, map, file))
     }
 
+    /// Returns the map of the segment that begins at `base_offset`, from memory or else from disk.
+    /// An unreadable map or a truncated segment file is reported to the broker.
     pub(crate) async fn segment_map(&self, base_offset: Offset) -> Result<Arc<SegmentMap>, Error> {
         let group = self.group;
-        let (known, folder) = self.log.with(|c| {
-            let state = c.group(group)?;
+        let (cached, dir) = self.log.with(|core| {
+            let state = core.group(group)?;
             let newest = state.segments.newest();
             let newest = newest.filter(|map| map.base_offset == base_offset).cloned();
-            let folder = state.segments.folder();
+            let dir = state.segments.folder();
             let meta = state.segments.find(base_offset);
             let id = meta
                 .map(|meta| meta.id(group))
                 .ok_or_else(|| Error::new(Kind::OutOfRange, "find segment").group(group))?;
-            Ok((newest.or_else(|| c.cache.map(id)), folder))
+            Ok((newest.or_else(|| core.cache.map(id)), dir))
         })?;
-        if let Some(map) = known {
+        if let Some(map) = cached {
             return Ok(map);
         }
-        self.log.with(|c| c.stats.disk_reads += 1);
-        let map = match read_map(&self.log.rt, &folder, base_offset).await {
+        self.log.with(|core| core.stats.disk_reads += 1);
+        let map = match read_map(&self.log.rt, &dir, base_offset).await {
             Ok(Some(map)) => map,
-            lost => {
+            failure => {
                 let corrupt = self.log.lost_map(group, base_offset);
-                return Err(lost.err().unwrap_or(corrupt).at(&folder.map(base_offset)));
+                return Err(failure.err().unwrap_or(corrupt).at(&dir.map(base_offset)));
             }
         };
         let map = Arc::new(map);
-        let missing = self.log.with(|c| {
-            let state = c.groups.get_mut(&group)?;
-            let found = state.segments.map_read(&map)?;
-            c.cache.put_map(map.id(), map.clone());
-            // So long was the file when the log was opened.
-            let is_short = found.end.is_none() && found.bytes < map.bytes;
-            is_short.then(|| map.offsets_in(found.bytes, map.bytes))
+        let missing_offsets = self.log.with(|core| {
+            let state = core.groups.get_mut(&group)?;
+            let previous_meta = state.segments.map_read(&map)?;
+            core.cache.put_map(map.id(), map.clone());
+            // Until its map is read, a segment's size is the length that its file had at startup.
+            let is_short = previous_meta.end.is_none() && previous_meta.bytes < map.bytes;
+            is_short.then(|| map.offsets_in(previous_meta.bytes, map.bytes))
         });
-        if let Some(range) = missing {
+        if let Some(range) = missing_offsets {
             self.log.report_unreadable(&map, range);
         }
         Ok(map)
     }
 
-    /// The segment of a map that was just read, past the caches, which are for readers.
-    pub(crate) async fn open_segment(&self, map: Arc<SegmentMap>) -> Result<Segment, Error> {
+    /// Opens the segment that `map` describes. It bypasses the file cache, which is meant for
+    /// readers.
+    pub(crate) async fn open_segment/*>open_segment_uncached*/(&self, map: Arc<SegmentMap>) -> Result<Segment, Error> {
         let mut file = None;
         if map.bytes > 0 {
             file = Some(self.open_segment_file(&map).await?);
@@ -182,32 +188,35 @@ impl<'a> GroupReader<'a> {
         Ok(Segment::new(self.log, map, file))
     }
 
-    async fn segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
+    /// Returns a segment's file from the cache, or opens and caches it.
+    async fn segment_file/*>cached_segment_file*/(&self, map: &SegmentMap) -> Result<File, Error> {
         let id = map.id();
-        let known = self.log.with(|c| {
-            c.group(map.group)?;
-            Ok(c.cache.file(id))
+        let cached = self.log.with(|core| {
+            core.group(map.group)?;
+            Ok(core.cache.file(id))
         })?;
-        if let Some(file) = known {
+        if let Some(file) = cached {
             return Ok(file);
         }
         let file = self.open_segment_file(map).await?;
-        self.log.with(|c| c.cache.put_file(id, file.clone()));
+        self.log.with(|core| core.cache.put_file(id, file.clone()));
         Ok(file)
     }
 
+    /// Opens a segment's file for reading. A file that is lost is reported to the broker.
     pub(crate) async fn open_segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
         let id = map.id();
         let group = map.group;
-        let path = self.log.with(|c| {
-            let state = c.group(group)?;
-            let folder = state.segments.folder();
-            Ok(folder.segment(id.base_offset, id.generation))
+        let path = self.log.with(|core| {
+            let state = core.group(group)?;
+            let dir = state.segments.folder();
+            Ok(dir.segment(id.base_offset, id.generation))
         })?;
         let file = self.log.rt.open(&path, OpenMode::Read).await.map_err(|e| {
             if is_lost(&e) {
-                // Whoever reads or writes there may have it open without a name, and has to look for it.
-                self.log.with(|c| c.cache.forget(id));
+                // A reader or the bulk writer may still have the unlinked file open. Make them open
+                // it by its name again.
+                self.log.with(|core| core.cache.forget(id));
                 self.log.leave_bulk(group);
                 self.log
                     .report_unreadable(map, map.base_offset..map.settled.next_offset);
@@ -215,70 +224,73 @@ impl<'a> GroupReader<'a> {
             Error::io("open segment", &path, e).group(group)
         })?;
         // If a snapshot was installed meanwhile, this may be another segment of the same name.
-        if self.log.with(|c| c.has(map)) {
+        if self.log.with(|core| core.has(map)) {
             Ok(file)
         } else {
             Err(Error::new(Kind::OutOfRange, "open segment").group(group))
         }
     }
 
-    /// What `read` gives if no file of the group was replaced by a compacted one meanwhile; what it
-    /// says otherwise does not count, and it runs again. A replacement is seldom, and each repeats
-    /// a read once.
-    pub(crate) async fn settled_read<T>(
+    /// Runs `read`, and repeats it if segments of the group were replaced meanwhile, as compaction
+    /// does. The result of such an attempt is discarded. Replacements are rare, and each costs one
+    /// retry.
+    pub(crate) async fn settled_read/*>retry_if_replaced*/<T>(
         &self,
         read: impl AsyncFn() -> Result<T, Error>,
     ) -> Result<T, Error> {
         loop {
-            let replaced = self
+            let replacements_before = self
                 .log
-                .with(|c| c.group(self.group).map(|g| g.segments.replaced()))?;
-            let found = read().await;
+                .with(|core| core.group(self.group).map(|state| state.segments.replaced()))?;
+            let result = read().await;
             if self
                 .log
-                .with(|c| c.group(self.group).map(|g| g.segments.replaced()))?
-                == replaced
+                .with(|core| core.group(self.group).map(|state| state.segments.replaced()))?
+                == replacements_before
             {
-                return found;
+                return result;
             }
         }
     }
 
-    /// Reads the ends of segments in the background, unless that is under way: whoever asks, asks again later.
-    pub(crate) fn learn_ends(&self) {
+    /// Starts a task that reads where the group's segments end, unless one is running. The caller
+    /// must check again later.
+    pub(crate) fn learn_ends/*>load_ends_in_background*/(&self) {
         let group = self.group;
-        let begins = self.log.with(|c| {
-            let state = c.groups.get_mut(&group);
-            state.is_some_and(|g| g.reads.begin_loading_ends())
+        let is_claimed = self.log.with(|core| {
+            let state = core.groups.get_mut(&group);
+            state.is_some_and(|state| state.reads.begin_loading_ends())
         });
-        if !begins {
+        if !is_claimed {
             return;
         }
         let log = self.log.clone();
         self.log.start(async move {
             if let Err(error) = GroupReader::new(&log, group).load_ends().await {
-                tracing::warn!(partition = log.name(group), "look at old segments: {error}");
+                tracing::warn!(partition = log.name(group), "cannot read the maps of older segments: {error}");
             }
-            log.with(|c| {
-                if let Some(state) = c.groups.get_mut(&group) {
+            log.with(|core| {
+                if let Some(state) = core.groups.get_mut(&group) {
                     state.reads.finish_loading_ends();
                 }
             });
         });
     }
 
-    /// Reads the maps of segments whose end is not known. One that fails keeps no other from being read.
+    /// Reads the maps of the segments whose end is not known. It continues after a failure, and
+    /// returns the first error.
     ///
     /// Only its map records where a segment ends, and startup reads only the newest map.
-    pub(crate) async fn load_ends(&self) -> Result<(), Error> {
-        let unknown = self.log.with(|c| {
-            let state = c.group(self.group)?;
-            let list = state.segments.list().iter().filter(|s| s.end.is_none());
-            Ok(list.map(|s| s.base_offset).collect::<Vec<_>>())
+    pub(crate) async fn load_ends/*>load_segment_ends*/(&self) -> Result<(), Error> {
+        let base_offsets = self.log.with(|core| {
+            let state = core.group(self.group)?;
+            let list = state.segments.list().iter().filter(|segment| segment.end.is_none());
+            Ok(list.map(|segment| segment.base_offset).collect::<Vec<_>>())
         })?;
         let mut result = Ok(());
-        for base_offset in unknown {
+        for base_offset in base_offsets {
             let loaded = self.segment_map(base_offset).await;
+            // An error doesn't count if the segment was deleted meanwhile.
             if self.log.has_segment(self.group, base_offset) {
                 result = result.and(loaded.map(drop));
             }

@@ -1,9 +1,10 @@
-//! Reads by offset, index or time: from memory at once, or by a plan that goes to the segments.
+//! Reads by offset, index or time: immediately from memory, or from the segments by a read plan.
 //!
-//! Every byte from disk is checked against its map. Corruption is reported here and repaired elsewhere.
+//! Every byte from disk is verified against its segment's map. This module reports corruption, and
+//! `repair` repairs it.
 //!
 //! `GroupReader` opens a group's segments, and a `SegmentCursor` moves through one of them.
-//! `TimeLookup` searches by timestamp. What outlives a read is in the group's `ReadState`.
+//! `TimeLookup` searches by timestamp. State that outlives a read is in the group's `ReadState`.
 
 mod cursor;
 pub(crate) mod group_reader;

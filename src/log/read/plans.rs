@@ -1,4 +1,4 @@
-//! Reads: from memory at once, or a plan that goes to disk.
+//! The results of reads from memory, and the plans that read batches or entries from disk.
 
 use bytes::Bytes;
 use corelog_base::{Entry, GroupId, LogIndex, Offset};
@@ -12,42 +12,48 @@ use crate::segment::fillers::Fillers;
 use crate::state::core::Core;
 use crate::{Error, Kind, Log};
 
-/// A read that has so much does not wait for the disk to bring more.
-const ENOUGH_BYTES: u64 = 1 << 20;
+/// The size at which a read returns its batches instead of waiting for more from the disk.
+const ENOUGH_BYTES/*>EARLY_RETURN_BYTES*/: u64 = 1 << 20;
 
-/// What a read found.
-pub enum Read {
-    /// Whole batches, in order; each part holds one or more. Empty if nothing is in the range.
+/// The result of a request for record batches: the batches, or a plan to read them from disk.
+pub enum Read/*>BatchRead*/ {
+    /// Complete batches, in order. Each buffer holds one or more. Empty if the range has none.
     Ready(Vec<Bytes>),
-    /// The bytes are on disk: run the plan, hold no borrow meanwhile.
+    /// The batches are on disk. The caller runs the plan, and must hold no borrow meanwhile.
     Disk(ReadPlan),
 }
 
-/// A read that goes to disk. Owns what it needs; safe to drop at any time.
+/// A read of record batches from segments. It borrows nothing, and may be dropped at any time.
 #[derive(Clone, Copy)]
 pub struct ReadPlan {
     pub group: GroupId,
-    /// Inclusive.
+    /// The first offset to read, inclusive.
     pub from: Offset,
-    /// Exclusive.
-    pub upto: Offset,
+    /// The offset at which the read stops, exclusive.
+    pub upto/*>end*/: Offset,
+    /// The limit on the total size of the returned batches.
     pub bytes_max: u32,
-    pub first_whole: bool,
+    /// Whether the first batch is returned even if it exceeds `bytes_max`.
+    pub first_whole/*>at_least_one*/: bool,
 }
 
 impl ReadPlan {
-    /// Whole batches; the first contains `from`, or is the next one if that was compacted or is a filler.
-    /// May return fewer than are there: read again from the offset after the last. None only if
-    /// nothing is left below `upto`, or if the next batch is too large and need not come whole.
+    /// Reads complete batches at full speed.
+    ///
+    /// The first batch contains `from`, or is the next one if that batch was compacted away or is a
+    /// filler. The read may return fewer batches than exist, so continue at the offset after the
+    /// last. The result is empty only if no batch is left below `end`, or if the next batch is too
+    /// large and `at_least_one` is false.
     ///
     /// # Errors
-    /// `Corrupt` with the range if the bytes are not what was written; `NoSuchGroup` if the group
-    /// was removed meanwhile; `OutOfRange` if the start moved past `from`.
+    /// `Corrupt`, with the range, if the bytes fail their checksum. `NoSuchGroup` if the group was
+    /// removed meanwhile. `OutOfRange` if the log start has moved past `from`.
     pub async fn run(self, log: &Log) -> Result<Vec<Bytes>, Error> {
         self.run_as(log, None).await
     }
 
-    /// Reads for a consumer, at the pace that the disk's scheduler sets beside producers.
+    /// Reads batches for a consumer, at the pace that the disk scheduler allows while producers
+    /// write.
     ///
     /// # Errors
     /// As [`ReadPlan::run`].
@@ -60,95 +66,99 @@ impl ReadPlan {
             .await
     }
 
-    async fn run_as(self, log: &Log, job: Option<&DiskJob>) -> Result<Vec<Bytes>, Error> {
+    /// Reads the batches, paced by `job` if there is one. Fails if the log start has passed them.
+    async fn run_as/*>run_with_job*/(self, log: &Log, job: Option<&DiskJob>) -> Result<Vec<Bytes>, Error> {
         let reader = GroupReader::new(log, self.group);
-        let found = reader.settled_read(async || self.read(log, Fillers::Last, job).await);
-        let found = found.await;
-        let start = log.with(|c| c.group(self.group).map(|g| g.start.offset))?;
+        let read = reader.settled_read(async || self.read(log, Fillers::Last, job).await);
+        let result = read.await;
+        let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
         if self.from < start {
             return Err(Error::new(Kind::OutOfRange, "read").group(self.group));
         }
-        found
+        result
     }
 
-    /// From the segment that has the offset on, or from the first behind it in which something is left.
-    pub(crate) async fn read(
+    /// Reads from the segment that contains `from`, and continues with later segments and memory
+    /// until it has enough. It neither checks the log start nor retries after a compaction.
+    pub(crate) async fn read/*>read_segments*/(
         &self,
         log: &Log,
         fillers: Fillers,
         job: Option<&DiskJob>,
     ) -> Result<Vec<Bytes>, Error> {
-        let mut found = Vec::new();
-        let mut bytes = 0;
-        let mut rest = *self;
+        let mut batches = Vec::new();
+        let mut read_bytes = 0;
+        let mut remaining = *self;
         loop {
-            let walk = match rest.walk(log, fillers.after(bytes), job).await {
-                Ok(walk) => walk,
-                // What is sound before the corruption is served.
-                Err(_) if !found.is_empty() => return Ok(found),
+            let segment_read = match remaining.walk(log, fillers.after(read_bytes), job).await {
+                Ok(segment_read) => segment_read,
+                // Return the valid batches before the corruption.
+                Err(_) if !batches.is_empty() => return Ok(batches),
                 Err(error) => return Err(error),
             };
-            bytes += walk.parts.iter().map(|part| count(part.len())).sum::<u64>();
-            found.extend(walk.parts);
-            // A walk that ended before the segment's end met a batch that does not fit: what lies
-            // behind that must not be given instead.
-            let is_enough = bytes > 0 && bytes >= self.enough();
-            let goes_on = |end: &Offset| *end < self.upto && !is_enough;
-            let Some(end) = walk.past_end.filter(goes_on) else {
-                return Ok(found);
+            read_bytes += segment_read.parts.iter().map(|part| count(part.len())).sum::<u64>();
+            batches.extend(segment_read.parts);
+            // A read that stopped before the segment's end has met a batch that doesn't fit. Later
+            // batches must not be returned in its place.
+            let is_enough = read_bytes > 0 && read_bytes >= self.enough();
+            let should_continue = |end: &Offset| *end < self.upto && !is_enough;
+            let Some(end) = segment_read.past_end.filter(should_continue) else {
+                return Ok(batches);
             };
-            if end <= rest.from {
+            if end <= remaining.from {
                 // The files of the segment that had these offsets are gone.
-                let lost = log.lost_behind(self.group, end)?;
-                return if found.is_empty() {
-                    Err(lost)
+                let error = log.lost_behind(self.group, end)?;
+                return if batches.is_empty() {
+                    Err(error)
                 } else {
-                    Ok(found)
+                    Ok(batches)
                 };
             }
-            rest = Self {
+            remaining = Self {
                 from: end,
-                bytes_max: count_u32(index(u64::from(self.bytes_max).saturating_sub(bytes))),
-                first_whole: self.first_whole && found.is_empty(),
-                ..rest
+                bytes_max: count_u32(index(u64::from(self.bytes_max).saturating_sub(read_bytes))),
+                first_whole: self.first_whole && batches.is_empty(),
+                ..remaining
             };
-            if let Some(more) = log.with(|c| rest.read_behind(c, fillers.after(bytes)))? {
-                found.extend(more);
-                return Ok(found);
+            if let Some(from_memory) = log.with(|core| remaining.read_behind(core, fillers.after(read_bytes)))? {
+                batches.extend(from_memory);
+                return Ok(batches);
             }
         }
     }
 
-    fn enough(&self) -> u64 {
+    /// Returns the size at which this read stops waiting for more batches from the disk.
+    fn enough/*>early_return_bytes*/(&self) -> u64 {
         ENOUGH_BYTES.min(u64::from(self.bytes_max) / 2)
     }
 
-    /// From memory, if no segment goes on where one ends; None if one does.
-    fn read_behind(&self, core: &Core, fillers: Fillers) -> Result<Option<Vec<Bytes>>, Error> {
+    /// Continues the read in memory after the end of a segment. Returns `None` if the next batches
+    /// must be read from a segment instead.
+    fn read_behind/*>continue_from_memory*/(&self, core: &Core, fillers: Fillers) -> Result<Option<Vec<Bytes>>, Error> {
         let state = core.group(self.group)?;
         let bytes_max = u64::from(self.bytes_max);
-        let found = state.read_tail(self.from, self.upto, bytes_max, self.first_whole, fillers);
-        match found {
-            // It may have been settled, and dropped from memory, since the map was looked at.
+        let batches = state.read_tail(self.from, self.upto, bytes_max, self.first_whole, fillers);
+        match batches {
+            // The batches may have been settled and evicted from memory since the map was read.
             None if state.settled.next_offset > self.from => Ok(None),
-            found => Ok(Some(found.unwrap_or_default())),
+            batches => Ok(Some(batches.unwrap_or_default())),
         }
     }
 
-    /// Reads the segment that has the offset.
-    async fn walk(
+    /// Opens the segment that contains `from`, and reads batches from that segment only.
+    async fn walk/*>read_first_segment*/(
         &self,
         log: &Log,
         fillers: Fillers,
         job: Option<&DiskJob>,
     ) -> Result<Walk, Error> {
-        let (base, ahead) = log.with(|c| {
-            let state = c.group(self.group)?;
-            let base = state.segments.holding(self.from).map(|s| s.base_offset);
-            Ok((base, state.reads.continues_batches(self.from)))
+        let (base_offset, reads_ahead) = log.with(|core| {
+            let state = core.group(self.group)?;
+            let base_offset = state.segments.holding(self.from).map(|segment| segment.base_offset);
+            Ok((base_offset, state.reads.continues_batches(self.from)))
         })?;
-        let Some(base) = base else {
-            let start = log.with(|c| c.group(self.group).map(|g| g.start.offset))?;
+        let Some(base_offset) = base_offset else {
+            let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
             return Err(if self.from < start {
                 Error::new(Kind::OutOfRange, "find segment").group(self.group)
             } else {
@@ -157,43 +167,44 @@ impl ReadPlan {
             });
         };
         let segment = GroupReader::new(log, self.group)
-            .segment(base)
+            .segment(base_offset)
             .await?
             .with_job(job);
-        self.read_segment(&segment, fillers, ahead).await
+        self.read_segment(&segment, fillers, reads_ahead).await
     }
 
+    /// Collects batches from one open segment, until it ends or a limit of the plan is reached.
     async fn read_segment(
         &self,
         segment: &Segment,
         fillers: Fillers,
-        ahead: bool,
+        reads_ahead: bool,
     ) -> Result<Walk, Error> {
         let bytes_max = u64::from(self.bytes_max);
-        let position = segment
-            .map
-            .mark_for_offset(self.from)
-            .map_or(0, |mark| mark.position);
-        let mut cursor = SegmentCursor::new(segment, position).with_read_ahead(ahead);
-        let mut found = Found::default();
-        let mut block_bytes = 0;
-        let mut past_end = None;
+        let mark = segment.map.mark_for_offset(self.from);
+        let position = mark.map_or(0, |mark| mark.position);
+        let mut cursor = SegmentCursor::new(segment, position).with_read_ahead(reads_ahead);
+        let mut batches = Found::default();
+        let mut pinned_bytes = 0;
+        let mut segment_end = None;
         loop {
-            let left = bytes_max.saturating_sub(found.bytes);
+            let remaining_bytes = bytes_max.saturating_sub(batches.bytes);
             let previous_start = cursor.window_range().start;
-            let unit = cursor.next_unit(left).await;
+            let unit = cursor.next_unit(remaining_bytes).await;
             let window = cursor.window_range();
-            if window.start != previous_start || block_bytes == 0 {
-                block_bytes += window.end - window.start;
+            // Count each window once. The batches are slices that keep their whole window
+            // allocated.
+            if window.start != previous_start || pinned_bytes == 0 {
+                pinned_bytes += window.end - window.start;
             }
             let unit = match unit {
                 Ok(Some(unit)) => unit,
                 Ok(None) => {
-                    past_end = Some(segment.map.settled.next_offset);
+                    segment_end = Some(segment.map.settled.next_offset);
                     break;
                 }
-                // What is sound before the corruption is served.
-                Err(error) if found.is_empty() => return Err(error),
+                // Return the valid batches before the corruption.
+                Err(error) if batches.is_empty() => return Err(error),
                 Err(_) => break,
             };
             if unit.next_offset <= self.from {
@@ -203,58 +214,67 @@ impl ReadPlan {
                 break;
             }
             let data = cursor.unit_data();
-            if fillers.after(found.bytes).skips(&data, self.upto) {
+            if fillers.after(batches.bytes).skips(&data, self.upto) {
                 continue;
             }
-            let bytes = found.bytes + unit.bytes;
-            if bytes > bytes_max && !(found.is_empty() && self.first_whole) {
+            let bytes = batches.bytes + unit.bytes;
+            if bytes > bytes_max && !(batches.is_empty() && self.first_whole) {
                 #[cfg(debug_assertions)]
                 if crate::planted::is_awake(crate::planted::Bug::SkipsLarge) {
-                    past_end = Some(segment.map.settled.next_offset);
+                    segment_end = Some(segment.map.settled.next_offset);
                 }
                 break;
             }
-            found.add(data, unit.next_offset);
+            batches.add(data, unit.next_offset);
+            // With enough bytes, continue only as long as that needs no wait for the disk.
             if let Some(next) = cursor.next_missing()
-                && found.bytes >= self.enough()
+                && batches.bytes >= self.enough()
                 && !segment.is_at_hand(next)
             {
                 break;
             }
         }
         assert!(
-            found.bytes <= bytes_max || self.first_whole && found.parts.len() == 1,
+            batches.bytes <= bytes_max || self.first_whole && batches.parts.len() == 1,
             "only a first batch exceeds the limit"
         );
-        if !found.is_empty() {
-            segment.log.with(|c| self.note_end(c, found.end));
+        Ok(Walk {
+            parts: self.finish_batches(&segment.log, batches, pinned_bytes),
+            past_end: segment_end,
+        })
         }
-        found.release(block_bytes);
-        let parts = found.parts;
-        Ok(Walk { parts, past_end })
+
+    /// Records the end of the collected batches for read-ahead, and returns their buffers.
+    fn finish_batches(&self, log: &Log, mut batches: Found, pinned_bytes: u64) -> Vec<Bytes> {
+        if !batches.is_empty() {
+            log.with(|core| self.note_end(core, batches.end));
+        }
+        batches.release(pinned_bytes);
+        batches.parts
     }
 
-    /// A read that goes on from there reads ahead.
-    fn note_end(&self, core: &mut Core, end: Offset) {
+    /// Records where this read has ended. A read that continues at `end` will use read-ahead.
+    fn note_end/*>record_read_end*/(&self, core: &mut Core, end: Offset) {
         if let Some(state) = core.groups.get_mut(&self.group) {
             state.reads.record_batches_read(end);
         }
     }
 }
 
-/// What a read of one segment gave.
-struct Walk {
-    parts: Vec<Bytes>,
-    /// Where the segment ends, if the read came to its end.
-    past_end: Option<Offset>,
+/// The batches that were read from one segment.
+struct Walk/*>SegmentRead*/ {
+    parts/*>batches*/: Vec<Bytes>,
+    /// The offset at which the segment ends. `None` if the read stopped earlier.
+    past_end/*>segment_end*/: Option<Offset>,
 }
 
-/// Batches that were read.
+/// The batches that a read has collected so far.
 #[derive(Default)]
-struct Found {
-    parts: Vec<Bytes>,
-    bytes: u64,
-    end: Offset,
+struct Found/*>CollectedBatches*/ {
+    parts/*>buffers*/: Vec<Bytes>,
+    bytes/*>total_bytes*/: u64,
+    /// The offset after the last batch.
+    end/*>next_offset*/: Offset,
 }
 
 impl Found {
@@ -262,42 +282,49 @@ impl Found {
         self.parts.is_empty()
     }
 
-    fn add(&mut self, data: Bytes, end: Offset) {
-        self.bytes += count(data.len());
-        self.end = end;
-        self.parts.push(data);
+    fn add/*>push*/(&mut self, batch: Bytes, next_offset: Offset) {
+        self.bytes += count(batch.len());
+        self.end = next_offset;
+        self.parts.push(batch);
     }
 
-    /// Copies what is less than half of the blocks that it lies in: a client may hold it for long,
-    /// and with it blocks of a hundred times its size that no cache counts any more.
-    fn release(&mut self, block_bytes: u64) {
-        if self.bytes * 2 < block_bytes && !self.is_empty() {
+    /// Copies the batches into a new buffer if they fill less than half of the `pinned_bytes` of
+    /// blocks that they keep allocated.
+    ///
+    /// A client may hold the batches for a long time. They could pin blocks of a hundred times
+    /// their size, which no cache accounts for any more.
+    fn release/*>copy_if_sparse*/(&mut self, pinned_bytes: u64) {
+        if self.bytes * 2 < pinned_bytes && !self.is_empty() {
             self.parts = vec![Bytes::from(self.parts.concat())];
         }
     }
 }
 
-/// Entries for a follower, or for a restart.
-pub enum Entries {
-    /// Contiguous from the index that was asked for; at least one if there is one.
+/// The result of a request for Raft entries, for a follower or a restart: the entries, or a plan to
+/// read them from disk.
+pub enum Entries/*>EntryRead*/ {
+    /// Consecutive entries from the requested index on. At least one, if the range has any.
     Ready(Vec<Entry>),
+    /// The entries are on disk, and the caller runs the plan to get them.
     Disk(EntriesPlan),
 }
 
-/// A read of entries that goes to disk.
-pub struct EntriesPlan {
+/// A read of Raft entries from a segment on disk.
+pub struct EntriesPlan/*>EntryReadPlan*/ {
     pub group: GroupId,
-    /// Inclusive.
+    /// The first index to read, inclusive.
     pub from: LogIndex,
-    /// Exclusive.
+    /// The index at which the read stops, exclusive.
     pub to: LogIndex,
+    /// The limit on the total size of the entries' data. The first entry may exceed it.
     pub bytes_max: u32,
-    /// `Background` for a follower that no quorum waits for.
+    /// The priority of the disk reads. `Background` for a follower that no quorum waits for.
     pub urgency: Urgency,
 }
 
 impl EntriesPlan {
-    /// Contiguous from `from`; may be fewer than asked, at least one.
+    /// Reads consecutive entries, starting at `from`. Returns at least one, but maybe fewer than
+    /// requested.
     ///
     /// # Errors
     /// As [`ReadPlan::run`].
@@ -306,39 +333,42 @@ impl EntriesPlan {
             .scheduler
             .job(WorkKind::Repair, Some(self.group), self.urgency);
         let reader = GroupReader::new(log, self.group);
-        let found = reader.settled_read(async || self.read(log, &job).await);
-        let found = log.scheduler.timed(job.kind(), found).await;
-        let start = log.with(|c| c.group(self.group).map(|g| g.start.index))?;
+        let read = reader.settled_read(async || self.read(log, &job).await);
+        let result = log.scheduler.timed(job.kind(), read).await;
+        let start = log.with(|core| core.group(self.group).map(|state| state.start.index))?;
         if self.from < start {
             return Err(Error::new(Kind::OutOfRange, "read entries").group(self.group));
         }
-        found
+        result
     }
 
-    async fn read(&self, log: &Log, job: &DiskJob) -> Result<Vec<Entry>, Error> {
+    /// Reads entries from the segment that contains `from`, up to that segment's end at most.
+    async fn read/*>read_entries*/(&self, log: &Log, job: &DiskJob) -> Result<Vec<Entry>, Error> {
         let segment = self.find(log).await?.with_job(Some(job));
         let map = &segment.map;
         let (position, first_index) = map
             .mark_for_index(self.from)
             .map_or((0, map.base_index), |mark| (mark.position, mark.index));
         let bytes_max = u64::from(self.bytes_max);
-        let ahead = log.with(|c| {
-            c.group(self.group)
-                .map(|g| g.reads.continues_entries(self.from))
+        let reads_ahead = log.with(|core| {
+            core.group(self.group)
+                .map(|state| state.reads.continues_entries(self.from))
         })?;
-        if ahead {
-            log.with(|c| c.cache.forget_passed(map.id(), position));
+        if reads_ahead {
+            // A follower that catches up won't read the earlier blocks again.
+            log.with(|core| core.cache.forget_passed(map.id(), position));
         }
-        let units = SegmentCursor::new(&segment, position).with_read_ahead(ahead);
+        let units = SegmentCursor::new(&segment, position).with_read_ahead(reads_ahead);
         let mut cursor = EntryCursor::new(units, first_index);
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
         loop {
-            let left = bytes_max.saturating_sub(bytes);
-            let entry = match cursor.next_entry(left).await {
+            let remaining_bytes = bytes_max.saturating_sub(bytes);
+            let entry = match cursor.next_entry(remaining_bytes).await {
                 Ok(Some(entry)) => entry,
                 Ok(None) => break,
                 Err(error) if entries.is_empty() => return Err(error),
+                // Return the valid entries before the failure.
                 Err(_) => break,
             };
             if entry.index < self.from {
@@ -350,45 +380,45 @@ impl EntriesPlan {
             }
             entries.push(entry);
         }
-        log.with(|c| {
-            if let (Some(state), Some(last)) = (c.groups.get_mut(&self.group), entries.last()) {
+        log.with(|core| {
+            if let (Some(state), Some(last)) = (core.groups.get_mut(&self.group), entries.last()) {
                 state.reads.record_entries_read(last.index.next());
             }
         });
         Ok(entries)
     }
 
-    /// The segment that covers the first entry.
-    async fn find(&self, log: &Log) -> Result<Segment, Error> {
-        let bases = log.with(|c| {
-            let state = c.group(self.group)?;
+    /// Finds and opens the segment that contains the entry `from`, by binary search.
+    async fn find/*>find_segment*/(&self, log: &Log) -> Result<Segment, Error> {
+        let base_offsets = log.with(|core| {
+            let state = core.group(self.group)?;
             let list = state.segments.list();
-            Ok(list.iter().map(|s| s.base_offset).collect::<Vec<_>>())
+            Ok(list.iter().map(|segment| segment.base_offset).collect::<Vec<_>>())
         })?;
         let mut low = 0;
-        let mut high = bases.len();
-        // Of what lies before the entry.
-        let mut end = Offset(0);
+        let mut high = base_offsets.len();
+        // The end of the last segment that is known to lie before the entry.
+        let mut previous_end = Offset(0);
         while low < high {
             let middle = low.midpoint(high);
             let segment = GroupReader::new(log, self.group)
-                .segment(bases[middle])
+                .segment(base_offsets[middle])
                 .await?;
             if self.from < segment.map.base_index {
                 high = middle;
             } else if self.from > segment.map.settled.index {
                 low = middle + 1;
-                end = segment.map.settled.next_offset;
+                previous_end = segment.map.settled.next_offset;
             } else {
                 return Ok(segment);
             }
         }
-        let start = log.with(|c| c.group(self.group).map(|g| g.start))?;
+        let start = log.with(|core| core.group(self.group).map(|state| state.start))?;
         Err(if self.from < start.index {
             Error::new(Kind::OutOfRange, "find entry").group(self.group)
         } else {
-            // The files of the segment that had it are gone.
-            log.lost_behind(self.group, end.max(start.offset))?
+            // The files of the segment that had the entry are gone.
+            log.lost_behind(self.group, previous_end.max(start.offset))?
         })
     }
 }
@@ -397,25 +427,25 @@ impl EntriesPlan {
 mod tests {
     use super::*;
 
-    fn check(bytes: usize, is_kept: bool) {
+    fn check(bytes: usize, expects_pinned: bool) {
         let block = Bytes::from(vec![7; 1000]);
-        let mut found = Found::default();
-        found.add(block.slice(100..100 + bytes / 2), Offset(1));
-        found.add(block.slice(100 + bytes / 2..100 + bytes), Offset(2));
-        found.release(1000);
-        let parts = found.parts.concat();
+        let mut batches = Found::default();
+        batches.add(block.slice(100..100 + bytes / 2), Offset(1));
+        batches.add(block.slice(100 + bytes / 2..100 + bytes), Offset(2));
+        batches.release(1000);
+        let parts = batches.parts.concat();
         assert_eq!(parts, block.slice(100..100 + bytes));
-        drop(found);
-        let mut found = Found::default();
-        found.add(block.slice(..bytes), Offset(1));
+        drop(batches);
+        let mut batches = Found::default();
+        batches.add(block.slice(..bytes), Offset(1));
         drop(block);
-        found.release(1000);
-        let part = found.parts.remove(0);
-        // Whoever is the only owner of the whole block may have it back.
-        let is_whole = part
+        batches.release(1000);
+        let part = batches.parts.remove(0);
+        // The only owner of an allocation can take it back, and so see its capacity.
+        let is_pinned = part
             .try_into_mut()
             .is_ok_and(|part| part.capacity() >= 1000);
-        assert_eq!(is_whole, is_kept, "{bytes}");
+        assert_eq!(is_pinned, expects_pinned, "{bytes}");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Read-ahead for sequential readers: the disk reads on while the previous bytes are sent.
+//! Read-ahead for sequential readers: the disk reads the next bytes while the previous ones are
+//! sent.
 
 use std::ops::Range;
 
@@ -11,76 +12,84 @@ use crate::scheduler::{DiskJob, WorkKind};
 use crate::segment::cache::Block;
 use crate::segment::map::CHUNK_BYTES;
 
-/// So many of a segment at a time keep the disk busy. With more, the first lands hardly sooner than
-/// the last, because the disk serves all of them, and so does what producers wait for.
-const FLIGHTS_MAX: usize = 2;
-/// As far ahead of a reader as its reads are long, but no less and no more than this.
-const AHEAD_BYTES_MIN: u64 = 4 << 20;
-const AHEAD_BYTES_MAX: u64 = 8 << 20;
+/// The most concurrent read-ahead operations per segment. Two keep the disk busy.
+///
+/// With more, the first completes hardly sooner than the last, because the disk serves all of them
+/// together. The writes that producers wait for would be delayed as much.
+const FLIGHTS_MAX/*>PREFETCHES_MAX*/: usize = 2;
+/// The shortest read-ahead distance. Within the bounds, it equals the length of the reader's read.
+const AHEAD_BYTES_MIN/*>READ_AHEAD_BYTES_MIN*/: u64 = 4 << 20;
+/// The longest read-ahead distance.
+const AHEAD_BYTES_MAX/*>READ_AHEAD_BYTES_MAX*/: u64 = 8 << 20;
 
 impl Segment {
-    /// Starts to read what is not in memory of `position..end`, and of what follows it.
-    pub(super) fn read_ahead(&self, position: u64, end: u64) {
-        let ahead = (end - position).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX);
-        let upto = end + ahead;
-        while let Some(range) = self.begin_flight(position, upto) {
+    /// Starts tasks that load `position..end` and the following bytes into the block cache.
+    pub(super) fn read_ahead/*>start_read_ahead*/(&self, position: u64, end: u64) {
+        let distance = (end - position).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX);
+        let prefetch_end = end + distance;
+        while let Some(range) = self.begin_flight(position, prefetch_end) {
             let kind = self.job.as_ref().map_or(WorkKind::ColdRead, DiskJob::kind);
-            self.log.start_work(kind, fly(self.clone(), range, upto));
+            self.log.start_work(kind, fly(self.clone(), range, prefetch_end));
         }
     }
 
-    fn begin_flight(&self, position: u64, upto: u64) -> Option<Range<u64>> {
+    /// Claims the next range of `position..prefetch_end` that is neither cached nor being read.
+    /// Returns `None` if there is none, if a limit is reached, or if the log is closing.
+    fn begin_flight/*>claim_prefetch*/(&self, position: u64, prefetch_end: u64) -> Option<Range<u64>> {
         let file_bytes = self.map.bytes;
         let id = self.map.id();
-        self.log.with(|c| {
-            let is_wanted = !c.disk.is_closing() && c.cache.flights.count(id) < FLIGHTS_MAX;
-            is_wanted.then(|| c.cache.begin_flight(id, position, upto, file_bytes))?
+        self.log.with(|core| {
+            let is_wanted = !core.disk.is_closing() && core.cache.flights.count(id) < FLIGHTS_MAX;
+            is_wanted.then(|| core.cache.begin_flight(id, position, prefetch_end, file_bytes))?
         })
     }
 
-    /// Whether both ends of these bytes are in memory.
-    pub(super) fn is_at_hand(&self, bytes: Range<u64>) -> bool {
+    /// Whether the first and the last byte of `range` are in the block cache.
+    pub(super) fn is_at_hand/*>is_cached*/(&self, range: Range<u64>) -> bool {
         let id = self.map.id();
-        let is_held = |position| self.log.with(|c| c.cache.block(id, position).is_some());
-        is_held(bytes.start) && is_held(bytes.end - 1)
+        let has_block = |position| self.log.with(|core| core.cache.block(id, position).is_some());
+        has_block(range.start) && has_block(range.end - 1)
     }
 
-    /// What there is in memory from `position` on, once it reaches to `least`; waits for what is on
-    /// its way. None if it does not.
-    pub(super) async fn at_hand(&self, position: u64, least: u64) -> Option<Bytes> {
+    /// Returns the cached bytes from `position` on, and waits for read-ahead that is in progress.
+    /// Returns `None` if they don't reach `end_min`.
+    pub(super) async fn at_hand/*>read_cached*/(&self, position: u64, end_min: u64) -> Option<Bytes> {
         let id = self.map.id();
-        if self.log.with(|c| c.cache.held_to(id, position)) < least.max(position + 1) {
+        if self.log.with(|core| core.cache.held_to(id, position)) < end_min.max(position + 1) {
             return None;
         }
         let mut parts = Vec::new();
-        let mut at = position;
-        while at < least.max(position + 1) {
-            let mut block = self.log.with(|c| c.cache.block(id, at));
+        let mut next_position = position;
+        while next_position < end_min.max(position + 1) {
+            let mut block = self.log.with(|core| core.cache.block(id, next_position));
             if block.is_none() {
-                let landing = self.log.with(|c| c.cache.flights.landing(id, at))?;
-                // A consumer may have started that flight, at its own pace.
+                let completion = self.log.with(|core| core.cache.flights.landing(id, next_position))?;
+                // A consumer may have started that read at a background pace, which is too slow for
+                // an awaited job.
                 let is_awaited = !self.job.as_ref().is_some_and(DiskJob::is_in_background);
                 let _hurry = is_awaited.then(|| self.log.scheduler.hurry(id.group));
-                landing.notified().await;
-                block = self.log.with(|c| c.cache.block(id, at));
+                completion.notified().await;
+                block = self.log.with(|core| core.cache.block(id, next_position));
             }
-            let found = block?.from(at);
-            at += count(found.len());
-            parts.push(found);
+            let part = block?.from(next_position);
+            next_position += count(part.len());
+            parts.push(part);
         }
         let last = parts.pop()?;
         if parts.is_empty() {
             return Some(last);
         }
-        // A unit, or its header, that lies in several blocks: no more than that is copied.
-        parts.push(last.slice(..last.len() - index(at - least)));
+        // A unit or its header spans several blocks. Copy no more than the caller needs.
+        parts.push(last.slice(..last.len() - index(next_position - end_min)));
         Some(parts.concat().into())
     }
 }
 
-/// Reads a range into memory, and goes on where nobody reads yet, up to `upto`. What cannot be read,
-/// or is not what was written, is not there then: whoever needs it reads it, and meets the error.
-async fn fly(segment: Segment, range: Range<u64>, upto: u64) {
+/// Reads `range` into the block cache, and continues with unclaimed ranges up to `prefetch_end`.
+///
+/// Unreadable or corrupt bytes are not cached. A reader that needs them reads them itself, and gets
+/// the error.
+async fn fly/*>prefetch*/(segment: Segment, range: Range<u64>, prefetch_end: u64) {
     let id = segment.map.id();
     let mut next = Some(range);
     while let Some(range) = next {
@@ -90,19 +99,19 @@ async fn fly(segment: Segment, range: Range<u64>, upto: u64) {
         );
         let length = range.end - range.start;
         let read = segment.read_file(range.start, length).await;
-        let first = range.start / CHUNK_BYTES;
-        let sound = read.map(|bytes| segment.sound_start(first, &bytes));
-        let sound = sound.unwrap_or_default();
-        let is_whole = count(sound.len()) == length;
-        let waiters = segment.log.with(|c| {
-            if !sound.is_empty() && c.has(&segment.map) {
-                c.cache.put_block(id, Block::ahead(range.start, sound));
+        let first_chunk = range.start / CHUNK_BYTES;
+        let verified = read.map(|bytes| segment.sound_start(first_chunk, &bytes));
+        let verified = verified.unwrap_or_default();
+        let is_complete = count(verified.len()) == length;
+        let waiters = segment.log.with(|core| {
+            if !verified.is_empty() && core.has(&segment.map) {
+                core.cache.put_block(id, Block::ahead(range.start, verified));
             }
-            c.cache.flights.land(id, range.start)
+            core.cache.flights.land(id, range.start)
         });
         waiters.iter().for_each(Notify::notify);
-        next = if is_whole {
-            segment.begin_flight(range.start, upto)
+        next = if is_complete {
+            segment.begin_flight(range.start, prefetch_end)
         } else {
             None
         };

@@ -1,4 +1,4 @@
-//! Reading a segment: its bytes, checked against its map.
+//! Reads the bytes of a segment, and verifies them against the checksums in its map.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,26 +16,28 @@ use crate::{Error, Kind, Log};
 
 /// One segment, opened for reading.
 #[derive(Clone)]
-pub(crate) struct Segment {
+pub(crate) struct Segment/*>SegmentReader*/ {
     pub(super) log: Log,
     pub(super) map: Arc<SegmentMap>,
-    /// None if everything settled is still in the map's tail.
+    /// The segment's file. `None` if all settled bytes are still in the map's tail.
     file: Option<File>,
-    /// The job whose turns its reads take. None if they are no background work.
+    /// The scheduler's job that paces the reads. `None` if they are not background work.
     pub(super) job: Option<DiskJob>,
 }
 
-/// Bytes of a segment from a position on, checked; fewer than asked for at corruption or the end.
+/// A contiguous range of a segment's bytes, with verified checksums. It is shorter than requested
+/// at corruption or at the segment's end.
 #[derive(Default)]
-pub(super) struct Stretch {
+pub(super) struct Stretch/*>SegmentWindow*/ {
+    /// The position of the first byte in the segment.
     pub position: u64,
     pub bytes: Bytes,
-    /// Whether what follows is corrupt.
-    pub cut: bool,
+    /// Whether the bytes that follow the window are corrupt.
+    pub cut/*>ends_at_corruption*/: bool,
 }
 
 impl Stretch {
-    /// The bytes `from..to` of the segment.
+    /// Returns the segment's bytes at the positions `from..to`, or `None` if the window lacks some.
     pub(super) fn slice(&self, from: u64, to: u64) -> Option<Bytes> {
         let start = from.checked_sub(self.position)?;
         let end = to.checked_sub(self.position)?;
@@ -45,21 +47,23 @@ impl Stretch {
         Some(self.bytes.slice(index(start)..index(end)))
     }
 
-    /// The unit that begins at `position`, if its header is here.
-    pub(super) fn unit(&self, framing: Framing, position: u64) -> Option<Unit> {
-        let at = index(position.checked_sub(self.position)?);
-        let end = at.checked_add(framing.header_bytes())?;
-        framing.parse(self.bytes.get(at..end)?)
+    /// Parses the header of the batch or metadata record at `position`. Returns `None` if the
+    /// header is invalid or not in the window.
+    pub(super) fn unit/*>unit_at*/(&self, framing: Framing, position: u64) -> Option<Unit> {
+        let start = index(position.checked_sub(self.position)?);
+        let end = start.checked_add(framing.header_bytes())?;
+        framing.parse(self.bytes.get(start..end)?)
     }
 
-    /// Where the unit lies that begins at `position`, as far as is known, if not all of it is here.
-    pub(super) fn missing(&self, framing: Framing, position: u64) -> Option<Range<u64>> {
+    /// Returns the positions of the unit at `position`, or `None` if the window has all of it. If
+    /// the unit's length is not known, the range covers only its header.
+    pub(super) fn missing/*>unbuffered_range*/(&self, framing: Framing, position: u64) -> Option<Range<u64>> {
         let unit = self.unit(framing, position);
         let bytes = unit.map_or(count(framing.header_bytes()), |unit| unit.bytes);
-        let place = position..position + bytes;
-        match self.slice(place.start, place.end) {
+        let range = position..position + bytes;
+        match self.slice(range.start, range.end) {
             Some(_) => None,
-            None => Some(place),
+            None => Some(range),
         }
     }
 }
@@ -80,27 +84,28 @@ impl Segment {
         &self.map
     }
 
-    /// Makes its reads part of a job of the scheduler.
+    /// Sets the scheduler's job that paces this segment's reads.
     pub(crate) fn with_job(mut self, job: Option<&DiskJob>) -> Self {
         self.job = job.cloned();
         self
     }
 
-    /// The bytes at `position`: at least `least` and about `length`, if there are so many. With
-    /// `ahead`, what follows is read meanwhile, for the next read.
+    /// Returns a verified window that contains `position`. It has at least `bytes_min` and about
+    /// `wanted_bytes` from there on, if the segment has that many. With `reads_ahead`, the
+    /// following bytes are loaded in the background for the next read.
     ///
     /// # Errors
-    /// `Corrupt` if the bytes at `position` are; `Io`.
-    pub(super) async fn read(
+    /// `Corrupt` if the chunk at `position` fails its checksum. `Io`.
+    pub(super) async fn read/*>read_window*/(
         &self,
         position: u64,
-        least: u64,
-        length: u64,
-        ahead: bool,
+        bytes_min: u64,
+        wanted_bytes: u64,
+        reads_ahead: bool,
     ) -> Result<Stretch, Error> {
         let map = &self.map;
-        let end = position.saturating_add(length).min(map.whole);
-        let least = position.saturating_add(least).min(map.bytes);
+        let end = position.saturating_add(wanted_bytes).min(map.whole);
+        let end_min = position.saturating_add(bytes_min).min(map.bytes);
         if position >= map.bytes {
             return Ok(Stretch {
                 position: map.bytes,
@@ -108,77 +113,84 @@ impl Segment {
                 cut: false,
             });
         }
-        let first = position / CHUNK_BYTES;
+        let first_chunk = position / CHUNK_BYTES;
         let disk_end = end.min(map.bytes);
-        let mut stretch = self.blocks(first, (least, disk_end), ahead).await?;
-        let read_end = stretch.position + count(stretch.bytes.len());
-        if end > map.bytes && !stretch.cut && read_end == map.bytes && !map.tail.is_empty() {
-            let mut both = BytesMut::with_capacity(stretch.bytes.len() + map.tail.len());
-            both.extend_from_slice(&stretch.bytes);
-            both.extend_from_slice(&map.tail);
-            stretch.bytes = both.freeze();
+        let mut window = self.blocks(first_chunk, end_min, disk_end, reads_ahead).await?;
+        let read_end = window.position + count(window.bytes.len());
+        // The last bytes of an unsealed segment are in its map, and not in its file.
+        if end > map.bytes && !window.cut && read_end == map.bytes && !map.tail.is_empty() {
+            let mut joined = BytesMut::with_capacity(window.bytes.len() + map.tail.len());
+            joined.extend_from_slice(&window.bytes);
+            joined.extend_from_slice(&map.tail);
+            window.bytes = joined.freeze();
         }
-        Ok(stretch)
+        Ok(window)
     }
 
-    /// Checked bytes from chunk `first` on: up to `least`, and about up to `end`.
-    async fn blocks(
+    /// Returns verified bytes of the file from `first_chunk` on, from the block cache or from disk.
+    /// They reach the position `end_min` unless they are corrupt, and about `end`.
+    async fn blocks/*>read_through_cache*/(
         &self,
-        first: u64,
-        (least, end): (u64, u64),
-        ahead: bool,
+        first_chunk: u64,
+        end_min: u64, end: u64,
+        reads_ahead: bool,
     ) -> Result<Stretch, Error> {
-        let position = first * CHUNK_BYTES;
-        if ahead {
+        let position = first_chunk * CHUNK_BYTES;
+        if reads_ahead {
             self.read_ahead(position, end);
         }
-        if let Some(bytes) = self.at_hand(position, least).await {
+        if let Some(bytes) = self.at_hand(position, end_min).await {
             return Ok(Stretch {
                 position,
                 bytes,
                 cut: false,
             });
         }
-        let end = end.min(least.max(position + FLIGHT_BYTES_MAX));
-        let to = round_up(end, CHUNK_BYTES).min(self.map.bytes);
-        let (bytes, to) = match self.read_file(position, to - position).await {
-            Err(error) if error.is_lost() => self.read_chunks(position..to, least).await?,
-            bytes => (bytes?, to),
+        let end = end.min(end_min.max(position + FLIGHT_BYTES_MAX));
+        let read_end = round_up(end, CHUNK_BYTES).min(self.map.bytes);
+        let (bytes, read_end) = match self.read_file(position, read_end - position).await {
+            // One bad block fails the whole read. The chunks before it may be all that the caller
+            // needs.
+            Err(error) if error.is_lost() => self.read_chunks(position..read_end, end_min).await?,
+            bytes => (bytes?, read_end),
         };
-        let sound = self.sound(first, &bytes)?;
-        let cut = position + count(sound.len()) < to;
-        let block = Block::new(position, sound.clone());
-        self.log.with(|c| {
-            if c.has(&self.map) {
-                c.cache.put_block(self.map.id(), block);
+        let verified = self.sound(first_chunk, &bytes)?;
+        let ends_at_corruption = position + count(verified.len()) < read_end;
+        let block = Block::new(position, verified.clone());
+        self.log.with(|core| {
+            if core.has(&self.map) {
+                core.cache.put_block(self.map.id(), block);
             }
         });
         Ok(Stretch {
             position,
-            bytes: sound,
-            cut,
+            bytes: verified,
+            cut: ends_at_corruption,
         })
     }
 
+    /// Reads bytes from the file without verifying or caching them, and counts one disk read.
     pub(crate) async fn read_file(&self, position: u64, length: u64) -> Result<Bytes, Error> {
-        self.log.with(|c| c.stats.disk_reads += 1);
+        self.log.with(|core| core.stats.disk_reads += 1);
         self.read_uncounted(position, length).await
     }
 
-    /// The same for nobody who waits: it isn't counted.
-    pub(crate) async fn read_uncounted(&self, position: u64, length: u64) -> Result<Bytes, Error> {
+    /// Reads bytes from the file without verifying or caching them. The read is left out of the
+    /// statistics, because no client waits for it.
+    pub(crate) async fn read_uncounted/*>read_file_uncounted*/(&self, position: u64, length: u64) -> Result<Bytes, Error> {
         let Some(file) = &self.file else {
             return Err(self.corrupt_at(position));
         };
-        let block = u64::from(file.alignment());
-        let buf = AlignedBuf::uncleared(index(round_up(length, block)));
+        let block_bytes = u64::from(file.alignment());
+        let buf = AlignedBuf::uncleared(index(round_up(length, block_bytes)));
         let (result, buf) = read_for(self.job.as_ref(), file, buf, position).await;
         if let Err(error) = result {
             let path = self.path();
             return Err(Error::io("read segment", &path, error).group(self.map.group));
         }
-        // The file of a deleted segment is truncated, which is no corruption.
-        if count(buf.len()) < length && !self.log.with(|c| c.has(&self.map)) {
+        // Deletion truncates a segment's file, so a short read of a deleted segment is not
+        // corruption.
+        if count(buf.len()) < length && !self.log.with(|core| core.has(&self.map)) {
             return Err(Error::new(Kind::OutOfRange, "read segment").group(self.map.group));
         }
         let mut bytes = buf.into_bytes();
@@ -186,31 +198,37 @@ impl Segment {
         Ok(bytes)
     }
 
+    /// Returns the path of the segment's file for error messages. It is empty if the group is gone.
     fn path(&self) -> std::path::PathBuf {
         let map = &self.map;
-        self.log.with(|c| {
-            let Ok(state) = c.group(map.group) else {
+        self.log.with(|core| {
+            let Ok(state) = core.group(map.group) else {
                 return std::path::PathBuf::new();
             };
-            let folder = state.segments.folder();
-            folder.segment_of(map)
+            let dir = state.segments.folder();
+            dir.segment_of(map)
         })
     }
 
-    /// The chunks from `first` on that are what was written; at least one.
-    pub(crate) fn sound(&self, first: u64, bytes: &Bytes) -> Result<Bytes, Error> {
-        let sound = self.sound_start(first, bytes);
-        if sound.is_empty() {
-            return Err(self.corrupt_at(first * CHUNK_BYTES));
+    /// Returns the leading chunks of `bytes` that match their checksums. `bytes` begins at
+    /// `first_chunk`.
+    ///
+    /// # Errors
+    /// `Corrupt` if even the first chunk doesn't match, which is reported to the broker.
+    pub(crate) fn sound/*>verify_chunks*/(&self, first_chunk: u64, bytes: &Bytes) -> Result<Bytes, Error> {
+        let verified = self.sound_start(first_chunk, bytes);
+        if verified.is_empty() {
+            return Err(self.corrupt_at(first_chunk * CHUNK_BYTES));
         }
-        Ok(sound)
+        Ok(verified)
     }
 
-    /// The chunks from `first` on up to the first that is not what was written.
-    pub(super) fn sound_start(&self, first: u64, bytes: &Bytes) -> Bytes {
+    /// Returns the chunks of `bytes` before the first checksum mismatch, which may be none. `bytes`
+    /// begins at `first_chunk`.
+    pub(super) fn sound_start/*>valid_prefix*/(&self, first_chunk: u64, bytes: &Bytes) -> Bytes {
         let mut end = 0;
-        for (number, chunk) in (first..).zip(bytes.chunks(index(CHUNK_BYTES))) {
-            if !self.map.is_sound(number, chunk) {
+        for (chunk_index, chunk) in (first_chunk..).zip(bytes.chunks(index(CHUNK_BYTES))) {
+            if !self.map.is_sound(chunk_index, chunk) {
                 break;
             }
             end += chunk.len();
@@ -218,8 +236,9 @@ impl Segment {
         start_of(bytes, end)
     }
 
-    /// Names the offsets of the chunk at `position`.
-    pub(crate) fn corrupt_at(&self, position: u64) -> Error {
+    /// Reports the chunk at `position` to the broker as corrupt, and returns an error with its
+    /// offsets.
+    pub(crate) fn corrupt_at/*>report_corrupt_chunk*/(&self, position: u64) -> Error {
         let from = position / CHUNK_BYTES * CHUNK_BYTES;
         let range = self.map.offsets_in(from, from + CHUNK_BYTES);
         let error = Error::corrupt("read segment", self.map.group, range);
@@ -227,28 +246,29 @@ impl Segment {
         error
     }
 
-    /// The chunks before the first one that the disk does not give, and where they end: at `least` or behind it.
+    /// Reads `range` chunk by chunk, up to the first chunk that the disk can't read. Returns the
+    /// bytes and the position where they end.
     ///
     /// # Errors
-    /// `Io` if too few are there: the broker was told of the one that is lost.
-    async fn read_chunks(&self, range: Range<u64>, least: u64) -> Result<(Bytes, u64), Error> {
-        let mut found = BytesMut::new();
-        let mut at = range.start;
-        while at < range.end {
-            let length = CHUNK_BYTES.min(range.end - at);
-            match self.read_file(at, length).await {
-                Err(error) if error.is_lost() && at > range.start && at >= least => break,
+    /// `Io` if a chunk before `end_min` is unreadable, which is reported to the broker.
+    async fn read_chunks/*>read_until_unreadable*/(&self, range: Range<u64>, end_min: u64) -> Result<(Bytes, u64), Error> {
+        let mut data = BytesMut::new();
+        let mut position = range.start;
+        while position < range.end {
+            let length = CHUNK_BYTES.min(range.end - position);
+            match self.read_file(position, length).await {
+                Err(error) if error.is_lost() && position > range.start && position >= end_min => break,
                 Err(error) => {
                     if error.is_lost() {
-                        let lost = self.map.offsets_in(at, at + length);
-                        self.log.report_unreadable(&self.map, lost);
+                        let lost_offsets = self.map.offsets_in(position, position + length);
+                        self.log.report_unreadable(&self.map, lost_offsets);
                     }
                     return Err(error);
                 }
-                Ok(chunk) => found.extend_from_slice(&chunk),
+                Ok(chunk) => data.extend_from_slice(&chunk),
             }
-            at += length;
+            position += length;
         }
-        Ok((found.freeze(), at))
+        Ok((data.freeze(), position))
     }
 }

@@ -1,4 +1,4 @@
-//! Finding records by time, over segments and memory.
+//! Finds records by timestamp, in segments and in memory.
 
 use std::ops::Range;
 
@@ -13,79 +13,80 @@ use crate::segment::meta::SegmentEnd;
 use crate::state::group::Group;
 use crate::{Error, Log};
 
-/// What one batch may take when it is decompressed to look at its records.
+/// The limit on the size of a batch that is decompressed to inspect its records.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
-/// Read at once while looking.
-const STEP_BYTES: u64 = 256 << 10;
+/// The size of one read while a segment is searched.
+const STEP_BYTES/*>SEARCH_READ_BYTES*/: u64 = 256 << 10;
 
 /// A record's offset and timestamp.
-type Found = (Offset, TimestampMs);
+type Found/*>OffsetAndTimestamp*/ = (Offset, TimestampMs);
 
-/// What is looked for.
-struct Sought {
+/// A search for the first record in a range of offsets whose timestamp is at least a given one.
+struct Sought/*>TimestampQuery*/ {
     group: GroupId,
-    time: TimestampMs,
-    /// Inclusive: the log start.
+    time/*>timestamp_min*/: TimestampMs,
+    /// The first offset to search, inclusive. It is not below the log start.
     from: Offset,
-    /// Exclusive.
-    upto: Offset,
+    /// The offset at which the search stops, exclusive.
+    upto/*>end*/: Offset,
 }
 
 impl Sought {
-    /// Segments that may have it, among those with something behind an offset; and how far they
-    /// go.
-    fn bases(&self, group: &Group, behind: Offset) -> (Vec<Offset>, Offset) {
+    /// Returns the base offsets of the segments that may have a match from `search_from` on, and
+    /// the offset at which the group's segments end.
+    fn bases/*>candidate_segments*/(&self, group: &Group, search_from: Offset) -> (Vec<Offset>, Offset) {
         let list = group.segments.list();
-        let behind = behind.max(self.from);
-        // The last one that begins there or before may hold it.
-        let first = list.partition_point(|s| s.base_offset <= behind);
-        let fits = list[first.saturating_sub(1)..].iter().filter(|s| {
-            let may = |end: SegmentEnd| end.max_timestamp >= self.time;
-            s.base_offset < self.upto && s.end.is_none_or(may)
+        let search_from = search_from.max(self.from);
+        // The last segment that begins at or before that offset may contain it.
+        let first = list.partition_point(|segment| segment.base_offset <= search_from);
+        let candidates = list[first.saturating_sub(1)..].iter().filter(|segment| {
+            let may_match = |end: SegmentEnd| end.max_timestamp >= self.time;
+            segment.base_offset < self.upto && segment.end.is_none_or(may_match)
         });
         (
-            fits.map(|s| s.base_offset).collect(),
+            candidates.map(|segment| segment.base_offset).collect(),
             group.settled.next_offset,
         )
     }
 
-    /// The first fitting record of a batch.
-    fn in_batch(&self, batch: &[u8], base_offset: Offset) -> Result<Option<Found>, Error> {
-        let fits = |(offset, time): Found| time >= self.time && offset < self.upto;
-        first_left(self.group, batch, (base_offset, self.from), fits)
+    /// Returns the first record of a batch that matches the query.
+    fn in_batch/*>find_in_batch*/(&self, batch: &[u8], base_offset: Offset) -> Result<Option<Found>, Error> {
+        let is_match = |(offset, time): Found| time >= self.time && offset < self.upto;
+        first_left(self.group, batch, base_offset, self.from, is_match)
     }
 }
 
-/// The first fitting record of what the log's start, which may lie inside of a batch, has left of it.
-fn first_left(
+/// Returns the first record of `batch` at or after `start` that satisfies `is_match`. The log start
+/// may lie inside a batch.
+fn first_left/*>find_record*/(
     group: GroupId,
     batch: &[u8],
-    (base_offset, start): (Offset, Offset),
-    mut fits: impl FnMut(Found) -> bool,
+    base_offset: Offset, start: Offset,
+    mut is_match: impl FnMut(Found) -> bool,
 ) -> Result<Option<Found>, Error> {
     let corrupt = |_| {
         let range = base_offset..Offset(base_offset.0 + 1);
-        Error::corrupt("look into batch", group, range)
+        Error::corrupt("decode records of batch", group, range)
     };
     let batch = records(batch, DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
     for record in &batch {
         let record = record.map_err(corrupt)?;
-        let found = (record.offset, record.timestamp);
-        if record.offset >= start && fits(found) {
-            return Ok(Some(found));
+        let candidate = (record.offset, record.timestamp);
+        if record.offset >= start && is_match(candidate) {
+            return Ok(Some(candidate));
         }
     }
     Ok(None)
 }
 
-/// The largest timestamp of what the log's start has left of a batch.
-fn largest_left(
+/// Returns the largest timestamp among the records of `batch` at or after `start`.
+fn largest_left/*>max_timestamp_in_batch*/(
     group: GroupId,
     batch: &[u8],
-    offsets: (Offset, Offset),
+    base_offset: Offset, start: Offset,
 ) -> Result<TimestampMs, Error> {
     let mut largest = TimestampMs::NONE;
-    first_left(group, batch, offsets, |(_, time)| {
+    first_left(group, batch, base_offset, start, |(_, time)| {
         largest = largest.max(time);
         false
     })?;
@@ -111,20 +112,21 @@ impl<'a> TimeLookup<'a> {
     ) -> Result<Option<Found>, Error> {
         let group = self.group;
         loop {
-            let from = self.log.with(|c| c.group(group).map(|g| g.start.offset))?;
-            let sought = Sought {
+            let from = self.log.with(|core| core.group(group).map(|state| state.start.offset))?;
+            let query = Sought {
                 group,
                 time,
                 from: from.max(offsets.start),
                 upto: offsets.end,
             };
             let reader = self.reader();
-            let found = reader.settled_read(async || self.seek(&sought).await);
-            let found = found.await;
-            // A file that went with a moved start is no error.
-            let start = self.log.with(|c| c.group(group).map(|g| g.start.offset))?;
-            if found.is_ok() || start == from {
-                return found;
+            let search = reader.settled_read(async || self.seek(&query).await);
+            let result = search.await;
+            // If the log start has moved, the error may come from a deleted segment, so search
+            // again.
+            let start = self.log.with(|core| core.group(group).map(|state| state.start.offset))?;
+            if result.is_ok() || start == from {
+                return result;
             }
         }
     }
@@ -134,162 +136,168 @@ impl<'a> TimeLookup<'a> {
         &self,
         offsets: Range<Offset>,
     ) -> Result<Option<Found>, Error> {
-        // Compaction may take the record between the two steps.
+        // Compaction may remove the record between the two steps, so both are repeated together.
         let reader = self.reader();
-        let found = reader.settled_read(async || {
+        let search = reader.settled_read(async || {
             let largest = self.largest(&offsets).await?;
             if largest == TimestampMs::NONE {
                 return Ok(None);
             }
             self.first_at_or_after(largest, offsets.clone()).await
         });
-        found.await
+        search.await
     }
 
-    async fn seek(&self, sought: &Sought) -> Result<Option<Found>, Error> {
-        let mut behind = sought.from;
+    /// Returns the first match of `query`, searching the segments and then the entries in memory.
+    async fn seek/*>search*/(&self, query: &Sought) -> Result<Option<Found>, Error> {
+        let mut search_from = query.from;
         loop {
-            let (bases, settled) = self.log.with(|c| {
-                let state = c.group(sought.group)?;
-                Ok(sought.bases(state, behind))
+            let (base_offsets, settled_end) = self.log.with(|core| {
+                let state = core.group(query.group)?;
+                Ok(query.bases(state, search_from))
             })?;
-            for base in bases {
-                let found = self.seek_segment(sought, base).await;
-                if !self.log.has_segment(sought.group, base) {
+            for base_offset in base_offsets {
+                let result = self.seek_segment(query, base_offset).await;
+                // Ignore the result or error of a segment that was deleted meanwhile.
+                if !self.log.has_segment(query.group, base_offset) {
                     continue;
                 }
-                if let Some(found) = found? {
-                    return Ok(Some(found));
+                if let Some(record) = result? {
+                    return Ok(Some(record));
                 }
             }
-            // Meanwhile more may have been settled, and dropped from memory.
-            match self.seek_tail(sought, settled)? {
-                Some(found) => return Ok(found),
-                None => behind = settled,
+            // More entries may have been settled and evicted from memory meanwhile.
+            match self.seek_tail(query, settled_end)? {
+                Some(record) => return Ok(record),
+                None => search_from = settled_end,
             }
         }
     }
 
-    async fn seek_segment(&self, sought: &Sought, base: Offset) -> Result<Option<Found>, Error> {
-        let segment = self.reader().segment(base).await?;
-        let Some(mark) = segment.map.mark_for_time(sought.time) else {
+    /// Returns the first match of `query` in the segment that begins at `base_offset`.
+    async fn seek_segment/*>search_segment*/(&self, query: &Sought, base_offset: Offset) -> Result<Option<Found>, Error> {
+        let segment = self.reader().segment(base_offset).await?;
+        let Some(mark) = segment.map.mark_for_time(query.time) else {
             return Ok(None);
         };
         let mut cursor = SegmentCursor::new(&segment, mark.position);
         while let Some(unit) = cursor.next_unit(STEP_BYTES).await? {
-            if unit.base_offset >= sought.upto {
+            if unit.base_offset >= query.upto {
                 return Ok(None);
             }
-            if unit.max_timestamp < sought.time || unit.next_offset <= sought.from {
+            if unit.max_timestamp < query.time || unit.next_offset <= query.from {
                 continue;
             }
             let batch = cursor.unit_data();
-            if let Some(found) = sought.in_batch(&batch, unit.base_offset)? {
-                return Ok(Some(found));
+            if let Some(record) = query.in_batch(&batch, unit.base_offset)? {
+                return Ok(Some(record));
             }
         }
         Ok(None)
     }
 
-    /// Among the entries in memory from `behind` on; None if they do not begin there.
-    fn seek_tail(&self, sought: &Sought, behind: Offset) -> Result<Option<Option<Found>>, Error> {
-        let framing = Framing::of(sought.group);
-        let batches: Option<Vec<(Offset, Bytes)>> = self.log.with(|c| {
-            let state = c.group(sought.group)?;
-            let front = state.tail.front().map(|t| t.entry.base_offset);
-            if front.unwrap_or(state.settled.next_offset) > behind {
+    /// Searches the entries in memory from `search_from` on. Returns `Some(None)` if none matches,
+    /// and `None` if memory doesn't reach back to that offset.
+    fn seek_tail/*>search_tail*/(&self, query: &Sought, search_from: Offset) -> Result<Option<Option<Found>>, Error> {
+        let framing = Framing::of(query.group);
+        let batches: Option<Vec<(Offset, Bytes)>> = self.log.with(|core| {
+            let state = core.group(query.group)?;
+            let tail_start = state.tail.front().map(|tail_entry| tail_entry.entry.base_offset);
+            if tail_start.unwrap_or(state.settled.next_offset) > search_from {
                 return Ok(None);
             }
-            let from = state
+            let first_slot = state
                 .tail
-                .partition_point(|t| t.entry.next_offset <= behind);
-            let fits = state
+                .partition_point(|tail_entry| tail_entry.entry.next_offset <= search_from);
+            let candidates = state
                 .tail
-                .range(from..)
-                .map(|t| &t.entry)
-                .filter(|e| e.base_offset < sought.upto && e.next_offset > sought.from)
-                .filter(|e| !is_bare(e) && max_timestamp(framing, e) >= sought.time);
+                .range(first_slot..)
+                .map(|tail_entry| &tail_entry.entry)
+                .filter(|entry| entry.base_offset < query.upto && entry.next_offset > query.from)
+                .filter(|entry| !is_bare(entry) && max_timestamp(framing, entry) >= query.time);
             Ok(Some(
-                fits.map(|e| (e.base_offset, e.data.clone())).collect(),
+                candidates.map(|entry| (entry.base_offset, entry.data.clone())).collect(),
             ))
         })?;
         let Some(batches) = batches else {
             return Ok(None);
         };
         for (base_offset, batch) in batches {
-            if let Some(found) = sought.in_batch(&batch, base_offset)? {
-                return Ok(Some(Some(found)));
+            if let Some(record) = query.in_batch(&batch, base_offset)? {
+                return Ok(Some(Some(record)));
             }
         }
         Ok(Some(None))
     }
 
-    /// The largest timestamp of the records that the log has at these offsets.
-    async fn largest(&self, offsets: &Range<Offset>) -> Result<TimestampMs, Error> {
+    /// Returns the largest timestamp of the records at `offsets`, or `TimestampMs::NONE`.
+    async fn largest/*>max_timestamp_in*/(&self, offsets: &Range<Offset>) -> Result<TimestampMs, Error> {
         let group = self.group;
-        let upto = offsets.end;
+        let end_offset = offsets.end;
         self.reader().load_ends().await?;
-        let (mut largest, parts, start, cut) = self.log.with(|c| {
-            let state = c.group(group)?;
+        let (mut largest, partial_segments, start, partial_batch) = self.log.with(|core| {
+            let state = core.group(group)?;
             let framing = Framing::of(group);
             let start = state.start.offset.max(offsets.start);
             let mut largest = TimestampMs::NONE;
-            let mut parts = Vec::new();
+            let mut partial_segments = Vec::new();
             for segment in state.segments.list() {
                 let Some(end) = segment.end else { continue };
-                let below = end.last.next_offset <= start || segment.base_offset >= upto;
-                if below {
+                let is_outside = end.last.next_offset <= start || segment.base_offset >= end_offset;
+                if is_outside {
                     continue;
                 }
-                if segment.base_offset >= start && end.last.next_offset <= upto {
+                // A segment's own maximum applies only if all of its records are in the range.
+                if segment.base_offset >= start && end.last.next_offset <= end_offset {
                     largest = largest.max(end.max_timestamp);
                 } else {
-                    parts.push(segment.base_offset);
+                    partial_segments.push(segment.base_offset);
                 }
             }
-            let from = state.place(state.settled.index.next());
-            let mut cut: Option<Entry> = None;
-            for t in state.tail.range(from..) {
-                let entry = &t.entry;
-                if entry.next_offset <= start || entry.next_offset > upto {
+            let first_unsettled = state.place(state.settled.index.next());
+            let mut partial_batch: Option<Entry> = None;
+            for tail_entry in state.tail.range(first_unsettled..) {
+                let entry = &tail_entry.entry;
+                if entry.next_offset <= start || entry.next_offset > end_offset {
                     continue;
                 }
                 if entry.base_offset < start {
-                    cut = Some(entry.clone());
+                    partial_batch = Some(entry.clone());
                 } else {
                     largest = largest.max(max_timestamp(framing, entry));
                 }
             }
-            Ok((largest, parts, start, cut))
+            Ok((largest, partial_segments, start, partial_batch))
         })?;
         if let Some(Entry {
             data, base_offset, ..
-        }) = cut
+        }) = partial_batch
         {
-            largest = largest.max(largest_left(group, &data, (base_offset, start))?);
+            largest = largest.max(largest_left(group, &data, base_offset, start)?);
         }
-        for base in parts {
-            let found = self.largest_in(base, start, upto).await;
-            if self.log.has_segment(group, base) {
-                largest = largest.max(found?);
+        for base_offset in partial_segments {
+            let result = self.largest_in(base_offset, start, end_offset).await;
+            if self.log.has_segment(group, base_offset) {
+                largest = largest.max(result?);
             }
         }
         Ok(largest)
     }
 
-    /// Of a segment that a border cuts.
-    async fn largest_in(
+    /// Scans a segment that lies only partly in `from..end`, and returns the largest timestamp in
+    /// that range.
+    async fn largest_in/*>max_timestamp_in_segment*/(
         &self,
-        base: Offset,
+        base_offset: Offset,
         from: Offset,
-        upto: Offset,
+        end: Offset,
     ) -> Result<TimestampMs, Error> {
-        let segment = self.reader().segment(base).await?;
+        let segment = self.reader().segment(base_offset).await?;
         let mark = segment.map.mark_for_offset(from);
         let mut cursor = SegmentCursor::new(&segment, mark.map_or(0, |mark| mark.position));
         let mut largest = TimestampMs::NONE;
         while let Some(unit) = cursor.next_unit(STEP_BYTES).await? {
-            if unit.next_offset > upto {
+            if unit.next_offset > end {
                 break;
             }
             if unit.next_offset <= from {
@@ -298,7 +306,7 @@ impl<'a> TimeLookup<'a> {
             let time = if unit.base_offset >= from {
                 unit.max_timestamp
             } else {
-                largest_left(self.group, &cursor.unit_data(), (unit.base_offset, from))?
+                largest_left(self.group, &cursor.unit_data(), unit.base_offset, from)?
             };
             largest = largest.max(time);
         }

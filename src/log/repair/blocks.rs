@@ -1,8 +1,8 @@
 //! Repairs corrupt blocks of a segment with another replica's bytes.
 //!
-//! All replicas have the same batches, so the bytes of segments are the same wherever compaction has left
-//! them alone. A segment's map says what is right: nothing is written that its sums do not know. A piece is
-//! written in its place. After a kill it is either corrupt as before or repaired.
+//! All replicas have the same batches, so their segments have the same bytes unless they were
+//! compacted. The segment's map is the authority: only bytes that match its checksums are written.
+//! They are written in place. After a crash, the range is either still corrupt or repaired.
 
 use std::ops::Range;
 
@@ -24,36 +24,39 @@ use crate::state::group::Group;
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, ReadPlan};
 
-/// Of a segment, read at once; no hole is larger.
-const PIECE_BYTES: u64 = 1 << 20;
-/// Read at once for another replica.
-const READ_BYTES: u32 = 1 << 20;
+/// The size of one read in the search for corrupt chunks, and so the largest size of a [`Hole`].
+const PIECE_BYTES/*>HOLE_BYTES_MAX*/: u64 = 1 << 20;
+/// The size of one read for the repair of another replica.
+const READ_BYTES/*>PEER_READ_BYTES*/: u32 = 1 << 20;
 
-/// A piece of a segment that is not what was written.
+/// A range of consecutive chunks in a segment's file that are corrupt or unreadable.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Hole {
-    /// Of the records that have bytes in it.
+pub struct Hole/*>SegmentHole*/ {
+    /// The offsets of the records that have bytes in the hole.
     pub offsets: Range<Offset>,
-    /// So many bytes of the batch with the first of these records, and of those behind it, lie before the hole.
-    pub skip: u64,
-    /// At most 1 MiB.
+    /// The distance from the start of the batch at `offsets.start` to the start of the hole.
+    pub skip/*>skip_bytes*/: u64,
+    /// The length of the hole, at most 1 MiB.
     pub bytes: u32,
-    /// False if clients have deleted all its records, and no other replica needs them: compaction alone reads there.
+    /// Whether a client or a replica may still read these records. False if clients have deleted
+    /// all of them and no replica needs them, so that only compaction reads there.
     pub is_needed: bool,
     segment: SegmentId,
-    begun: TimestampMs,
+    /// The segment's creation time, which distinguishes it from a later segment of the same name.
+    begun/*>segment_created_at*/: TimestampMs,
+    /// The position of the hole's first byte in the segment.
     position: u64,
 }
 
 impl Hole {
-    /// Of chunks from `first` (inclusive) to `last` (exclusive).
-    fn new(map: &SegmentMap, first: u64, last: u64) -> Self {
-        let from = first * CHUNK_BYTES;
-        let to = map.bytes.min(last * CHUNK_BYTES);
+    /// Returns the hole that covers the chunks `first_chunk..end_chunk`.
+    fn new(map: &SegmentMap, first_chunk: u64, end_chunk: u64) -> Self {
+        let from = first_chunk * CHUNK_BYTES;
+        let to = map.bytes.min(end_chunk * CHUNK_BYTES);
         let offsets = map.offsets_in(from, to);
-        let begin = map.mark_for_offset(offsets.start);
+        let first_mark = map.mark_for_offset(offsets.start);
         Self {
-            skip: from - begin.map_or(0, |mark| mark.position),
+            skip: from - first_mark.map_or(0, |mark| mark.position),
             bytes: count_u32(index(to - from)),
             is_needed: true,
             segment: map.id(),
@@ -63,47 +66,51 @@ impl Hole {
         }
     }
 
-    /// The segment may have been replaced since, or its last chunk may have grown.
-    fn is_in(&self, map: &SegmentMap) -> bool {
+    /// Whether the hole still covers whole chunks of the segment of `map`. The segment may have
+    /// been replaced, or its last chunk may have grown.
+    fn is_in/*>applies_to*/(&self, map: &SegmentMap) -> bool {
         let end = self.position + u64::from(self.bytes);
-        let is_whole = end == map.bytes || end < map.bytes && end.is_multiple_of(CHUNK_BYTES);
-        (map.id(), map.begun) == (self.segment, self.begun) && is_whole
+        let covers_whole_chunks = end == map.bytes || end < map.bytes && end.is_multiple_of(CHUNK_BYTES);
+        (map.id(), map.begun) == (self.segment, self.begun) && covers_whole_chunks
     }
 
+    /// Whether `bytes` has the length of the hole, and matches the checksums of its chunks.
     fn is_filled_by(&self, map: &SegmentMap, bytes: &[u8]) -> bool {
-        let first = self.position / CHUNK_BYTES;
-        let mut chunks = (first..).zip(bytes.chunks(index(CHUNK_BYTES)));
-        bytes.len() == self.bytes as usize && chunks.all(|(at, chunk)| map.is_sound(at, chunk))
+        let first_chunk = self.position / CHUNK_BYTES;
+        let mut chunks = (first_chunk..).zip(bytes.chunks(index(CHUNK_BYTES)));
+        bytes.len() == self.bytes as usize && chunks.all(|(chunk_index, chunk)| map.is_sound(chunk_index, chunk))
     }
 
-    /// The holes among the chunks from `first` (inclusive) to `last` (exclusive).
-    async fn find_in(segment: &Segment, first: u64, last: u64) -> Result<Vec<Self>, Error> {
+    /// Reads the chunks `first_chunk..end_chunk` of a segment, and returns the holes among them.
+    async fn find_in(segment: &Segment, first_chunk: u64, end_chunk: u64) -> Result<Vec<Self>, Error> {
         let mut holes = Vec::new();
-        let mut at = first;
-        while at < last {
-            let start = at;
-            let end = last.min(at + PIECE_BYTES / CHUNK_BYTES);
+        let mut next_chunk = first_chunk;
+        while next_chunk < end_chunk {
+            let start = next_chunk;
+            let end = end_chunk.min(next_chunk + PIECE_BYTES / CHUNK_BYTES);
             let position = start * CHUNK_BYTES;
             let length = segment.map().bytes.min(end * CHUNK_BYTES) - position;
-            let read = match segment.read_file(position, length).await {
-                // A disk that knows of its corruption gives nothing.
+            let data = match segment.read_file(position, length).await {
+                // A disk that detects corruption fails the read. All of these chunks count as
+                // corrupt.
                 Err(error) if error.kind == Kind::Io => Bytes::new(),
-                read => read?,
+                data => data?,
             };
-            let is_sound = |number: u64| {
-                let from = index((number - start) * CHUNK_BYTES);
-                let chunk = read.get(from..from + index(segment.map().chunk_bytes(number)));
-                chunk.is_some_and(|chunk| segment.map().is_sound(number, chunk))
+            let is_valid = |chunk_index: u64| {
+                let from = index((chunk_index - start) * CHUNK_BYTES);
+                let chunk = data.get(from..from + index(segment.map().chunk_bytes(chunk_index)));
+                chunk.is_some_and(|chunk| segment.map().is_sound(chunk_index, chunk))
             };
-            while at < end {
-                let begin = at;
-                while at < end && !is_sound(at) {
-                    at += 1;
+            while next_chunk < end {
+                let hole_start = next_chunk;
+                while next_chunk < end && !is_valid(next_chunk) {
+                    next_chunk += 1;
                 }
-                if begin < at {
-                    holes.push(Self::new(segment.map(), begin, at));
+                if hole_start < next_chunk {
+                    holes.push(Self::new(segment.map(), hole_start, next_chunk));
                 }
-                at += u64::from(begin == at);
+                // Step over a valid chunk.
+                next_chunk += u64::from(hole_start == next_chunk);
             }
         }
         Ok(holes)
@@ -115,7 +122,7 @@ impl Hole {
     }
 }
 
-/// Finds and fills the corrupt pieces of one group's segments, and reads such pieces for other
+/// Finds and repairs the corrupt ranges of one group's segments, and reads such ranges for other
 /// replicas.
 pub(crate) struct BlockRepair<'a> {
     log: &'a Log,
@@ -127,48 +134,49 @@ impl<'a> BlockRepair<'a> {
         Self { log, group }
     }
 
-    /// Returns the corrupt pieces among these offsets, within one segment. See [`Log::holes`].
+    /// Returns the corrupt ranges among `offsets`, within one segment. See [`Log::holes`].
     pub(crate) async fn find_holes(&self, offsets: Range<Offset>) -> Result<Vec<Hole>, Error> {
         let group = self.group;
-        let base = self.log.with(|c| {
-            c.group(group)
+        let meta = self.log.with(|core| {
+            core.group(group)
                 .map(|state| state.segments.holding(offsets.start))
         })?;
-        let Some(base) = base else {
-            let first = self
+        let Some(meta) = meta else {
+            let missing_prefix = self
                 .log
-                .with(|c| c.group(group).map(Group::missing_first))?;
-            return match first {
+                .with(|core| core.group(group).map(Group::missing_first))?;
+            return match missing_prefix {
                 Some(range) => Err(Error::corrupt("find segment", group, range)),
                 None => Ok(Vec::new()),
             };
         };
         let segment = GroupReader::new(self.log, group)
-            .segment(base.base_offset)
+            .segment(meta.base_offset)
             .await?;
         let map = segment.map();
-        let next = self
+        let next_base = self
             .log
-            .with(|c| c.group(group).map(|g| g.segments.after(base.base_offset)))?;
-        if let Some(next) = next.filter(|_| offsets.start >= map.settled.next_offset) {
-            // A start has found no segment between these two.
-            return Err(Error::corrupt("find segment", group, offsets.start..next));
+            .with(|core| core.group(group).map(|state| state.segments.after(meta.base_offset)))?;
+        if let Some(next_base) = next_base.filter(|_| offsets.start >= map.settled.next_offset) {
+            // The offsets lie between two segments, where startup has found none.
+            return Err(Error::corrupt("find segment", group, offsets.start..next_base));
         }
         let position = |offset| map.mark_for_offset(offset).map_or(0, |mark| mark.position);
-        let last = if offsets.end < map.settled.next_offset {
+        let end_chunk = if offsets.end < map.settled.next_offset {
             position(offsets.end) / CHUNK_BYTES + 1
         } else {
             map.bytes.div_ceil(CHUNK_BYTES)
         };
-        let last = last.min(map.bytes.div_ceil(CHUNK_BYTES));
-        let first = position(offsets.start) / CHUNK_BYTES;
-        let mut holes = Hole::find_in(&segment, first, last).await?;
-        let start = self.log.with(|c| c.group(group).map(|state| state.start))?;
+        let end_chunk = end_chunk.min(map.bytes.div_ceil(CHUNK_BYTES));
+        let first_chunk = position(offsets.start) / CHUNK_BYTES;
+        let mut holes = Hole::find_in(&segment, first_chunk, end_chunk).await?;
+        let start = self.log.with(|core| core.group(group).map(|state| state.start))?;
         for hole in &mut holes {
-            let behind = map.mark_for_offset(hole.offsets.end);
-            let is_replicas = behind
+            let end_mark = map.mark_for_offset(hole.offsets.end);
+            // Followers read entries from the log start's index on, even below its offset.
+            let may_be_replicated = end_mark
                 .is_none_or(|mark| mark.offset < hole.offsets.end || mark.index > start.index);
-            hole.is_needed = hole.offsets.end > start.offset || is_replicas;
+            hole.is_needed = hole.offsets.end > start.offset || may_be_replicated;
         }
         Ok(holes)
     }
@@ -177,45 +185,48 @@ impl<'a> BlockRepair<'a> {
     pub(crate) async fn read_for_peer(
         &self,
         from: Offset,
-        skip: u64,
+        skip_bytes: u64,
         bytes_max: u32,
     ) -> Result<Bytes, Error> {
-        let cut = ByteRange::new(skip, bytes_max as usize);
-        let found = self.read_present(from, cut.clone()).await;
-        if found
+        let collector = ByteRange::new(skip_bytes, bytes_max as usize);
+        let result = self.read_present(from, collector.clone()).await;
+        if result
             .as_ref()
-            .is_ok_and(|found| found.len() >= cut.bytes_max)
+            .is_ok_and(|data| data.len() >= collector.bytes_max)
         {
-            return found;
+            return result;
         }
-        let (present, former) = self.log.with(|c| {
-            let state = c.group(self.group)?;
-            let folder = state.segments.folder();
-            let former = state.repair.may_have_former().then(|| former(&folder));
-            Ok((folder.to_path_buf(), former))
+        let (current_dir, former) = self.log.with(|core| {
+            let state = core.group(self.group)?;
+            let dir = state.segments.folder();
+            let former = state.repair.may_have_former().then(|| former(&dir));
+            Ok((dir.to_path_buf(), former))
         })?;
-        // The map may be all that is lost.
-        let is_corrupt = found
+        // The current log may have lost only a map, so try its files without maps. Then try the log
+        // from before the last snapshot.
+        let is_corrupt = result
             .as_ref()
             .is_err_and(|error| error.kind == Kind::Corrupt);
-        for folder in is_corrupt.then_some(present).into_iter().chain(former) {
-            let mut cut = cut.clone();
-            let read = read_unmapped(self.log, &folder, from, &mut cut).await;
-            if read.is_ok() && cut.is_full() {
-                return Ok(cut.found.freeze());
+        for dir in is_corrupt.then_some(current_dir).into_iter().chain(former) {
+            let mut collector = collector.clone();
+            let read = read_unmapped(self.log, &dir, from, &mut collector).await;
+            if read.is_ok() && collector.is_full() {
+                return Ok(collector.found.freeze());
             }
         }
-        found
+        result
     }
 
-    async fn read_present(&self, from: Offset, mut cut: ByteRange) -> Result<Bytes, Error> {
+    /// Fills `collector` with the current log's batches from offset `from` on, and returns its
+    /// bytes.
+    async fn read_present/*>read_current_log*/(&self, from: Offset, mut collector: ByteRange) -> Result<Bytes, Error> {
         let group = self.group;
-        let last = self.log.with(|c| c.groups.get(&group).map(Group::last));
+        let last = self.log.with(|core| core.groups.get(&group).map(Group::last));
         if last.is_none_or(|last| from >= last.next_offset) {
             return Err(Error::new(Kind::OutOfRange, "read for repair").group(group));
         }
         let mut from = from;
-        while !cut.is_full() {
+        while !collector.is_full() {
             let parts = self.read_below_start(from).await?;
             if parts.is_empty() {
                 break;
@@ -225,34 +236,34 @@ impl<'a> BlockRepair<'a> {
                     return Err(Error::corrupt("read for repair", group, from..from.plus(1)));
                 };
                 from = header.next_offset();
-                cut.take(batch);
+                collector.take(batch);
             }
         }
-        Ok(cut.found.freeze())
+        Ok(collector.found.freeze())
     }
 
-    /// Whole batches from this offset on, wherever the log starts. None behind its end, and where it has no segment
-    /// any more.
-    async fn read_below_start(&self, from: Offset) -> Result<Vec<Bytes>, Error> {
+    /// Returns complete batches from offset `from` on, even below the log start. The result is
+    /// empty beyond the log's end, and where the segment was deleted.
+    async fn read_below_start/*>read_ignoring_log_start*/(&self, from: Offset) -> Result<Vec<Bytes>, Error> {
         let group = self.group;
-        let (upto, found) = self.log.with(|c| {
-            let state = c.group(group)?;
-            let upto = state.last().next_offset;
-            let found = if from < upto {
-                state.read_tail(from, upto, u64::from(READ_BYTES), true, Fillers::All)
+        let (end, batches_in_memory) = self.log.with(|core| {
+            let state = core.group(group)?;
+            let end = state.last().next_offset;
+            let batches_in_memory = if from < end {
+                state.read_tail(from, end, u64::from(READ_BYTES), true, Fillers::All)
             } else {
                 Some(Vec::new())
             };
-            let is_gone = state.segments.holding(from).is_none();
-            Ok((upto, found.or(is_gone.then(Vec::new))))
+            let is_deleted = state.segments.holding(from).is_none();
+            Ok((end, batches_in_memory.or(is_deleted.then(Vec::new))))
         })?;
-        if let Some(found) = found {
-            return Ok(found);
+        if let Some(batches_in_memory) = batches_in_memory {
+            return Ok(batches_in_memory);
         }
         let plan = ReadPlan {
             group,
             from,
-            upto,
+            upto: end,
             bytes_max: READ_BYTES,
             first_whole: true,
         };
@@ -266,26 +277,26 @@ impl<'a> BlockRepair<'a> {
     pub(crate) async fn repair_hole(&self, hole: Hole, bytes: Bytes) -> Result<(), Error> {
         let group = self.group;
         let closed = || Error::new(Kind::Closed, "repair segment").group(group);
-        if self.log.with(|c| c.disk.is_closing()) {
+        if self.log.with(|core| core.disk.is_closing()) {
             return Err(closed());
         }
         let (sender, receiver) = oneshot();
         let log = self.log.clone();
         self.log.start(async move {
-            // Nobody settles to the segment, replaces it or removes it meanwhile.
+            // The hold keeps other tasks from settling to the segment, replacing it or removing it.
             let hold = log.hold(group).await;
             let repaired = BlockRepair::new(&log, group)
                 .fill(&hold, &hole, &bytes)
                 .await;
             log.release_hold(hold);
-            // Nobody may wait any more.
+            // The caller may have been dropped.
             let _ = sender.send(repaired);
         });
         receiver.await.unwrap_or_else(|| Err(closed()))
     }
 
     /// Verifies `bytes` against the segment's map, writes them into the hole, and flushes them.
-    async fn fill(&self, hold: &Hold, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
+    async fn fill/*>write_into_hole*/(&self, hold: &Hold, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
         let Self { log, group } = *self;
         assert_eq!(hold.group(), hole.group(), "only the holder writes");
         let refused = |kind| Error::new(kind, "repair segment").group(group);
@@ -301,31 +312,31 @@ impl<'a> BlockRepair<'a> {
             return Err(refused(Kind::Corrupt));
         }
         if !map.sealed {
-            // Its task has the file open, and nobody else may write to it.
+            // The bulk writer has the file open, and must be its only writer while it runs.
             log.end_bulk(group).await;
         }
-        let (path, known) = log.with(|c| {
-            let state = c.group(group)?;
-            let folder = state.segments.folder();
-            let path = folder.segment_of(&map);
-            Ok((path, c.cache.written.use_segment(map.id())))
+        let (path, open_file) = log.with(|core| {
+            let state = core.group(group)?;
+            let dir = state.segments.folder();
+            let path = dir.segment_of(&map);
+            Ok((path, core.cache.written.use_segment(map.id())))
         })?;
-        let failed = |error| Error::io("repair segment", &path, error).group(group);
-        let file = match known {
+        let io_error = |error| Error::io("repair segment", &path, error).group(group);
+        let file = match open_file {
             Some(file) => file,
             None => open_or_create(&log.rt, &path, false)
                 .await
-                .map_err(failed)?,
+                .map_err(io_error)?,
         };
-        let block = file.alignment() as usize;
-        if !map.sealed && !bytes.len().is_multiple_of(block) {
-            // What is settled next goes to the same block.
+        let block_bytes = file.alignment() as usize;
+        if !map.sealed && !bytes.len().is_multiple_of(block_bytes) {
+            // The next settle cycle writes to the same block.
             return Err(refused(Kind::OutOfRange));
         }
-        let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block));
+        let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block_bytes));
         buf.extend_from_slice(bytes);
-        buf.pad_to(block);
-        file.write(buf, hole.position).await.0.map_err(failed)?;
+        buf.pad_to(block_bytes);
+        file.write(buf, hole.position).await.0.map_err(io_error)?;
         let flushed = if map.sealed {
             seal(&file, map.bytes).await
         } else {
@@ -333,11 +344,12 @@ impl<'a> BlockRepair<'a> {
         };
         if let Err(error) = flushed {
             if map.sealed {
-                // Nothing else is written to this file, and each read compares the sums.
-                return Err(failed(error));
+                // No fence is needed: nothing else is written to this file, and each read verifies
+                // the checksums.
+                return Err(io_error(error));
             }
-            log.with(|c| {
-                c.fence(format!(
+            log.with(|core| {
+                core.fence(format!(
                     "flush repaired segment {}: {error}",
                     path.display()
                 ))
@@ -346,7 +358,7 @@ impl<'a> BlockRepair<'a> {
             return Err(refused(Kind::Fenced));
         }
         let chunks = count(bytes.len()).div_ceil(CHUNK_BYTES);
-        log.with(|c| c.stats.scrub.repaired += chunks);
+        log.with(|core| core.stats.scrub.repaired += chunks);
         Ok(())
     }
 }

@@ -1,8 +1,10 @@
-//! Segments tile a log from its start: each one begins where the one before it ends.
+//! Checks that a log has all of its files, and that its segments leave no gap.
 //!
-//! Compaction keeps that so, because a compacted segment covers all offsets of its parts. So offsets that no segment
-//! covers are corruption. Only the maps say where segments end, and a start reads them in the background. Reads and
-//! compaction don't wait for that check: each finds a gap by itself.
+//! Each segment begins where the previous one ends. Compaction preserves this, because a compacted
+//! segment covers all offsets of the segments that it replaces. So offsets that no segment covers
+//! are corruption. Only the maps record where segments end, and they are read in the background
+//! after startup. Reads and compaction don't wait for that check, because they detect a gap
+//! themselves.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,13 +30,14 @@ impl<'a> FileCheck<'a> {
         Self { log, group }
     }
 
-    /// Looks whether each group has all of its files. The broker hears of those that are lost or too short.
+    /// Checks the files of every group, and reports those that are missing or too short to the
+    /// broker.
     pub(super) async fn check_all_groups(log: &Log) {
-        let mut groups: Vec<GroupId> = log.with(|c| {
+        let mut groups: Vec<GroupId> = log.with(|core| {
             // A group with lost entries is known to be corrupt, and may not know its log start.
-            let sound = c.groups.iter().filter(|(_, g)| g.corruption.is_empty());
-            let has_files = sound.filter(|(_, g)| !g.segments.list().is_empty());
-            has_files.map(|(id, _)| *id).collect()
+            let intact = core.groups.iter().filter(|(_, state)| state.corruption.is_empty());
+            let with_segments = intact.filter(|(_, state)| !state.segments.list().is_empty());
+            with_segments.map(|(id, _)| *id).collect()
         });
         groups.sort_unstable();
         for group in groups {
@@ -43,24 +46,25 @@ impl<'a> FileCheck<'a> {
             match older_files.and(check.check_newest_file().await) {
                 Ok(()) => {}
                 Err(error) if error.kind == Kind::Closed => return,
-                // The broker was told, or the group has gone meanwhile.
+                // The corruption is already reported, or the group was removed meanwhile.
                 Err(error) if matches!(error.kind, Kind::Corrupt | Kind::NoSuchGroup) => {}
-                Err(error) => tracing::warn!("check the files of a log: {error}"),
+                Err(error) => tracing::warn!("cannot check the files of a log: {error}"),
             }
         }
     }
 
-    /// The newest segment's map was read with the journal, and nobody has compared it with the file yet.
+    /// Reports the newest segment if its file is missing, or shorter than its map records. Startup
+    /// reads that map with the journal, but doesn't compare it with the file.
     async fn check_newest_file(&self) -> Result<(), Error> {
-        let newest = self.log.with(|c| {
-            if c.disk.is_closing() {
+        let newest = self.log.with(|core| {
+            if core.disk.is_closing() {
                 return Err(Error::new(Kind::Closed, "check files"));
             }
-            let state = c.group(self.group)?;
+            let state = core.group(self.group)?;
             let newest = state.segments.newest().cloned();
             Ok(newest.filter(|map| map.bytes > 0 && map.settled.next_offset > state.start.offset))
         })?;
-        // The broker hears of a file that is lost.
+        // The error of the open is ignored, because the reader itself reports a lost file.
         if let Some(map) = newest
             && let Ok(file) = self.reader().open_segment_file(&map).await
             && let Ok(length) = file.bytes().await
@@ -77,7 +81,8 @@ impl<'a> FileCheck<'a> {
         if self.check_maps_and_aside_files().await.is_err() || self.check_tiling().is_err() {
             return false;
         }
-        // Settling, compaction and retention change the folder and the list of segments one after the other.
+        // Settling, compaction and retention change the directory and the list of segments in
+        // separate steps. The two agree only while this task holds the group.
         let hold = self.log.hold(self.group).await;
         let has_all = self.has_segment_files().await;
         self.log.release_hold(hold);
@@ -85,15 +90,17 @@ impl<'a> FileCheck<'a> {
         has_all.unwrap_or(false) && placed_batches.scrub().await.is_ok()
     }
 
+    /// Whether the directory lists a map and a full-length file for each segment with records from
+    /// the log start on. Lost segments are reported to the broker.
     async fn has_segment_files(&self) -> Result<bool, Error> {
         let group = self.group;
-        let (folder, segments) = self.log.with(|c| {
-            let state = c.group(group)?;
-            let folder = state.segments.folder();
+        let (dir, segments) = self.log.with(|core| {
+            let state = core.group(group)?;
+            let dir = state.segments.folder();
             let is_needed = |end: Offset| end > state.start.offset;
             let needed = state.segments.list().iter().filter_map(|segment| {
                 let end = segment.end?.last.next_offset;
-                // What doesn't fill a block of the newest segment is in its map, and not in its file.
+                // The newest segment's last, partial block is in its map, and not in its file.
                 let newest = state
                     .segments
                     .newest()
@@ -101,48 +108,51 @@ impl<'a> FileCheck<'a> {
                 let file_bytes = newest.map_or(segment.bytes, |map| map.bytes);
                 (end > segment.base_offset && is_needed(end)).then_some((*segment, end, file_bytes))
             });
-            Ok::<_, Error>((folder, needed.collect::<Vec<_>>()))
+            Ok::<_, Error>((dir, needed.collect::<Vec<_>>()))
         })?;
-        let files = list(&self.log.rt, &folder).await?.into_iter();
+        let files = list(&self.log.rt, &dir).await?.into_iter();
         let lengths: BTreeMap<PathBuf, u64> = files
-            .map(|file| (folder.join(file.name), file.bytes))
+            .map(|file| (dir.join(file.name), file.bytes))
             .collect();
         let mut has_all = true;
         for (segment, end, file_bytes) in segments {
-            let base = segment.base_offset;
-            let length = lengths.get(&folder.segment(base, segment.generation));
+            let base_offset = segment.base_offset;
+            let length = lengths.get(&dir.segment(base_offset, segment.generation));
             let is_short = length.copied().unwrap_or(0) < file_bytes;
-            if is_short || !lengths.contains_key(&folder.map(base)) {
+            if is_short || !lengths.contains_key(&dir.map(base_offset)) {
                 has_all = false;
                 // Otherwise the repair would read the file that is still open, and find nothing wrong.
-                self.log.with(|c| c.cache.forget(segment.id(group)));
+                self.log.with(|core| core.cache.forget(segment.id(group)));
                 // The map of the newest segment is in memory, and the next cycle writes it again.
-                if is_short || self.reader().segment_map(base).await.is_err() {
+                if is_short || self.reader().segment_map(base_offset).await.is_err() {
                     self.log
-                        .report_corruption(&Error::corrupt("find segment", group, base..end));
+                        .report_corruption(&Error::corrupt("find segment", group, base_offset..end));
                 }
             }
         }
         Ok(has_all)
     }
 
+    /// Reads all maps that were not read yet, and checks the files of aborted transactions. Reports
+    /// unreadable files and gaps between segments to the broker.
     async fn check_maps_and_aside_files(&self) -> Result<(), Error> {
         let group = self.group;
-        let unknown: Vec<Offset> = self.log.with(|c| {
-            let list = c.group(group)?.segments.list().iter();
-            let unknown = list.filter(|s| s.end.is_none());
-            Ok(unknown.map(|s| s.base_offset).collect())
+        let unread: Vec<Offset> = self.log.with(|core| {
+            let list = core.group(group)?.segments.list().iter();
+            let unread = list.filter(|segment| segment.end.is_none());
+            Ok(unread.map(|segment| segment.base_offset).collect())
         })?;
-        for base_offset in unknown {
-            if self.log.with(|c| c.disk.is_closing()) {
+        for base_offset in unread {
+            if self.log.with(|core| core.disk.is_closing()) {
                 return Err(Error::new(Kind::Closed, "check files"));
             }
-            // The broker hears of a map that can't be read, and of a file that is shorter than its map says.
+            // This call itself reports an unreadable map, and a file that is shorter than its map
+            // records.
             drop(self.reader().segment_map(base_offset).await);
         }
         let gaps: Vec<Range<Offset>> = self
             .log
-            .with(|c| c.group(group).map(|g| g.gaps().collect()))?;
+            .with(|core| core.group(group).map(|state| state.gaps().collect()))?;
         for gap in gaps {
             self.log
                 .report_corruption(&Error::corrupt("find segment", group, gap));
@@ -152,14 +162,14 @@ impl<'a> FileCheck<'a> {
             .await
     }
 
-    /// Whether the segments of a group tile its log. Their ends must be known.
+    /// Checks that the group's segments cover its log without a gap. Their ends must be loaded.
     ///
     /// # Errors
-    /// `Corrupt` with the first gap, of which the broker is told; `NoSuchGroup`.
-    pub(super) fn check_tiling(&self) -> Result<(), Error> {
+    /// `Corrupt` with the first gap, which is reported to the broker. `NoSuchGroup`.
+    pub(super) fn check_tiling/*>check_no_gaps*/(&self) -> Result<(), Error> {
         let Some(gap) = self
             .log
-            .with(|c| c.group(self.group).map(Group::first_gap))?
+            .with(|core| core.group(self.group).map(Group::first_gap))?
         else {
             return Ok(());
         };

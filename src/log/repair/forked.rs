@@ -1,7 +1,9 @@
-//! The mark of a *forked* log: one that a restored copy of the directory may have continued as its only voter.
+//! The marker of a *forked* log: one that a restored copy of the data directory may have continued
+//! as the only voter.
 //!
-//! The true log has gone on from the same point, perhaps in the same term. So equal indexes, offsets and terms say nothing
-//! about its records. The mark is an empty folder in the log's folder, and goes along when the log is set aside.
+//! The real log has continued from the same point, perhaps in the same term. So equal indexes,
+//! offsets and terms don't prove that the records are equal. The marker is an empty subdirectory of
+//! the log's directory, and moves with the log when it is set aside.
 
 use std::path::Path;
 
@@ -10,21 +12,24 @@ use corelog_rt::Runtime;
 use crate::Error;
 use crate::disk::folders::{list, make_folder, remove_folder};
 
-const MARK: &str = "forked";
+/// The name of the empty subdirectory that marks a log as forked.
+const MARK/*>MARKER_DIR_NAME*/: &str = "forked";
 
-pub(crate) async fn mark(rt: &Runtime, folder: &Path) -> Result<(), Error> {
-    make_folder(rt, folder).await?;
-    make_folder(rt, &folder.join(MARK)).await
+/// Marks the log in `dir` as forked, durably. Creates `dir` if it doesn't exist.
+pub(crate) async fn mark(rt: &Runtime, dir: &Path) -> Result<(), Error> {
+    make_folder(rt, dir).await?;
+    make_folder(rt, &dir.join(MARK)).await
 }
 
-pub(crate) async fn is_marked(rt: &Runtime, folder: &Path) -> Result<bool, Error> {
-    Ok(list(rt, folder)
+/// Whether the log in `dir` is marked as forked.
+pub(crate) async fn is_marked(rt: &Runtime, dir: &Path) -> Result<bool, Error> {
+    Ok(list(rt, dir)
         .await?
         .iter()
         .any(|entry| entry.name == Path::new(MARK)))
 }
 
-/// Removes the mark from the log in `dir` durably, if it has one.
+/// Removes the fork marker from the log in `dir` durably, if it has one.
 pub(crate) async fn unmark(rt: &Runtime, dir: &Path) -> Result<(), Error> {
     if is_marked(rt, dir).await? {
         remove_folder(rt, &dir.join(MARK)).await?;

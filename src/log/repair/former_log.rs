@@ -1,8 +1,9 @@
 //! The log that a replica had before it installed a snapshot.
 //!
-//! It may hold records that other replicas have lost, and the present log gets them only from those. So it stays
-//! beside the present one until the replica is in sync, or until room is short, and is set aside then (`kept_logs.rs`). Nothing
-//! is written to it. See *A log that is rebuilt* in the formats.
+//! This *former* log may hold records that other replicas have lost, and the current log receives
+//! records only from those replicas. So the former log stays next to the current one until the
+//! replica is in sync, or until disk space is short. Then it is set aside (`kept_logs.rs`). Nothing
+//! is written to it. See *A log that is rebuilt* in `docs/internals/formats.md`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,8 +15,9 @@ use super::kept_logs::set_aside;
 use crate::disk::layout::former;
 use crate::{Error, Log};
 
-/// What the journal says of the replica, before its former log is removed.
-const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
+/// How long to wait for the journal to flush the replica's state, before its former log is set
+/// aside anyway.
+const FLUSHED_WITHIN/*>JOURNAL_FLUSH_TIMEOUT*/: Duration = Duration::from_secs(1);
 
 /// Sets aside the log that one group had before a snapshot, once it is no longer kept for repairs.
 pub(crate) struct FormerLog<'a> {
@@ -28,62 +30,65 @@ impl<'a> FormerLog<'a> {
         Self { log, group }
     }
 
-    /// What is left of a former log that the group needs no more: the next one takes its place.
-    pub(super) async fn set_aside_if_released(&self, folder: &Path) -> Result<(), Error> {
-        let topic = self.log.with(|c| {
-            let state = c.groups.get(&self.group);
+    /// Turns the former log into a kept log if the group no longer needs it, which frees its name
+    /// for the next one. `dir` is the directory of the current log.
+    pub(super) async fn set_aside_if_released(&self, dir: &Path) -> Result<(), Error> {
+        let topic = self.log.with(|core| {
+            let state = core.groups.get(&self.group);
             let state = state.filter(|state| !state.repair.may_have_former());
             state.map(|state| state.topic)
         });
         let Some(topic) = topic else {
             return Ok(());
         };
-        let done = set_aside(&self.log.rt, &former(folder), folder).await;
+        let result = set_aside(&self.log.rt, &former(dir), dir).await;
         self.log.note_kept(topic);
-        done
+        result
     }
 
-    /// Sets aside a former log that the group has forgotten.
+    /// Starts a task that sets aside the former log, after the group has released it.
     pub(crate) fn set_aside_in_background(&self) {
         let group = self.group;
-        if self.log.with(|c| c.disk.is_closing()) {
+        if self.log.with(|core| core.disk.is_closing()) {
             return;
         }
         let log = self.log.clone();
         self.log.start(async move {
-            // A start that finds a part of it is to know that the replica is in sync. A full disk may flush nothing
-            // before there is the room that this makes.
+            // Flush first, so that a restart that finds a part of the former log also finds that
+            // the replica is in sync. The wait is bounded, because a full disk may flush nothing
+            // until this frees space.
             let _ = timeout(&log.rt, FLUSHED_WITHIN, log.flush()).await;
             let hold = log.hold(group).await;
             // The group may have installed another snapshot.
-            let found = log.with(|c| {
-                let state = c.groups.get(&group)?;
+            let current_dir = log.with(|core| {
+                let state = core.groups.get(&group)?;
                 Some(state.segments.folder())
             });
-            let removed = match found {
-                Some(folder) => {
+            let result = match current_dir {
+                Some(dir) => {
                     FormerLog::new(&log, group)
-                        .set_aside_if_released(&folder)
+                        .set_aside_if_released(&dir)
                         .await
                 }
                 None => Ok(()),
             };
-            if let Err(error) = removed {
-                tracing::warn!("set aside the log before the present one: {error}");
+            if let Err(error) = result {
+                tracing::warn!("cannot set aside the log from before the last snapshot: {error}");
             }
             log.release_hold(hold);
         });
     }
 
-    /// Room is short: former logs go as soon as a quorum has confirmed their records, and repair no others meanwhile.
+    /// Sets aside the former logs of all groups, because disk space is short. They no longer serve
+    /// repairs, and are deleted as soon as a quorum has confirmed their records.
     pub(crate) fn set_all_aside(log: &Log) {
-        let dropped = log.with(|c| {
-            let groups = c.groups.iter();
-            let may_have = groups.filter(|(_, state)| state.repair.may_have_former());
-            may_have.map(|(id, _)| *id).collect::<Vec<GroupId>>()
+        let group_ids = log.with(|core| {
+            let groups = core.groups.iter();
+            let with_former_log = groups.filter(|(_, state)| state.repair.may_have_former());
+            with_former_log.map(|(id, _)| *id).collect::<Vec<GroupId>>()
         });
-        for group in dropped {
-            log.with(|c| c.forget_former(group));
+        for group in group_ids {
+            log.with(|core| core.forget_former(group));
             FormerLog::new(log, group).set_aside_in_background();
         }
     }

@@ -1,7 +1,7 @@
-//! Scrubs the journal, which nobody reads before the next start needs it.
+//! Scrubs the journal, which is otherwise not read until the next startup needs it.
 //!
-//! Until then, memory has all that counts in it. So what a corrupt file holds is written again or settled, and the
-//! file is released.
+//! While the process runs, all live contents of the journal are also in memory. So the contents of
+//! a corrupt file are rewritten or settled, and the file is released.
 
 use std::path::Path;
 
@@ -11,23 +11,25 @@ use crate::journal::audit::{FoundFrames, OldFrames};
 use crate::journal::reader::{STEP_BYTES, Window};
 
 impl Scrub {
+    /// Verifies the frames that the journal has written, and triggers the release of corrupt files.
+    ///
     /// # Errors
-    /// `Closed` if the log takes no more work.
+    /// `Closed` if the log is stopping.
     pub(super) async fn scrub_journal(&self) -> Result<(), Error> {
         let log = &self.log;
-        let written = log.with(|c| c.journal.old_frames());
-        let mut found = FoundFrames::default();
-        for (path, end) in &written.files {
-            self.scrub_frames(&written, (path, *end), &mut found)
+        let expected = log.with(|core| core.journal.old_frames());
+        let mut valid_frames = FoundFrames::default();
+        for (path, end) in &expected.files {
+            self.scrub_frames(&expected, path, *end, &mut valid_frames)
                 .await?;
         }
-        let is_corrupt = log.with(|c| {
-            let is_corrupt = c.journal.compare(written.last, &mut found);
-            c.stats.scrub.corrupt += u64::from(is_corrupt);
+        let is_corrupt = log.with(|core| {
+            let is_corrupt = core.journal.compare(expected.last, &mut valid_frames);
+            core.stats.scrub.corrupt += u64::from(is_corrupt);
             is_corrupt
         });
         if is_corrupt {
-            let journal = written.id;
+            let journal = expected.id;
             tracing::warn!(
                 "journal {:016x} is corrupt: its records are written again",
                 journal.0
@@ -39,36 +41,38 @@ impl Scrub {
         Ok(())
     }
 
-    /// A file that cannot be read has no good frame.
-    async fn scrub_frames(
+    /// Reads a journal file up to position `end`, and adds its intact frames to `valid_frames`. An
+    /// unreadable file has none.
+    async fn scrub_frames/*>scrub_journal_file*/(
         &self,
-        written: &OldFrames,
-        (path, end): (&Path, u64),
-        found: &mut FoundFrames,
+        expected: &OldFrames,
+        path: &Path, end: u64,
+        valid_frames: &mut FoundFrames,
     ) -> Result<(), Error> {
         let Ok(mut window) = Window::open(&self.log.rt, path, PIECE_BYTES).await else {
             return Ok(());
         };
         window.set_job(self.job.clone());
-        let mut at = 0;
-        let mut looked_at = 0;
-        while at < end {
-            match window.frame(at, written.id).await {
-                // A disk may try for seconds each time. The rest of the file counts as missing.
+        let mut position = 0;
+        let mut throttled_position = 0;
+        while position < end {
+            match window.frame(position, expected.id).await {
+                // Stop, because each failing read may take seconds. The rest of the file counts as
+                // missing.
                 Err(_) => break,
-                Ok(Some((header, _))) if header.sequence > written.last => break,
+                Ok(Some((header, _))) if header.sequence > expected.last => break,
                 Ok(Some((header, _))) => {
-                    found.sequences.push(header.sequence);
-                    let first = header.generation_first;
-                    let after = header.continues_after;
-                    found.starts.insert(first, after);
-                    at += u64::from(header.bytes);
+                    valid_frames.sequences.push(header.sequence);
+                    let generation_first = header.generation_first;
+                    let continues_after = header.continues_after;
+                    valid_frames.starts.insert(generation_first, continues_after);
+                    position += u64::from(header.bytes);
                 }
-                Ok(None) => at += STEP_BYTES,
+                Ok(None) => position += STEP_BYTES,
             }
-            if at - looked_at >= PIECE_BYTES {
-                self.pause(at - looked_at).await?;
-                looked_at = at;
+            if position - throttled_position >= PIECE_BYTES {
+                self.pause(position - throttled_position).await?;
+                throttled_position = position;
             }
         }
         Ok(())

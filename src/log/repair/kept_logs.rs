@@ -1,10 +1,13 @@
-//! Logs that a replica has no use for any more, and that may hold the last copy of some records.
+//! *Kept logs*: logs that a replica no longer uses, and that may hold the last copy of some
+//! records.
 //!
-//! Apart from retention, DeleteRecords, compaction and deleted topics, committed records leave a replica only through
-//! [`set_aside`]. It renames the log's folder to `PARTITION.kept` or `PARTITION.N.kept`. Records that only the journal
-//! has go into such a folder of their own, as one segment without a map. `corelog log salvage` reads both.
+//! Apart from retention, DeleteRecords, compaction and deleted topics, committed records leave a
+//! replica only through [`set_aside`]. It renames the log's directory to `PARTITION.kept` or
+//! `PARTITION.N.kept`. Records that only the journal has go into a separate such directory, as one
+//! segment without a map. `corelog log salvage` reads both.
 //!
-//! The log never decides to delete a kept log. The broker does, once a quorum has committed the same records.
+//! The log never decides to delete a kept log. The broker does, once a quorum has committed the
+//! same records.
 
 use std::path::{Path, PathBuf};
 
@@ -20,24 +23,26 @@ use crate::settle::removal::remove_held_group;
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, TermStart};
 
-/// The last record of a log. Two logs that have a record of one term at one offset are the same up to there.
+/// The end offset of a log, and the term of its last record. Two logs that have a record of the
+/// same term at the same offset are identical up to there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogEnd {
-    /// Behind that record; 0 if the log has none.
+    /// The offset after the last record, or 0 if the log has none.
     pub offset: Offset,
-    /// Of its leader; 0 if it is not known.
+    /// The term in which the last record was written, or 0 if it is not known.
     pub term: Term,
 }
 
 impl LogEnd {
-    fn at(offset: Offset, terms: &[TermStart]) -> Self {
+    /// Returns the end of a log at `offset`, and looks up the term of its last record in `terms`.
+    fn at/*>from_offset*/(offset: Offset, terms: &[TermStart]) -> Self {
         let start = terms.iter().rfind(|start| start.offset < offset);
         let term = start.map_or(Term(0), |start| start.term);
         Self { offset, term }
     }
 }
 
-/// A folder that was set aside.
+/// The directory of a partition's earlier log, which was set aside instead of deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeptLog {
     pub topic: TopicId,
@@ -55,10 +60,10 @@ impl<'a> KeptLogs<'a> {
         Self { log }
     }
 
-    /// Returns the last record of a group's present log. See [`Log::end`].
+    /// Returns the end of a group's current log. See [`Log::end`].
     pub(crate) fn group_end(&self, group: GroupId) -> Option<LogEnd> {
-        self.log.with(|c| {
-            let state = c.groups.get(&group).filter(|g| g.corruption.is_empty())?;
+        self.log.with(|core| {
+            let state = core.groups.get(&group).filter(|state| state.corruption.is_empty())?;
             Some(LogEnd::at(state.last().next_offset, &state.terms))
         })
     }
@@ -66,10 +71,10 @@ impl<'a> KeptLogs<'a> {
     /// Whether a group has committed all records of a log that ends at `end`. See
     /// [`Log::has_committed`].
     pub(crate) fn has_committed(&self, group: GroupId, end: LogEnd) -> bool {
-        self.log.with(|c| {
-            c.groups.get(&group).is_some_and(|state| {
-                let is_same = end.term != Term(0) && LogEnd::at(end.offset, &state.terms) == end;
-                end.offset <= state.start.offset || is_same && end.offset <= state.committed_end()
+        self.log.with(|core| {
+            core.groups.get(&group).is_some_and(|state| {
+                let has_same_term = end.term != Term(0) && LogEnd::at(end.offset, &state.terms) == end;
+                end.offset <= state.start.offset || has_same_term && end.offset <= state.committed_end()
             })
         })
     }
@@ -83,99 +88,105 @@ impl<'a> KeptLogs<'a> {
         confirmed: Option<LogEnd>,
     ) -> Result<(), Error> {
         let hold = self.log.hold(group).await;
-        let folder = self.log.with(|c| folder(&c.options.dir, topic, partition));
-        let done = match self.set_held_aside(group, &folder, confirmed).await {
+        let dir = self.log.with(|core| folder(&core.options.dir, topic, partition));
+        let result = match self.set_held_aside(group, &dir, confirmed).await {
             Ok(()) => remove_held_group(self.log, &hold, topic, partition).await,
             failed => failed,
         };
         self.log.note_kept(topic);
         self.log.release_hold(hold);
         self.log.wake.release.notify();
-        done
+        result
     }
 
-    async fn set_held_aside(
+    /// Turns a group's former and current logs into kept logs. The current log is left for deletion
+    /// if it ends at `confirmed` and is not forked. The caller holds the group.
+    async fn set_held_aside/*>set_files_aside*/(
         &self,
         group: GroupId,
-        folder: &Path,
+        dir: &Path,
         confirmed: Option<LogEnd>,
     ) -> Result<(), Error> {
-        if self.log.with(|c| c.disk.is_fenced()) {
+        if self.log.with(|core| core.disk.is_fenced()) {
             return Err(Error::new(Kind::Fenced, "set log aside").group(group));
         }
-        set_aside(&self.log.rt, &former(folder), folder).await?;
+        set_aside(&self.log.rt, &former(dir), dir).await?;
         if confirmed.is_some()
-            && !forked::is_marked(&self.log.rt, folder).await?
+            && !forked::is_marked(&self.log.rt, dir).await?
             && confirmed == self.group_end(group)
         {
             return Ok(());
         }
-        // It writes to the segment by its name.
+        // The bulk writer opens the segment by its path, which the rename changes.
         self.log.end_bulk(group).await;
-        self.keep_unsettled(group, folder, Offset(0)).await?;
-        set_aside(&self.log.rt, folder, folder).await
+        self.keep_unsettled(group, dir, Offset(0)).await?;
+        set_aside(&self.log.rt, dir, dir).await
     }
 
-    /// Writes the group's records from an offset on into a kept log, as far as only the journal has them. Its name
-    /// follows from the last entry, so a second try writes the same folder.
+    /// Saves the group's records from offset `from` on that only the journal has, as a kept log. It
+    /// is named after the last entry, so a retry writes the same directory.
     pub(super) async fn keep_unsettled(
         &self,
         group: GroupId,
-        folder: &Path,
+        dir: &Path,
         from: Offset,
     ) -> Result<(), Error> {
-        let is_forked = forked::is_marked(&self.log.rt, folder).await?;
+        let is_forked = forked::is_marked(&self.log.rt, dir).await?;
+        // The offsets of a forked log prove nothing about its records, so all of them are kept.
         let from = if is_forked { Offset(0) } else { from };
-        let found = self.log.with(|c| {
-            let state = c.groups.get(&group)?;
+        let unsettled = self.log.with(|core| {
+            let state = core.groups.get(&group)?;
             Some((state.last(), state.unsettled(from)?))
         });
-        let Some((last, (base, bytes))) = found else {
+        let Some((last, (base_offset, bytes))) = unsettled else {
             return Ok(());
         };
         let LogIndex(index) = last.index;
         let Term(term) = last.term;
-        let kept = named(folder, &format!(".{index}-{term}{KEPT}"));
-        make_folder(&self.log.rt, &kept).await?;
+        let kept_dir = named(dir, &format!(".{index}-{term}{KEPT}"));
+        make_folder(&self.log.rt, &kept_dir).await?;
         if is_forked {
-            forked::mark(&self.log.rt, &kept).await?;
+            forked::mark(&self.log.rt, &kept_dir).await?;
         }
-        let path = segment_path(&kept, base, 0);
+        let path = segment_path(&kept_dir, base_offset, 0);
         let written = self.log.rt.write_small(&path, bytes).await;
         written.map_err(|e| Error::io("keep records of the journal", &path, e))
     }
 
     /// Returns the kept logs of one topic, or of all. See [`Log::kept_logs`].
     pub(crate) async fn list(&self, topic: Option<TopicId>) -> Result<Vec<KeptLog>, Error> {
-        let dir = self.log.with(|c| c.options.dir.clone());
-        let mut all = earlier_logs(&self.log.rt, &dir, topic).await?;
-        all.retain(|log| log.path.as_os_str().to_string_lossy().ends_with(KEPT));
-        Ok(all)
+        let dir = self.log.with(|core| core.options.dir.clone());
+        let mut logs = earlier_logs(&self.log.rt, &dir, topic).await?;
+        logs.retain(|log| log.path.as_os_str().to_string_lossy().ends_with(KEPT));
+        Ok(logs)
     }
 
-    /// Returns the last record of a kept log. See [`Log::kept_end`].
+    /// Returns the end of a kept log, or `None` if it is unreadable or can't be compared because
+    /// the log is forked. See [`Log::kept_end`].
     pub(crate) async fn kept_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
         let is_forked = forked::is_marked(&self.log.rt, &kept.path).await?;
         let end = self.last_kept_record(kept).await?;
         Ok(end.filter(|end| !is_forked || *end == LogEnd::default()))
     }
 
-    async fn last_kept_record(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
+    /// Reads the end of a kept log from its newest map, or else from its batches. Returns `None` if
+    /// the last segment is too corrupt.
+    async fn last_kept_record/*>read_kept_end*/(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
         let files = newest(&list(&self.log.rt, &kept.path).await?);
-        let (Some((first, _)), Some((base, generation))) =
+        let (Some((first_offset, _)), Some((base_offset, generation))) =
             (files.first_key_value(), files.last_key_value())
         else {
             return Ok(Some(LogEnd::default()));
         };
-        let path = segment_path(&kept.path, *base, *generation);
-        if let Ok(Some(map)) = read_map(&self.log.rt, &kept.path, *base).await {
+        let path = segment_path(&kept.path, *base_offset, *generation);
+        if let Ok(Some(map)) = read_map(&self.log.rt, &kept.path, *base_offset).await {
             if !map.sealed
                 && let Some(end) = end_behind_map(self.log, &path, &map).await?
             {
                 return Ok(Some(end));
             }
             let end = map.settled.next_offset;
-            return Ok(Some(if end == *first {
+            return Ok(Some(if end == *first_offset {
                 LogEnd::default()
             } else {
                 LogEnd::at(end, &map.terms)
@@ -193,9 +204,10 @@ impl<'a> KeptLogs<'a> {
         let Some((group, end)) = confirmed else {
             return remove_folder(&self.log.rt, &kept.path).await;
         };
+        // Another log may have taken this name since the confirmation, so read the end again.
         let hold: Hold = self.log.hold(group).await;
         let removed = match self.kept_end(kept).await {
-            Ok(Some(now)) if now == end => remove_folder(&self.log.rt, &kept.path).await,
+            Ok(Some(current_end)) if current_end == end => remove_folder(&self.log.rt, &kept.path).await,
             other => other.map(drop),
         };
         self.log.release_hold(hold);
@@ -203,29 +215,30 @@ impl<'a> KeptLogs<'a> {
     }
 }
 
-/// Renames the log in `from` to the next free kept log of the partition whose folder is `folder`, durably. A folder
-/// without files is removed. The caller holds the group.
-pub(super) async fn set_aside(rt: &Runtime, from: &Path, folder: &Path) -> Result<(), Error> {
-    if list(rt, from).await?.is_empty() {
-        return remove_folder(rt, from).await;
+/// Renames the log in `source_dir` to the partition's next free name for a kept log, durably. An
+/// empty directory is removed instead. The caller holds the group.
+pub(super) async fn set_aside(rt: &Runtime, source_dir: &Path, partition_dir: &Path) -> Result<(), Error> {
+    if list(rt, source_dir).await?.is_empty() {
+        return remove_folder(rt, source_dir).await;
     }
-    let mut kept = named(folder, KEPT);
+    let mut kept_dir = named(partition_dir, KEPT);
     for number in 2u32.. {
-        if list(rt, &kept).await?.is_empty() {
+        if list(rt, &kept_dir).await?.is_empty() {
             break;
         }
-        kept = named(folder, &format!(".{number}{KEPT}"));
+        kept_dir = named(partition_dir, &format!(".{number}{KEPT}"));
     }
-    // A kill may have left it empty.
-    remove_folder(rt, &kept).await?;
-    let renamed = rt.rename(from, &kept).await;
-    renamed.map_err(|e| Error::io("set log aside", from, e))?;
-    flush_name(rt, folder).await
+    // A crash may have left an empty directory of this name.
+    remove_folder(rt, &kept_dir).await?;
+    let renamed = rt.rename(source_dir, &kept_dir).await;
+    renamed.map_err(|e| Error::io("set log aside", source_dir, e))?;
+    flush_name(rt, partition_dir).await
 }
 
-/// For folders that have neither a map nor a record. No group would take a forked one out of its partition's way.
-pub(crate) async fn set_forks_aside(rt: &Runtime, unknown: Vec<KeptLog>) -> Result<(), Error> {
-    for KeptLog { path, .. } in unknown {
+/// Sets aside the forked logs among `orphans`, which have neither a map nor a group record. No
+/// group exists that would move them out of their partition's way.
+pub(crate) async fn set_forks_aside(rt: &Runtime, orphans: Vec<KeptLog>) -> Result<(), Error> {
+    for KeptLog { path, .. } in orphans {
         if forked::is_marked(rt, &path).await? {
             set_aside(rt, &path, &path).await?;
         }
@@ -233,54 +246,56 @@ pub(crate) async fn set_forks_aside(rt: &Runtime, unknown: Vec<KeptLog>) -> Resu
     Ok(())
 }
 
-/// Whether the directory of a removed node still has logs. It has deleted those that a quorum has confirmed.
+/// Whether the data directory of a removed node still has logs. The node has already deleted those
+/// that a quorum has confirmed.
 ///
 /// # Errors
-/// `Io` if a folder cannot be listed.
-pub async fn has_unconfirmed_logs(rt: &Runtime, dir: &Path) -> Result<bool, Error> {
-    let topics = dir.join("topics");
-    for topic in list(rt, &topics).await? {
+/// `Io` if a directory cannot be listed.
+pub async fn has_unconfirmed_logs(rt: &Runtime, data_dir: &Path) -> Result<bool, Error> {
+    let topics_dir = data_dir.join("topics");
+    for topic in list(rt, &topics_dir).await? {
         if topic.name != Path::new(&TopicId::METADATA.to_string())
-            && !list(rt, &topics.join(&topic.name)).await?.is_empty()
+            && !list(rt, &topics_dir.join(&topic.name)).await?.is_empty()
         {
             return Ok(true);
         }
     }
-    let metadata = folder(dir, TopicId::METADATA, PartitionIndex(0));
-    Ok(forked::is_marked(rt, &metadata).await?
-        || !earlier_logs(rt, dir, Some(TopicId::METADATA))
+    let metadata_dir = folder(data_dir, TopicId::METADATA, PartitionIndex(0));
+    Ok(forked::is_marked(rt, &metadata_dir).await?
+        || !earlier_logs(rt, data_dir, Some(TopicId::METADATA))
             .await?
             .is_empty())
 }
 
-/// Every earlier log that is still there, of one topic or of all, also of partitions that have moved to other nodes.
-pub(crate) async fn earlier_logs(
+/// Lists the former and kept logs of one topic, or of all. This includes partitions that have moved
+/// to other nodes.
+pub(crate) async fn earlier_logs/*>list_earlier_logs*/(
     rt: &Runtime,
-    dir: &Path,
-    only: Option<TopicId>,
+    data_dir: &Path,
+    only_topic: Option<TopicId>,
 ) -> Result<Vec<KeptLog>, Error> {
-    let topics = dir.join("topics");
-    let ids = match only {
+    let topics_dir = data_dir.join("topics");
+    let topic_ids = match only_topic {
         Some(id) => vec![id],
         None => {
-            let listed = list(rt, &topics).await?;
+            let listed = list(rt, &topics_dir).await?;
             let names = listed.iter().filter_map(|entry| entry.name.to_str());
             names.filter_map(|name| name.parse().ok()).collect()
         }
     };
-    let mut found = Vec::new();
-    for topic in ids {
-        let path = topics.join(topic.to_string());
-        for folder in list(rt, &path).await? {
-            let name = folder.name.to_str().unwrap_or_default();
+    let mut logs = Vec::new();
+    for topic in topic_ids {
+        let path = topics_dir.join(topic.to_string());
+        for dir_entry in list(rt, &path).await? {
+            let name = dir_entry.name.to_str().unwrap_or_default();
             let stem = name.strip_suffix(FORMER).or(name.strip_suffix(KEPT));
             let number = stem.and_then(|stem| stem.split('.').next()?.parse().ok());
-            found.extend(number.map(|number| KeptLog {
+            logs.extend(number.map(|number| KeptLog {
                 topic,
                 partition: PartitionIndex(number),
                 path: path.join(name),
             }));
         }
     }
-    Ok(found)
+    Ok(logs)
 }

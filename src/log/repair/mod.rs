@@ -5,13 +5,13 @@
 //!
 //! | type | job |
 //! |---|---|
-//! | `Scrub`, `FileCheck` | find corrupt bytes and missing files |
+//! | `ScrubPass`, `FileCheck` | find corrupt bytes and missing files |
 //! | `BlockRepair`, `PlacedBatchRepair` | repair a segment in place |
 //! | `SegmentSender`, `SegmentReceiver` | copy sealed segments between replicas |
 //! | `SnapshotInstall` | replaces a group's log |
 //! | `FormerLog`, `KeptLogs` | keep a replaced log until its records are confirmed |
 //!
-//! What outlives one call is in the group's `RepairState`.
+//! State that outlives one call is in the group's `RepairState`.
 
 pub(crate) mod blocks;
 pub(crate) mod file_check;

@@ -1,13 +1,15 @@
-//! Scrubs and repairs *placed* batches: those that are durable in the newest segment, and in no map yet.
+//! Scrubs and repairs *placed* batches: those that are durable in the newest segment, and in no map
+//! yet.
 //!
-//! | who has a sound copy | what happens |
+//! | intact copy | repair |
 //! |---|---|
-//! | memory, or at a start the journal | the file is written again before the batch is settled |
-//! | another replica | [`Log::restore_batches`] checks it against the reference's CRC, and then memory has it |
-//! | nobody | [`Log::give_up_batches`] settles it as a corrupt part of the segment |
+//! | in memory, or at startup in the journal | the file is rewritten before the batch is settled |
+//! | on another replica | [`Log::restore_batches`] verifies its CRC, and puts it into memory |
+//! | none | [`Log::give_up_batches`] settles the batch as a corrupt part of the segment |
 //!
-//! Until one of the last two, the group is corrupt and commits nothing. Its record doesn't say so: the references stay
-//! in the journal, so each start finds the same.
+//! In the last two cases, the group is corrupt and commits nothing until that call. The group
+//! record doesn't store this. The references stay in the journal, so each startup finds the same
+//! corruption.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -30,19 +32,22 @@ use crate::state::holds::Hold;
 use crate::state::placed::Placed;
 use crate::{Checkpoint, Error, Kind, Log};
 
-/// A placed batch of which this node has no sound copy, as its reference describes it.
+/// A batch that was written directly to a segment, and of which this node has no intact copy. The
+/// fields come from its reference in the journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CorruptBatch {
     pub index: LogIndex,
     pub term: Term,
     pub offsets: Range<Offset>,
+    /// The length of the batch.
     pub bytes: u64,
+    /// The CRC32C of the batch as it was written.
     crc: u32,
 }
 
 impl CorruptBatch {
-    /// Its entry, if these are the bytes that were written.
-    pub fn entry(&self, data: Bytes) -> Option<Entry> {
+    /// Returns the batch's log entry with `data`, if `data` has the original length and checksum.
+    pub fn entry/*>verified_entry*/(&self, data: Bytes) -> Option<Entry> {
         (count(data.len()) == self.bytes && crc32c(&data) == self.crc).then_some(Entry {
             index: self.index,
             term: self.term,
@@ -67,15 +72,15 @@ impl<'a> PlacedBatchRepair<'a> {
 
     /// Returns the batches of which this node has no intact copy. See [`Log::corrupt_batches`].
     pub(crate) fn corrupt_batches(&self) -> Vec<CorruptBatch> {
-        self.log.with(|c| {
-            let placed = c.group(self.group).into_iter().flat_map(Group::placed);
-            let lost = placed.filter(|(_, place)| place.stored == Stored::Lost);
-            let describe = |(entry, place): (&Entry, Place)| CorruptBatch {
+        self.log.with(|core| {
+            let placed = core.group(self.group).into_iter().flat_map(Group::placed);
+            let lost = placed.filter(|(_, location)| location.stored == Stored::Lost);
+            let describe = |(entry, location): (&Entry, Place)| CorruptBatch {
                 index: entry.index,
                 term: entry.term,
                 offsets: entry.base_offset..entry.next_offset,
                 bytes: count(entry.data.len()),
-                crc: place.crc,
+                crc: location.crc,
             };
             lost.map(describe).collect()
         })
@@ -86,17 +91,17 @@ impl<'a> PlacedBatchRepair<'a> {
     #[must_use]
     pub(crate) fn restore(&self, entries: &[Entry]) -> bool {
         let corrupt = self.corrupt_batches();
-        let is_copy = |(batch, entry): (&CorruptBatch, &Entry)| {
+        let is_match = |(batch, entry): (&CorruptBatch, &Entry)| {
             batch.index == entry.index && batch.entry(entry.data.clone()).is_some()
         };
-        let has_all = corrupt.len() == entries.len() && corrupt.iter().zip(entries).all(is_copy);
+        let has_all = corrupt.len() == entries.len() && corrupt.iter().zip(entries).all(is_match);
         let has_state = self
             .log
-            .with(|c| c.group(self.group).is_ok_and(|g| !g.has_lost_state));
+            .with(|core| core.group(self.group).is_ok_and(|state| !state.has_lost_state));
         if corrupt.is_empty() || !has_all || !has_state {
             return false;
         }
-        self.log.with(|c| c.restore_batches(self.group, entries));
+        self.log.with(|core| core.restore_batches(self.group, entries));
         self.log.wake.settle.notify();
         true
     }
@@ -110,7 +115,9 @@ impl<'a> PlacedBatchRepair<'a> {
         settled
     }
 
-    async fn settle_corrupt(&self, hold: &Hold, checkpoint: Checkpoint) -> Result<(), Error> {
+    /// Writes a map that settles all entries up to the last corrupt batch, and reports the corrupt
+    /// chunks to the broker.
+    async fn settle_corrupt/*>settle_corrupt_batches*/(&self, hold: &Hold, checkpoint: Checkpoint) -> Result<(), Error> {
         let group = hold.group();
         match self.write_known().await {
             Err(error) if error.is_missing() => {
@@ -121,36 +128,39 @@ impl<'a> PlacedBatchRepair<'a> {
         }
         reflush(self.log, hold).await?;
 
-        let (Some(mut placed), Some(last)) = (
-            self.log.with(|c| c.placed(group)),
+        let (Some(mut placed), Some(last_corrupt)) = (
+            self.log.with(|core| core.placed(group)),
             self.corrupt_batches().pop(),
         ) else {
             return Err(Error::new(Kind::OutOfRange, "give up batches").group(group));
         };
         placed
             .entries
-            .retain(|(entry, _)| entry.index <= last.index);
-        let made = self.map_corrupt(&placed).await;
-        let (mut map, chunks) = made.map_err(|e| Error::io("read segment", &placed.path(), e))?;
+            .retain(|(entry, _)| entry.index <= last_corrupt.index);
+        let built = self.map_corrupt(&placed).await;
+        let (mut map, corrupt_chunks) = built.map_err(|e| Error::io("read segment", &placed.path(), e))?;
         map.checkpoint = Some(checkpoint);
         let path = placed.folder.map(map.base_offset);
-        self.log.with(|c| c.cache.forget(map.id()));
-        let written = replace_map(&self.log.rt, &mut map, &path, self.log.with(|c| c.block)).await;
+        self.log.with(|core| core.cache.forget(map.id()));
+        let written = replace_map(&self.log.rt, &mut map, &path, self.log.with(|core| core.block)).await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;
-        for chunk in chunks {
+        for chunk in corrupt_chunks {
             let offsets = map.offsets_in(chunk * CHUNK_BYTES, (chunk + 1) * CHUNK_BYTES);
             self.log
                 .report_corruption(&Error::corrupt("read segment", group, offsets));
         }
         self.log
-            .with(|c| c.apply_given_up_batches(hold, map, last.index));
+            .with(|core| core.apply_given_up_batches(hold, map, last_corrupt.index));
         Ok(())
     }
 
-    /// The map's tail and small batches share blocks with the corrupt ones, and no start compares them with the file. It
-    /// gets them before the map and the journal let them go.
-    async fn write_known(&self) -> Result<(), Error> {
-        let Some(placed) = self.log.with(|c| c.placed(self.group)) else {
+    /// Rewrites the map's tail and the intact placed batches from memory into the segment's file.
+    ///
+    /// The tail and small batches share blocks with the corrupt batches, and startup doesn't
+    /// compare them with the file. So the file must get them before the map and the journal drop
+    /// them.
+    async fn write_known/*>write_intact_bytes*/(&self) -> Result<(), Error> {
+        let Some(placed) = self.log.with(|core| core.placed(self.group)) else {
             return Ok(());
         };
         if placed.pieces().is_empty() {
@@ -160,47 +170,51 @@ impl<'a> PlacedBatchRepair<'a> {
         written.map_err(|e| Error::io("repair segment", &placed.path(), e))
     }
 
-    /// The map with these entries, of which the last is lost, and the chunks that it calls corrupt. Nobody knows the
-    /// sums that a lost batch should have. So it is summed as it lies there, and one of its chunks gets a wrong sum.
-    async fn map_corrupt(&self, placed: &Placed) -> io::Result<(SegmentMap, BTreeSet<u64>)> {
+    /// Returns a map that includes the `placed` entries, of which the last is lost, and the chunks
+    /// that it marks as corrupt.
+    ///
+    /// The correct chunk checksums of a lost batch are not known. So the batch is checksummed as it
+    /// is on disk, and the checksum of one of its chunks is inverted.
+    async fn map_corrupt/*>build_map_with_corruption*/(&self, placed: &Placed) -> io::Result<(SegmentMap, BTreeSet<u64>)> {
         let file = match self.log.rt.open(&placed.path(), OpenMode::Read).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => Some(opened?),
         };
         let mut map = SegmentMap::clone(&placed.map);
-        let mut chunks = BTreeSet::new();
-        for (entry, place) in &placed.entries {
-            let before = std::mem::replace(&mut map.tail, entry.data.clone());
-            map.extend(&before);
+        let mut corrupt_chunks = BTreeSet::new();
+        for (entry, location) in &placed.entries {
+            let previous_tail = std::mem::replace(&mut map.tail, entry.data.clone());
+            map.extend(&previous_tail);
             map.add(entry);
-            if place.stored != Stored::Lost {
+            if location.stored != Stored::Lost {
                 continue;
             }
-            let mut found = map.tail.split_to(index(place.written - place.position));
+            let mut on_disk = map.tail.split_to(index(location.written - location.position));
             if let Some(file) = &file {
-                let (buf, within) = read_blocks(file, place.position..place.written).await?;
-                found = buf.into_bytes().slice(within);
+                let (buf, range_in_buf) = read_blocks(file, location.position..location.written).await?;
+                on_disk = buf.into_bytes().slice(range_in_buf);
             }
-            map.extend(&found);
-            // A chunk that no other batch shares costs least. Readers get that far only by a header that is right.
-            let unit = map.framing.parse(&found);
+            map.extend(&on_disk);
+            // Marking a chunk that no other batch shares loses the fewest records. But readers
+            // reach that chunk only if the batch's header is intact.
+            let unit = map.framing.parse(&on_disk);
             let has_header = unit.map(|unit| (unit.bytes, unit.base_offset, unit.next_offset))
                 == Some((
                     count(entry.data.len()),
                     entry.base_offset,
                     entry.next_offset,
                 ));
-            let own = place.position.div_ceil(CHUNK_BYTES);
-            chunks.insert(if has_header && (own + 1) * CHUNK_BYTES <= place.written {
-                own
+            let first_unshared_chunk = location.position.div_ceil(CHUNK_BYTES);
+            corrupt_chunks.insert(if has_header && (first_unshared_chunk + 1) * CHUNK_BYTES <= location.written {
+                first_unshared_chunk
             } else {
-                place.position / CHUNK_BYTES
+                location.position / CHUNK_BYTES
             });
         }
-        for chunk in &chunks {
+        for chunk in &corrupt_chunks {
             map.chunks[index(*chunk)] ^= u32::MAX;
         }
-        Ok((map, chunks))
+        Ok((map, corrupt_chunks))
     }
 
     /// Compares the file with memory, and returns the number of bytes compared. See
@@ -209,22 +223,23 @@ impl<'a> PlacedBatchRepair<'a> {
         let group = self.group;
         if !self
             .log
-            .with(|c| c.group(group).is_ok_and(Group::is_first_placed))
+            .with(|core| core.group(group).is_ok_and(Group::is_first_placed))
         {
             return Ok(0);
         }
         let hold = self.log.hold(group).await;
         let mut scrubbed = Ok(0);
-        if let Some(placed) = self.log.with(|c| c.placed(group)) {
+        if let Some(placed) = self.log.with(|core| core.placed(group)) {
             scrubbed = match self.compare(&placed).await {
                 Ok(Some(bytes)) => Ok(bytes),
                 Err(error) if !is_lost(&error) => {
                     Err(Error::io("read segment", &placed.path(), error))
                 }
-                _ => self.log.with(|c| {
-                    c.stats.scrub.corrupt += 1;
-                    c.note_stored(&placed, Stored::Stale);
-                    c.ask(group);
+                // The file differs or is lost. The settler rewrites it from memory.
+                _ => self.log.with(|core| {
+                    core.stats.scrub.corrupt += 1;
+                    core.note_stored(&placed, Stored::Stale);
+                    core.ask(group);
                     Err(Error::new(Kind::Corrupt, "read segment").at(&placed.path()))
                 }),
             };
@@ -233,17 +248,18 @@ impl<'a> PlacedBatchRepair<'a> {
         scrubbed
     }
 
-    /// None if the file differs.
-    async fn compare(&self, placed: &Placed) -> io::Result<Option<u64>> {
+    /// Compares the placed batches in memory with the segment's file. Returns the number of bytes
+    /// compared, or `None` if they differ.
+    async fn compare/*>compare_with_file*/(&self, placed: &Placed) -> io::Result<Option<u64>> {
         let file = self.log.rt.open(&placed.path(), OpenMode::Read).await?;
-        let mut bytes = 0;
+        let mut compared_bytes = 0;
         for (range, parts) in placed.pieces() {
-            bytes += range.end - range.start;
-            let (buf, within) = read_blocks(&file, range).await?;
-            if buf[within] != parts.concat() {
+            compared_bytes += range.end - range.start;
+            let (buf, range_in_buf) = read_blocks(&file, range).await?;
+            if buf[range_in_buf] != parts.concat() {
                 return Ok(None);
             }
         }
-        Ok(Some(bytes))
+        Ok(Some(compared_bytes))
     }
 }

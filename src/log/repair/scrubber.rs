@@ -1,8 +1,9 @@
-//! The scrubber: finds corruption on disk before a reader meets it.
+//! The scrubber: finds corruption on disk before a reader does.
 //!
-//! One task per core goes through the journal, all maps, all segments and the files that were put aside, pass after
-//! pass, at a bounded rate. Corruption in a segment is told to the broker as if a read had found it. A map has two copies of
-//! everything: one that has lost one of them is rewritten, because nobody can read a segment without its map.
+//! One task per core repeatedly reads the journal, all maps, all segments and the files of aborted
+//! transactions, at a bounded rate. It reports corruption in a segment to the broker as a read
+//! would. A map stores each record twice. If one copy is corrupt, the map is rewritten, because a
+//! segment can't be read without its map.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,15 +27,18 @@ use crate::state::core::Core;
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, ScrubOptions};
 
-/// How much is read and checked between two pauses.
-pub(super) const PIECE_BYTES: u64 = 256 << 10;
-/// What the look at a map counts: it is small, and the disk has to find it.
-const MAP_BYTES: u64 = 64 << 10;
+/// The number of bytes that the scrubber reads and verifies between two pauses.
+pub(super) const PIECE_BYTES/*>SCRUB_READ_BYTES*/: u64 = 256 << 10;
+/// The bytes charged to the rate limit for a small file such as a map, to account for the seek.
+const MAP_BYTES/*>SMALL_FILE_COST_BYTES*/: u64 = 64 << 10;
+const MICROS_PER_SECOND: u64 = 1_000_000;
 
-/// A segment's map, as far as this core knows it.
-struct KnownMap {
+/// The path of a segment's map file, and the state in memory to compare it with.
+struct KnownMap/*>MapToScrub*/ {
     path: PathBuf,
-    map: Option<Arc<SegmentMap>>,
+    /// The map, if it is in memory.
+    map/*>cached*/: Option<Arc<SegmentMap>>,
+    /// Whether this is the map of the group's newest segment.
     is_newest: bool,
 }
 
@@ -42,116 +46,121 @@ impl KnownMap {
     /// Returns the path of a segment's map, and the map itself if it is in memory.
     fn look_up(core: &mut Core, group: GroupId, base_offset: Offset) -> Result<Self, Error> {
         let state = core.group(group)?;
-        let folder = state.segments.folder();
-        let found = state.segments.find(base_offset).map(|meta| meta.id(group));
-        let id = found.ok_or_else(|| Error::new(Kind::OutOfRange, "find segment").group(group))?;
+        let dir = state.segments.folder();
+        let id = state.segments.find(base_offset).map(|meta| meta.id(group));
+        let id = id.ok_or_else(|| Error::new(Kind::OutOfRange, "find segment").group(group))?;
         let newest = state.segments.newest().cloned();
         let newest = newest.filter(|map| map.base_offset == base_offset);
         Ok(Self {
-            path: folder.map(base_offset),
+            path: dir.map(base_offset),
             is_newest: newest.is_some(),
             map: newest.or_else(|| core.cache.map(id)),
         })
     }
 }
 
-/// Goes through all that there is, again and again.
+/// Checks that no file is missing, and then runs scrub passes until the log stops. A rate of 0
+/// disables the passes.
 pub(crate) async fn run_scrubber(log: Log) {
-    // At once, whatever the rate is.
+    // This check runs immediately, even if scrubbing is disabled.
     FileCheck::check_all_groups(&log).await;
-    let options = log.with(|c| c.options.scrub.clone());
+    let options = log.with(|core| core.options.scrub.clone());
     if options.bytes_per_second == 0 {
         return;
     }
     loop {
-        let begun = log.rt.now();
-        let scrub = Scrub {
+        let started_at = log.rt.now();
+        let pass = Scrub {
             log: log.clone(),
             job: log
                 .scheduler
                 .job(WorkKind::Scrubbing, None, Urgency::Background),
             options: options.clone(),
         };
-        if scrub.pass().await.is_err() {
+        if pass.pass().await.is_err() {
             return;
         }
-        log.with(|c| c.stats.scrub.passes += 1);
-        let left = options.every.saturating_sub(log.rt.now().since(begun));
-        if rest(&log, left).await.is_err() {
+        log.with(|core| core.stats.scrub.passes += 1);
+        let until_next_pass = options.every.saturating_sub(log.rt.now().since(started_at));
+        if rest(&log, until_next_pass).await.is_err() {
             return;
         }
     }
 }
 
-/// What became of a look at a piece of a segment.
-enum Looked {
-    Done,
-    /// The disk does not give all of it: a look at each chunk finds out which one is lost.
-    TooMuch,
+/// The result of scrubbing one range of a segment.
+enum Looked/*>RangeScrubOutcome*/ {
+    /// Each chunk was verified, and the corrupt ones were reported.
+    Done/*>Checked*/,
+    /// The disk can't read all of the range. Reading each chunk separately shows which one is lost.
+    TooMuch/*>RetryByChunk*/,
 }
 
-/// One pass of the scrubber.
-pub(super) struct Scrub {
+/// One pass of the scrubber over all files of a core.
+pub(super) struct Scrub/*>ScrubPass*/ {
     pub log: Log,
     pub job: DiskJob,
     options: ScrubOptions,
 }
 
 impl Scrub {
-    /// Looks at every segment once.
+    /// Verifies the journal and the files of every group once.
     ///
     /// # Errors
-    /// `Closed` if the log takes no more work.
-    async fn pass(self) -> Result<(), Error> {
+    /// `Closed` if the log is stopping.
+    async fn pass/*>run*/(self) -> Result<(), Error> {
         self.scrub_journal().await?;
         let bytes = self
             .log
-            .with(|c| c.groups.values().map(|g| g.segments.bytes()).sum());
+            .with(|core| core.groups.values().map(|state| state.segments.bytes()).sum());
         self.job.raise_backlog_to(bytes);
-        let mut groups: Vec<GroupId> = self.log.with(|c| {
-            let groups = c.groups.iter();
-            let has_files = groups.filter(|(_, state)| !state.segments.list().is_empty());
-            has_files.map(|(id, _)| *id).collect()
+        let mut groups: Vec<GroupId> = self.log.with(|core| {
+            let groups = core.groups.iter();
+            let with_segments = groups.filter(|(_, state)| !state.segments.list().is_empty());
+            with_segments.map(|(id, _)| *id).collect()
         });
         groups.sort_unstable();
-        // A process that never lives for a whole pass looks at other ones each time.
+        // Begin at a random group. Otherwise a process that never completes a pass would always
+        // scrub the same groups.
         let first = self.log.rt.random() % groups.len().max(1) as u64;
         groups.rotate_left(index(first));
         for group in groups {
             match PlacedBatchRepair::new(&self.log, group).scrub().await {
                 Ok(0) => {}
                 Ok(bytes) => self.pause(bytes).await?,
-                Err(error) => tracing::warn!("scrub: {error}"),
+                Err(error) => tracing::warn!("cannot scrub the newest batches of a segment: {error}"),
             }
-            // Producers may write new segments faster than they are looked at: the next pass does it.
-            let last = self.log.with(|c| c.last_segment(group));
-            let mut segment = self.log.with(|c| c.next_segment(group, None));
-            while let Some(base_offset) = segment.filter(|at| Some(*at) <= last) {
+            // Producers may write new segments faster than they are scrubbed, so leave those to the
+            // next pass.
+            let last = self.log.with(|core| core.last_segment(group));
+            let mut segment = self.log.with(|core| core.next_segment(group, None));
+            while let Some(base_offset) = segment.filter(|offset| Some(*offset) <= last) {
                 match self.scrub_segment(group, base_offset).await {
                     Ok(()) => {}
                     Err(error) if error.kind == Kind::Closed => return Err(error),
-                    // It went meanwhile.
+                    // The segment or the group was deleted meanwhile.
                     Err(error) if matches!(error.kind, Kind::NoSuchGroup | Kind::OutOfRange) => {}
-                    Err(error) => tracing::warn!("scrub: {error}"),
+                    Err(error) => tracing::warn!("cannot scrub a segment: {error}"),
                 }
-                segment = self.log.with(|c| c.next_segment(group, segment));
+                segment = self.log.with(|core| core.next_segment(group, segment));
             }
             self.scrub_aside(group).await?;
         }
         Ok(())
     }
 
-    /// Reads the files that a group's owner has put aside. The broker is told of those that are missing or corrupt.
-    async fn scrub_aside(&self, group: GroupId) -> Result<(), Error> {
+    /// Verifies a group's files of aborted transactions, and reports missing or corrupt ones to the
+    /// broker.
+    async fn scrub_aside/*>scrub_aside_files*/(&self, group: GroupId) -> Result<(), Error> {
         let aside_files = AsideFiles::new(&self.log, group);
         for file in aside_files.expected_files(Offset(0)..Offset(i64::MAX)) {
             let read = aside_files.read(file.last).await;
             match &read {
                 Err(error) if error.kind == Kind::Corrupt => {
-                    self.log.with(|c| c.stats.scrub.corrupt += 1);
+                    self.log.with(|core| core.stats.scrub.corrupt += 1);
                 }
-                Err(error) if error.kind == Kind::Io => tracing::warn!("scrub: {error}"),
-                // It is sound, or it went meanwhile.
+                Err(error) if error.kind == Kind::Io => tracing::warn!("cannot scrub a file of aborted transactions: {error}"),
+                // The file is intact, or was deleted meanwhile.
                 _ => {}
             }
             let bytes = read.ok().flatten().map_or(0, |data| count(data.len()));
@@ -160,6 +169,7 @@ impl Scrub {
         Ok(())
     }
 
+    /// Verifies a segment's map and then all of its chunks, at the configured rate.
     async fn scrub_segment(&self, group: GroupId, base_offset: Offset) -> Result<(), Error> {
         let hold = self.log.hold_in_background(group).await;
         let map = self.scrub_map(&hold, base_offset).await;
@@ -171,30 +181,31 @@ impl Scrub {
             .await;
         let segment = self.unless_gone(&map, opened)?.with_job(Some(&self.job));
         let mut position = 0;
-        let mut piece = PIECE_BYTES;
-        let mut looked = Ok(());
+        let mut read_bytes = PIECE_BYTES;
+        let mut result = Ok(());
         while position < segment.map().bytes {
-            let length = piece.min(segment.map().bytes - position);
+            let length = read_bytes.min(segment.map().bytes - position);
             match self.scrub_piece(&segment, position, length).await {
                 Ok(Looked::Done) => {}
                 Ok(Looked::TooMuch) => {
-                    piece = CHUNK_BYTES;
+                    read_bytes = CHUNK_BYTES;
                     continue;
                 }
-                // The rest may be there. One line in the log is enough.
-                Err(error) if error.is_lost() => looked = Err(error),
+                // Continue, because the rest may be readable. One log line per segment is enough.
+                Err(error) if error.is_lost() => result = Err(error),
                 Err(error) => return Err(error),
             }
             self.pause(length).await?;
             position += length;
             if position.is_multiple_of(PIECE_BYTES) {
-                piece = PIECE_BYTES;
+                read_bytes = PIECE_BYTES;
             }
         }
-        looked
+        result
     }
 
-    async fn scrub_piece(
+    /// Reads `length` bytes at `position`, and reports corrupt or unreadable chunks to the broker.
+    async fn scrub_piece/*>scrub_range*/(
         &self,
         segment: &Segment,
         position: u64,
@@ -213,130 +224,134 @@ impl Scrub {
             }
             read => read?,
         };
-        let chunks = (position..position + length).step_by(index(CHUNK_BYTES));
-        for at in chunks {
-            let number = at / CHUNK_BYTES;
-            let from = index(at - position);
-            let chunk = bytes.get(from..from + index(map.chunk_bytes(number)));
-            if !chunk.is_some_and(|chunk| map.is_sound(number, chunk)) {
-                self.log.with(|c| c.stats.scrub.corrupt += 1);
-                // Tells the broker.
-                drop(segment.corrupt_at(at));
+        let chunk_positions = (position..position + length).step_by(index(CHUNK_BYTES));
+        for chunk_position in chunk_positions {
+            let chunk_index = chunk_position / CHUNK_BYTES;
+            let from = index(chunk_position - position);
+            let chunk = bytes.get(from..from + index(map.chunk_bytes(chunk_index)));
+            if !chunk.is_some_and(|chunk| map.is_sound(chunk_index, chunk)) {
+                self.log.with(|core| core.stats.scrub.corrupt += 1);
+                // Only the report to the broker is needed, and not the error.
+                drop(segment.corrupt_at(chunk_position));
             }
         }
         Ok(Looked::Done)
     }
 
-    /// What the disk gave for a segment; what it has lost is counted. Nobody waits with the segment's removal, and
-    /// another one may have its offsets by now: then this counts for nothing.
+    /// Returns the `result` of I/O on a segment if the segment still exists, and counts lost data
+    /// as corruption. Deletion doesn't wait for the scrubber, and another segment may have these
+    /// offsets by now.
     ///
     /// # Errors
-    /// `OutOfRange` if the segment went meanwhile.
-    fn unless_gone<T>(&self, map: &SegmentMap, given: Result<T, Error>) -> Result<T, Error> {
-        self.log.with(|c| {
-            if !c.has(map) {
+    /// `OutOfRange` if the segment was deleted or replaced meanwhile.
+    fn unless_gone/*>discard_if_deleted*/<T>(&self, map: &SegmentMap, result: Result<T, Error>) -> Result<T, Error> {
+        self.log.with(|core| {
+            if !core.has(map) {
                 return Err(Error::new(Kind::OutOfRange, "scrub").group(map.group));
             }
-            let is_lost = given.as_ref().is_err_and(Error::is_lost);
-            c.stats.scrub.corrupt += u64::from(is_lost);
-            given
+            let is_lost = result.as_ref().is_err_and(Error::is_lost);
+            core.stats.scrub.corrupt += u64::from(is_lost);
+            result
         })
     }
 
-    /// The map as it is on disk, where it is whole afterwards if one of its copies is, or if it is in memory.
+    /// Verifies a segment's map file, and returns the map. A corrupt file is rewritten from memory,
+    /// or from its intact copies.
     ///
     /// # Errors
-    /// `Corrupt` if nothing is left of it, or if it shows that the next segment is gone: the broker was told.
+    /// `Corrupt` if the map can't be recovered, or if it shows that the next segment is missing.
+    /// Both are reported to the broker.
     async fn scrub_map(&self, hold: &Hold, base_offset: Offset) -> Result<Arc<SegmentMap>, Error> {
         let log = &self.log;
         let group = hold.group();
-        let known = log.with(|c| KnownMap::look_up(c, group, base_offset))?;
-        let read = match read_map_file(&log.rt, &known.path).await {
+        let target = log.with(|core| KnownMap::look_up(core, group, base_offset))?;
+        let parsed = match read_map_file(&log.rt, &target.path).await {
             Ok(bytes) => parse_map(&bytes),
             Err(error) if is_lost(&error) => MapRead {
                 map: None,
                 bad_copies: Vec::new(),
             },
-            Err(error) => return Err(Error::io("read segment map", &known.path, error)),
+            Err(error) => return Err(Error::io("read segment map", &target.path, error)),
         };
-        let found = read.map.filter(|map| map.base_offset == base_offset);
-        let is_whole = found.as_ref().is_some_and(|found| {
-            let is_known = |map: &Arc<SegmentMap>| map.settled == found.settled;
-            read.bad_copies.is_empty() && known.map.as_ref().is_none_or(is_known)
+        let on_disk = parsed.map.filter(|map| map.base_offset == base_offset);
+        let is_intact = on_disk.as_ref().is_some_and(|on_disk| {
+            let matches_disk = |map: &Arc<SegmentMap>| map.settled == on_disk.settled;
+            parsed.bad_copies.is_empty() && target.map.as_ref().is_none_or(matches_disk)
         });
-        let mut map = match known.map.clone().or_else(|| found.map(Arc::new)) {
+        let mut map = match target.map.clone().or_else(|| on_disk.map(Arc::new)) {
             Some(map) => map,
             None => {
-                log.with(|c| c.stats.scrub.corrupt += 1);
-                return Err(log.lost_map(group, base_offset).at(&known.path));
+                log.with(|core| core.stats.scrub.corrupt += 1);
+                return Err(log.lost_map(group, base_offset).at(&target.path));
             }
         };
-        if !is_whole {
-            log.with(|c| c.stats.scrub.corrupt += 1);
-            map = self.write_map(&known, &map).await?;
+        if !is_intact {
+            log.with(|core| core.stats.scrub.corrupt += 1);
+            map = self.write_map(&target, &map).await?;
         }
-        // Whoever replaces segments waits for this one.
-        let next = log.with(|c| {
-            let state = c.groups.get_mut(&group)?;
+        // This task holds the group, so no segment was replaced since the map was read.
+        let next_base = log.with(|core| {
+            let state = core.groups.get_mut(&group)?;
             state.segments.map_read(&map);
             state.segments.after(base_offset)
         });
         let end = map.settled.next_offset;
-        if next.is_some_and(|next| map.sealed && next > end) {
+        if next_base.is_some_and(|next_base| map.sealed && next_base > end) {
             Err(log.lost_behind(group, end)?)
         } else {
             Ok(map)
         }
     }
 
-    /// Puts a map in the place of its file. The new file says the same as the sound copies of the old one.
-    async fn write_map(
+    /// Atomically replaces a corrupt map file with a new one that stores `map`.
+    async fn write_map/*>rewrite_map*/(
         &self,
-        known: &KnownMap,
+        target: &KnownMap,
         map: &SegmentMap,
     ) -> Result<Arc<SegmentMap>, Error> {
         let log = &self.log;
-        let path = &known.path;
+        let path = &target.path;
         let mut map = map.clone();
-        let block = log.with(|c| {
-            // The next cycle is to open the new one.
-            drop(c.cache.written.take(map.id()));
-            c.block
+        let block_bytes = log.with(|core| {
+            // Close the old file, so that the next settle cycle opens the new one.
+            drop(core.cache.written.take(map.id()));
+            core.block
         });
-        let written = write_beside(&log.rt, &mut map, path, block).await;
+        let written = write_beside(&log.rt, &mut map, path, block_bytes).await;
         written.map_err(|e| Error::io("rewrite segment map", path, e))?;
         if let Err(error) = put_in_place(&log.rt, path).await {
             let error = Error::io("replace segment map", path, error);
-            if known.is_newest {
-                // Nobody knows where in the file its next record belongs.
-                log.with(|c| c.fence(error.to_string()));
+            if target.is_newest {
+                // It is unknown which file has the name now, and so where the map's next record
+                // belongs.
+                log.with(|core| core.fence(error.to_string()));
                 log.wake.events.notify();
             }
             return Err(error);
         }
         tracing::info!("{} was corrupt and is repaired", path.display());
         let map = Arc::new(map);
-        log.with(|c| {
-            c.stats.scrub.repaired += 1;
-            if let Some(state) = c.groups.get_mut(&map.group).filter(|_| known.is_newest) {
+        log.with(|core| {
+            core.stats.scrub.repaired += 1;
+            if let Some(state) = core.groups.get_mut(&map.group).filter(|_| target.is_newest) {
                 state.segments.map_rewritten(map.clone());
             }
         });
         Ok(map)
     }
 
-    /// Waits for as long as so many bytes take at `log.scrub_bytes_per_second`.
-    pub(super) async fn pause(&self, bytes: u64) -> Result<(), Error> {
-        self.log.with(|c| c.stats.scrub.read_bytes += bytes);
-        let cost = Duration::from_micros(bytes * 1_000_000 / self.options.bytes_per_second);
+    /// Counts `bytes` as scrubbed, and sleeps as long as they take at `log.scrub_bytes_per_second`.
+    pub(super) async fn pause/*>throttle*/(&self, bytes: u64) -> Result<(), Error> {
+        self.log.with(|core| core.stats.scrub.read_bytes += bytes);
+        let cost = Duration::from_micros(bytes * MICROS_PER_SECOND / self.options.bytes_per_second);
         rest(&self.log, cost).await
     }
 }
 
 /// Sleeps, and fails with `Closed` as soon as the log stops.
-async fn rest(log: &Log, time: Duration) -> Result<(), Error> {
-    let _ = timeout(&log.rt, time, log.wake.scrub.notified()).await;
-    if log.with(|c| c.disk.is_stopping()) {
+async fn rest/*>sleep_unless_stopping*/(log: &Log, duration: Duration) -> Result<(), Error> {
+    let _ = timeout(&log.rt, duration, log.wake.scrub.notified()).await;
+    if log.with(|core| core.disk.is_stopping()) {
         return Err(Error::new(Kind::Closed, "scrub"));
     }
     Ok(())

@@ -1,7 +1,8 @@
-//! Sealed segments of one replica's log, copied to another one as files.
+//! Copies the sealed segments of one replica to another as files.
 //!
-//! A replica without a log gets whole segments, with one flush for each. Compacted ones can't be sent as entries at all.
-//! They are written beside the group's folder, where [`Log::install_snapshot`] takes them over.
+//! A replica without a log receives whole segments, with one flush each. Compacted segments can't
+//! be sent as entries at all. The files are written to a staging directory next to the group's,
+//! where [`Log::install_snapshot`] takes them over.
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
@@ -25,26 +26,30 @@ use crate::state::core::Core;
 use crate::state::group::Group;
 use crate::{Error, Fill, Kind, Log, Position};
 
-/// What a copied map is padded to.
-const MAP_BLOCK: u32 = 4096;
-/// The active segment is sealed for a copy if it has the bytes of so many settle cycles, and more than all others.
-const ROLL_CYCLES: u64 = 16;
+/// The block size to which a map is padded when it is sent to another replica.
+const MAP_BLOCK/*>SENT_MAP_BLOCK_BYTES*/: u32 = 4096;
+/// The size, in settle cycles, above which the active segment is sealed so that it can be copied.
+/// It must also be larger than all other segments together.
+const ROLL_CYCLES/*>ROLL_FOR_COPY_CYCLES*/: u64 = 16;
 
-/// A sealed segment that another replica may copy.
+/// The identity and extent of a sealed segment that another replica may copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentFile {
-    /// The first offset that it covers.
+    /// The first offset that the segment covers.
     pub base_offset: Offset,
-    /// Where it ends.
+    /// The index and term of the segment's last entry, and the offset after it.
     pub last: Position,
+    /// The length of the segment's file.
     pub bytes: u64,
-    /// Which file it is: compaction replaces it by one of another generation.
+    /// The version of the file. Compaction replaces a file with one of the next generation.
     pub generation: u32,
-    pub begun: TimestampMs,
+    /// The time at which the segment was created.
+    pub begun/*>created_at*/: TimestampMs,
 }
 
 impl SegmentFile {
-    fn of(meta: &SegmentMeta) -> Option<Self> {
+    /// Describes a segment, or returns `None` if its end is not loaded yet.
+    fn of/*>from_meta*/(meta: &SegmentMeta) -> Option<Self> {
         let end = meta.end?;
         Some(Self {
             base_offset: meta.base_offset,
@@ -71,29 +76,29 @@ impl<'a> SegmentSender<'a> {
     /// [`Log::behind_sealed`].
     pub(crate) async fn start_after_sealed(&self) -> Option<(LogStart, Offset)> {
         let group = self.group;
-        let bytes_min = self.log.with(|c| c.options.settle_bytes);
-        let is_worth_it =
+        let bytes_min = self.log.with(|core| core.options.settle_bytes);
+        let is_worth_copying =
             |state: &Group| state.segments.bytes() >= bytes_min && may_copy_entries(state, group);
-        let rolls = self.log.with(|c| {
-            let files = &mut c
+        let is_rolling = self.log.with(|core| {
+            let segments = &mut core
                 .groups
                 .get_mut(&group)
-                .filter(|state| is_worth_it(state))?
+                .filter(|state| is_worth_copying(state))?
                 .segments;
-            let least = (ROLL_CYCLES * bytes_min).max(files.bytes() / 2);
-            Some(files.roll_if(|map| map.whole > least))
+            let roll_bytes_min = (ROLL_CYCLES * bytes_min).max(segments.bytes() / 2);
+            Some(segments.roll_if(|map| map.whole > roll_bytes_min))
         })?;
-        if rolls
-            && self.log.with(|c| c.disk.fill()) == Fill::Free
-            && !self.log.with(|c| c.disk.is_stopping())
+        if is_rolling
+            && self.log.with(|core| core.disk.fill()) == Fill::Free
+            && !self.log.with(|core| core.disk.is_stopping())
         {
             let hold = self.log.hold(group).await;
             SettleJob::awaited(self.log).settle(&hold).await;
             self.log.release_hold(hold);
         }
         GroupReader::new(self.log, group).load_ends().await.ok()?;
-        self.log.with(|c| {
-            let state = c.group(group).ok().filter(|state| is_worth_it(state))?;
+        self.log.with(|core| {
+            let state = core.group(group).ok().filter(|state| is_worth_copying(state))?;
             let last = copyable_segments(state, group).pop()?.last;
             let start = LogStart {
                 index: last.index.next(),
@@ -111,19 +116,20 @@ impl<'a> SegmentSender<'a> {
         GroupReader::new(self.log, group).load_ends().await?;
         FileCheck::new(self.log, group).check_tiling()?;
         self.log
-            .with(|c| c.group(group).map(|state| copyable_segments(state, group)))
+            .with(|core| core.group(group).map(|state| copyable_segments(state, group)))
     }
 
     /// Returns a segment's map without its checkpoint. See [`Log::segment_to_copy`].
     pub(crate) async fn encoded_map(&self, file: SegmentFile) -> Result<Bytes, Error> {
         let segment = self.find_to_copy(file).await?;
-        // The other log has its own, as of its start.
+        // The receiver gets its own checkpoint, as of its log start.
         let map = SegmentMap {
             checkpoint: None,
             ..SegmentMap::clone(segment.map())
         };
-        let both = map.encode_whole(MAP_BLOCK).buf.into_bytes();
-        Ok(both.slice(..both.len() / 2))
+        // The encoding has two copies of the record, and the receiver needs only one.
+        let both_copies = map.encode_whole(MAP_BLOCK).buf.into_bytes();
+        Ok(both_copies.slice(..both_copies.len() / 2))
     }
 
     /// Returns verified bytes of a segment. See [`Log::read_to_copy`].
@@ -142,56 +148,63 @@ impl<'a> SegmentSender<'a> {
         if !position.is_multiple_of(CHUNK_BYTES) || position > segment.map().bytes {
             return Err(Error::new(Kind::OutOfRange, "read segment to copy").group(self.group));
         }
-        let most = u64::from(bytes_max.max(1)).next_multiple_of(CHUNK_BYTES);
-        let length = most.min(segment.map().bytes - position);
+        let length_max = u64::from(bytes_max.max(1)).next_multiple_of(CHUNK_BYTES);
+        let length = length_max.min(segment.map().bytes - position);
         let bytes = segment.read_file(position, length).await?;
         segment.sound(position / CHUNK_BYTES, &bytes)
     }
 
-    async fn find_to_copy(&self, file: SegmentFile) -> Result<Segment, Error> {
+    /// Opens the segment that `file` describes, and delays compaction.
+    ///
+    /// # Errors
+    /// `OutOfRange` if the segment was replaced or deleted, before or during the call.
+    async fn find_to_copy/*>open_segment*/(&self, file: SegmentFile) -> Result<Segment, Error> {
         let group = self.group;
-        let is_it = |c: &mut Core| {
-            let state = c.group(group)?;
-            let found = state.segments.find(file.base_offset);
-            if found.and_then(SegmentFile::of) == Some(file) {
+        let check_unchanged = |core: &mut Core| {
+            let state = core.group(group)?;
+            let meta = state.segments.find(file.base_offset);
+            if meta.and_then(SegmentFile::of) == Some(file) {
                 Ok(())
             } else {
                 Err(Error::new(Kind::OutOfRange, "find segment to copy").group(group))
             }
         };
-        self.log.with(is_it)?;
+        self.log.with(check_unchanged)?;
         self.renew_loan();
         let segment = GroupReader::new(self.log, group)
             .segment(file.base_offset)
             .await;
-        self.log.with(is_it)?;
+        self.log.with(check_unchanged)?;
         segment
     }
 
     /// Delays compaction, which would restart the copy. See [`Log::lend`].
-    pub(crate) fn renew_loan(&self) {
+    pub(crate) fn renew_loan/*>delay_compaction*/(&self) {
         let now = self.log.rt.now();
-        self.log.with(|c| {
-            if let Some(state) = c.groups.get_mut(&self.group) {
+        self.log.with(|core| {
+            if let Some(state) = core.groups.get_mut(&self.group) {
                 state.loan.renew(now);
             }
         });
     }
 
     /// Lets compaction resume soon. See [`Log::shorten_loan`].
-    pub(crate) fn shorten_loan(&self) {
-        self.log.with(|c| {
-            if let Some(state) = c.groups.get_mut(&self.group) {
+    pub(crate) fn shorten_loan/*>shorten_compaction_delay*/(&self) {
+        self.log.with(|core| {
+            if let Some(state) = core.groups.get_mut(&self.group) {
                 state.loan.shorten();
             }
         });
     }
 }
 
-/// Sealed segments with records that are still to be read. Compaction may merge those from the start's index on.
-fn copyable_segments(state: &Group, id: GroupId) -> Vec<SegmentFile> {
-    let has_entries = may_copy_entries(state, id);
-    let is_final = |last: Position| has_entries || last.index < state.start.index;
+/// Returns the sealed segments that may be copied and have records from the log start on.
+///
+/// Segments with entries from the log start's index on are included only if [`may_copy_entries`]
+/// allows it, because compaction may still merge them.
+fn copyable_segments(state: &Group, group: GroupId) -> Vec<SegmentFile> {
+    let includes_entries = may_copy_entries(state, group);
+    let is_final = |last: Position| includes_entries || last.index < state.start.index;
     let files = state.segments.older().iter().filter_map(SegmentFile::of);
     files
         .filter(|file| is_final(file.last) && file.last.next_offset > state.start.offset)
@@ -199,29 +212,30 @@ fn copyable_segments(state: &Group, id: GroupId) -> Vec<SegmentFile> {
 }
 
 /// Whether segments may be copied that hold entries from the log start's index on.
-fn may_copy_entries(state: &Group, id: GroupId) -> bool {
-    // A trim into a segment may have given up corrupt bytes, with which no copy of that file succeeds.
-    let is_cut =
+fn may_copy_entries(state: &Group, group: GroupId) -> bool {
+    // The log start may have moved into a segment to skip corrupt bytes. No copy of that file could
+    // succeed.
+    let is_split_by_start =
         |end: SegmentEnd| end.base_index < state.start.index && state.start.index <= end.last.index;
-    id != GroupId::METADATA
+    group != GroupId::METADATA
         && state.config.compaction.is_none()
         && state.corruption.is_empty()
         && state
             .repair
             .corrupt_segments()
             .iter()
-            .all(|base| state.segments.find(*base).is_none())
+            .all(|base_offset| state.segments.find(*base_offset).is_none())
         && state.first_gap().is_none()
         && !state.has_lost_aside()
         && !state
             .segments
             .list()
             .iter()
-            .filter_map(|s| s.end)
-            .any(is_cut)
+            .filter_map(|segment| segment.end)
+            .any(is_split_by_start)
 }
 
-/// Stores another replica's segments beside one group's log, for a snapshot to take over.
+/// Stores another replica's segments in a staging directory, for a snapshot to take over.
 pub(crate) struct SegmentReceiver<'a> {
     log: &'a Log,
     group: GroupId,
@@ -236,20 +250,20 @@ impl<'a> SegmentReceiver<'a> {
     /// [`Log::begin_copy`].
     pub(crate) async fn begin_copy(&self) -> Result<(), Error> {
         let group = self.group;
-        let folder = self.log.with(|c| {
-            c.group(group)?;
-            let state = c.groups.get_mut(&group);
-            let found = state.map(|state| {
+        let dir = self.log.with(|core| {
+            core.group(group)?;
+            let state = core.groups.get_mut(&group);
+            let group_dir = state.map(|state| {
                 state.repair.discard_copy();
                 state.segments.folder()
             });
-            found.ok_or_else(|| Error::new(Kind::NoSuchGroup, "begin copy").group(group))
+            group_dir.ok_or_else(|| Error::new(Kind::NoSuchGroup, "begin copy").group(group))
         })?;
-        let next = beside(&folder);
-        remove_unused_dir(&self.log.rt, &next).await?;
-        make_folder(&self.log.rt, &next).await?;
-        self.log.with(|c| {
-            if let Some(state) = c.groups.get_mut(&group) {
+        let staging_dir = beside(&dir);
+        remove_unused_dir(&self.log.rt, &staging_dir).await?;
+        make_folder(&self.log.rt, &staging_dir).await?;
+        self.log.with(|core| {
+            if let Some(state) = core.groups.get_mut(&group) {
                 state.repair.begin_copy();
             }
         });
@@ -258,8 +272,8 @@ impl<'a> SegmentReceiver<'a> {
 
     /// Whether exactly these segments were received. See [`Log::has_copied`].
     pub(crate) fn has_copied(&self, files: &[SegmentFile]) -> bool {
-        self.log.with(|c| {
-            let state = c.groups.get(&self.group);
+        self.log.with(|core| {
+            let state = core.groups.get(&self.group);
             let copied = state.map_or(&[][..], |state| state.repair.copied_segments());
             let is_same = |(meta, file): (&SegmentMeta, &SegmentFile)| {
                 let last = meta.end.map(|end| end.last);
@@ -273,22 +287,23 @@ impl<'a> SegmentReceiver<'a> {
     pub(crate) async fn begin_segment(&self, map: &[u8]) -> Result<SegmentCopy, Error> {
         let group = self.group;
         let parsed = parse_map(map).map;
-        let is_it = |map: &SegmentMap| map.group == group && map.sealed && map.tail.is_empty();
+        let is_valid = |map: &SegmentMap| map.group == group && map.sealed && map.tail.is_empty();
         let mut map = parsed
-            .filter(is_it)
+            .filter(is_valid)
             .ok_or_else(|| Error::new(Kind::Corrupt, "read copied map").group(group))?;
-        let folder = self.log.with(|c| {
-            let state = c.group(group)?;
-            // Readers of the old log tell segments of one name apart by this.
-            let same = state.segments.find(map.base_offset);
-            if same.is_some_and(|same| same.end.is_none_or(|end| end.begun == map.begun)) {
+        let staging_dir = self.log.with(|core| {
+            let state = core.group(group)?;
+            // Readers of the old log distinguish segments of the same name by their creation time.
+            let existing = state.segments.find(map.base_offset);
+            if existing.is_some_and(|existing| existing.end.is_none_or(|end| end.begun == map.begun)) {
                 map.begun.0 += 1;
             }
             Ok(Folder::new(beside(&state.segments.folder())))
         })?;
-        let path = folder.segment_of(&map);
-        let made = open_or_create(&self.log.rt, &path, true).await;
-        // Only the sender can tell whether a quorum waits for this replica, so it sets the pace.
+        let path = staging_dir.segment_of(&map);
+        let created = open_or_create(&self.log.rt, &path, true).await;
+        // Only the sender can determine whether a quorum waits for this replica, so it sets the
+        // pace.
         let job = self
             .log
             .scheduler
@@ -297,48 +312,50 @@ impl<'a> SegmentReceiver<'a> {
         Ok(SegmentCopy {
             job,
             log: self.log.clone(),
-            file: made.map_err(|e| Error::io("create copied segment", &path, e))?,
-            folder,
+            file: created.map_err(|e| Error::io("create copied segment", &path, e))?,
+            folder: staging_dir,
             map,
             written: 0,
         })
     }
 }
 
-/// A segment that is being copied.
+/// The writer of one segment that is being received from another replica.
 pub struct SegmentCopy {
     job: DiskJob,
     log: Log,
     file: File,
-    folder: Folder,
+    folder/*>staging_dir*/: Folder,
+    /// The sender's map, against which the received bytes are verified.
     map: SegmentMap,
-    written: u64,
+    written/*>written_bytes*/: u64,
 }
 
 impl SegmentCopy {
-    /// Where the next bytes belong.
+    /// Returns the position in the segment at which the next bytes belong.
     pub fn position(&self) -> u64 {
         self.written
     }
 
-    /// Writes what [`Log::read_to_copy`] gave for this position.
+    /// Verifies and writes the bytes that [`Log::read_to_copy`] returned for the current position.
     ///
     /// # Errors
-    /// `Corrupt` if they are not what the map says: nothing was written. `DiskFull`, `Io`.
+    /// `Corrupt` if they don't match the map's checksums. Nothing is written then. `DiskFull`,
+    /// `Io`.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let first = self.written / CHUNK_BYTES;
-        let chunks = (first..).zip(bytes.chunks(index(CHUNK_BYTES)));
-        let mut unsound = chunks.filter(|(number, chunk)| !self.map.is_sound(*number, chunk));
-        if unsound.next().is_some() {
+        let first_chunk = self.written / CHUNK_BYTES;
+        let chunks = (first_chunk..).zip(bytes.chunks(index(CHUNK_BYTES)));
+        let mut corrupt_chunks = chunks.filter(|(chunk_index, chunk)| !self.map.is_sound(*chunk_index, chunk));
+        if corrupt_chunks.next().is_some() {
             return Err(Error::new(Kind::Corrupt, "write copied segment").group(self.map.group));
         }
-        let block = index(u64::from(self.file.alignment()));
-        let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block));
+        let block_bytes = index(u64::from(self.file.alignment()));
+        let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block_bytes));
         buf.extend_from_slice(bytes);
-        buf.pad_to(block);
+        buf.pad_to(block_bytes);
 
         let written = self.job.write(&self.file, buf, self.written).await.0;
         written.map_err(|e| Error::io("write copied segment", &self.folder, e))?;
@@ -346,22 +363,23 @@ impl SegmentCopy {
         Ok(())
     }
 
-    /// Flushes it, with its map.
+    /// Flushes the segment, writes its map, and adds it to the group's copied segments.
     ///
     /// # Errors
-    /// `OutOfRange` if bytes are missing, or if it does not follow the one before; `DiskFull`, `Io`.
+    /// `OutOfRange` if bytes are missing, or if the segment doesn't follow the previous one.
+    /// `DiskFull`, `Io`.
     pub async fn finish(mut self) -> Result<(), Error> {
         if self.written != self.map.bytes {
-            return Err(Error::new(Kind::OutOfRange, "end copied segment").group(self.map.group));
+            return Err(Error::new(Kind::OutOfRange, "finish copied segment").group(self.map.group));
         }
-        let failed = |e| Error::io("flush copied segment", &self.folder, e);
-        seal(&self.file, self.written).await.map_err(failed)?;
+        let io_error = |e| Error::io("flush copied segment", &self.folder, e);
+        seal(&self.file, self.written).await.map_err(io_error)?;
         let path = self.folder.map(self.map.base_offset);
-        let block = self.log.with(|c| c.block);
-        let written = replace_map(&self.log.rt, &mut self.map, &path, block).await;
+        let block_bytes = self.log.with(|core| core.block);
+        let written = replace_map(&self.log.rt, &mut self.map, &path, block_bytes).await;
         written.map_err(|e| Error::io("write copied map", &path, e))?;
         let group = self.map.group;
-        self.log.with(|c| match c.groups.get_mut(&group) {
+        self.log.with(|core| match core.groups.get_mut(&group) {
             Some(state) => state.repair.add_copied(&self.map),
             None => Err(Error::new(Kind::NoSuchGroup, "copy segment").group(group)),
         })

@@ -1,7 +1,8 @@
-//! Installs a snapshot: an empty log at a later index replaces all that a group had.
+//! Installs a snapshot: replaces a group's log with an empty one that begins at a later index.
 //!
-//! Its folder is written beside the old one. Then the journal says that it counts, and only then it takes
-//! the old one's place. See *A log that is rebuilt* in the formats.
+//! The new log is written to a staging directory. Then the journal records that the new log is the
+//! valid one. Only then does its directory replace the old one. See *A log that is rebuilt* in
+//! `docs/internals/formats.md`.
 
 use std::path::Path;
 
@@ -31,10 +32,10 @@ pub(crate) async fn install_snapshot(
     group: GroupId,
     snapshot: Snapshot,
 ) -> Result<(), Error> {
-    if log.with(|c| c.disk.is_closing()) {
+    if log.with(|core| core.disk.is_closing()) {
         return Err(install_error(Kind::Closed, group));
     }
-    let current_replica = move |c: &mut Core| c.groups.get(&group).map(|state| state.replica);
+    let current_replica = move |core: &mut Core| core.groups.get(&group).map(|state| state.replica);
     let replica = log.with(current_replica);
     let (sender, receiver) = oneshot();
     log.start({
@@ -74,6 +75,7 @@ struct SnapshotInstall<'a> {
 }
 
 impl<'a> SnapshotInstall<'a> {
+    /// Prepares the new log and commits it. If the preparation fails, the old log stays in use.
     async fn run(log: &'a Log, hold: &'a Hold, snapshot: Snapshot) -> Result<(), Error> {
         let mut install = Self::begin(log, hold, snapshot).await?;
         if let Err(error) = install.prepare().await {
@@ -86,19 +88,19 @@ impl<'a> SnapshotInstall<'a> {
     /// Stops all writes to the old log, and takes over the segments that were copied.
     async fn begin(log: &'a Log, hold: &'a Hold, mut snapshot: Snapshot) -> Result<Self, Error> {
         let group = hold.group();
-        if log.with(|c| c.settles_before_install(group)) {
+        if log.with(|core| core.settles_before_install(group)) {
             SettleJob::awaited(log).settle(hold).await;
         }
         let now = log.stamp();
-        let (dir, begun) = log.with(|c| c.close_to_appends(hold, now))?;
+        let (dir, created_at) = log.with(|core| core.close_to_appends(hold, now))?;
         // The bulk writer opens its segment by name, and the new log may have a file of that name.
         log.end_bulk(group).await;
-        log.with(|c| c.take_copied_segments(hold, &mut snapshot));
+        log.with(|core| core.take_copied_segments(hold, &mut snapshot));
         Ok(Self {
             log,
             hold,
             staging_dir: Folder::new(beside(&dir)),
-            map: snapshot.map(group, begun),
+            map: snapshot.map(group, created_at),
             snapshot,
             dir,
         })
@@ -110,7 +112,7 @@ impl<'a> SnapshotInstall<'a> {
             return Err(Error::new(Kind::OutOfRange, "take over copied segments"));
         }
         let group = self.hold.group();
-        // The old log may need the name of the former one.
+        // The old log may become the former log, and then needs that directory name.
         FormerLog::new(self.log, group)
             .set_aside_if_released(&self.dir)
             .await?;
@@ -131,15 +133,15 @@ impl<'a> SnapshotInstall<'a> {
         let created = open_or_create(rt, &path, true).await;
         created.map_err(|e| Error::io("create segment", &path, e))?;
         let path = self.staging_dir.map(self.map.base_offset);
-        let block = self.log.with(|c| c.block);
-        let written = replace_map(rt, &mut self.map, &path, block).await;
+        let block_bytes = self.log.with(|core| core.block);
+        let written = replace_map(rt, &mut self.map, &path, block_bytes).await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;
         Ok(())
     }
 
     /// Reopens the old log, and removes the new one with the copied segments.
     async fn abort(self) {
-        self.log.with(|c| c.abort_install(self.hold));
+        self.log.with(|core| core.abort_install(self.hold));
         // If this fails, the next start removes the directory.
         drop(remove_unused_dir(&self.log.rt, &self.staging_dir).await);
     }
@@ -151,52 +153,56 @@ impl<'a> SnapshotInstall<'a> {
     async fn commit(self) -> Result<(), Error> {
         let Self { log, hold, .. } = self;
         let group = hold.group();
-        let (topic, fate) = log.with(|c| {
-            let old = c.group(group).expect("only the holder removes a group");
+        let (topic, disposal) = log.with(|core| {
+            let old = core.group(group).expect("only the holder removes a group");
             (old.topic, Fate::of(old, self.snapshot.start_offset()))
         });
-        log.with(|c| c.install_snapshot(hold, self.map, &self.snapshot));
+        log.with(|core| core.install_snapshot(hold, self.map, &self.snapshot));
         let fenced = || install_error(Kind::Fenced, group);
         if !write_last_record(log, group).await {
             return Err(fenced());
         }
-        if let Err(error) = take_place(&log.rt, &self.dir, fate).await {
-            log.with(|c| c.fence(format!("install snapshot: {error}")));
+        if let Err(error) = take_place(&log.rt, &self.dir, disposal).await {
+            log.with(|core| core.fence(format!("install snapshot: {error}")));
             log.wake.events.notify();
             return Err(fenced());
         }
         log.note_kept(topic);
-        let flushed = log.with(|c| c.finish_install(hold));
+        let flushed = log.with(|core| core.finish_install(hold));
         log.wake.write.notify();
         flushed.ok_or_else(fenced)?.await.ok_or_else(fenced)
     }
 }
 
+/// Returns an error of `kind` for the installation of a snapshot in `group`.
 fn install_error(kind: Kind, group: GroupId) -> Error {
     Error::new(kind, "install snapshot").group(group)
 }
 
-/// What becomes of a log that another one replaces.
+/// The treatment of a log that a snapshot replaces.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    /// All of it lies below the new log's start.
-    Deleted,
-    /// Other replicas may need it for their repair: see `former_log.rs`.
-    Former,
-    Kept,
+enum Fate/*>OldLogDisposal*/ {
+    /// The log is deleted, because all of it lies below the new log start.
+    Deleted/*>Delete*/,
+    /// The log becomes the former log, which other replicas may need for repairs (`former_log.rs`).
+    Former/*>KeepForRepair*/,
+    /// The log becomes a kept log, until a quorum confirms its records (`kept_logs.rs`).
+    Kept/*>SetAside*/,
 }
 
 impl Fate {
-    fn of(old: &Group, start: Offset) -> Self {
-        // What lies below the start may share a chunk with records that another replica needs.
-        if !old.has_lost_state && old.corruption.is_empty() && old.last().next_offset <= start {
+    /// Chooses the treatment of the log `old`, given the start offset of the new log.
+    fn of/*>choose*/(old: &Group, new_start: Offset) -> Self {
+        // Records below the start may share a chunk with records that another replica needs.
+        if !old.has_lost_state && old.corruption.is_empty() && old.last().next_offset <= new_start {
             Self::Deleted
         } else {
             Self::unless_deleted(old.has_lost_state)
         }
     }
 
-    fn unless_deleted(has_lost_state: bool) -> Self {
+    /// Chooses the treatment of an old log that must not be deleted.
+    fn unless_deleted/*>for_retained_log*/(has_lost_state: bool) -> Self {
         if has_lost_state {
             Self::Former
         } else {
@@ -205,34 +211,36 @@ impl Fate {
     }
 }
 
-/// What lies beside a folder replaces it, durably.
-async fn take_place(rt: &Runtime, folder: &Path, fate: Fate) -> Result<(), Error> {
-    let before = former(folder);
-    // After several snapshots, the first log has the most: those that followed were incomplete.
-    let is_first = fate == Fate::Former && list(rt, &before).await?.is_empty();
-    if is_first && !list(rt, folder).await?.is_empty() {
-        let renamed = rt.rename(folder, &before).await;
-        renamed.map_err(|e| Error::io("put partition folder aside", folder, e))?;
-        flush_name(rt, folder).await?;
-    } else if fate == Fate::Deleted {
-        remove_folder(rt, folder).await?;
+/// Disposes of the old log in `dir`, and renames the staging directory to `dir`, durably.
+async fn take_place/*>promote_staging_dir*/(rt: &Runtime, dir: &Path, disposal: Fate) -> Result<(), Error> {
+    let former_dir = former(dir);
+    // After several snapshots in a row, the first former log stays. It has the most records,
+    // because the later logs were incomplete.
+    let becomes_former = disposal == Fate::Former && list(rt, &former_dir).await?.is_empty();
+    if becomes_former && !list(rt, dir).await?.is_empty() {
+        let renamed = rt.rename(dir, &former_dir).await;
+        renamed.map_err(|e| Error::io("set partition directory aside", dir, e))?;
+        flush_name(rt, dir).await?;
+    } else if disposal == Fate::Deleted {
+        remove_folder(rt, dir).await?;
     } else {
-        set_aside(rt, folder, folder).await?;
+        set_aside(rt, dir, dir).await?;
     }
-    let renamed = rt.rename(&beside(folder), folder).await;
-    renamed.map_err(|e| Error::io("rename partition folder", folder, e))?;
-    flush_name(rt, folder).await
+    let renamed = rt.rename(&beside(dir), dir).await;
+    renamed.map_err(|e| Error::io("rename partition directory", dir, e))?;
+    flush_name(rt, dir).await
 }
 
-/// The same at a start: the process may have died before it or after it, or before its last flush.
-pub(crate) async fn take_place_again(
+/// Completes at startup the renames by which a snapshot's log replaces the log in `dir`. The
+/// process may have died before or after them, or before their last flush.
+pub(crate) async fn take_place_again/*>resume_staging_promotion*/(
     rt: &Runtime,
-    folder: &Path,
-    keeps: bool,
+    dir: &Path,
+    has_lost_state: bool,
 ) -> Result<(), Error> {
-    if list(rt, &beside(folder)).await?.is_empty() {
-        flush_name(rt, folder).await
+    if list(rt, &beside(dir)).await?.is_empty() {
+        flush_name(rt, dir).await
     } else {
-        take_place(rt, folder, Fate::unless_deleted(keeps)).await
+        take_place(rt, dir, Fate::unless_deleted(has_lost_state)).await
     }
 }

@@ -1,6 +1,7 @@
 //! Reads the batches of segments whose maps may be lost.
 //!
-//! Without a map there are no sums of chunks. The replica that asks for these bytes checks them against its own.
+//! Without a map there are no chunk checksums. The replica that requests these bytes verifies them
+//! against its own map.
 
 use std::io;
 use std::path::Path;
@@ -20,189 +21,205 @@ use crate::segment::map_file::read_map;
 use crate::segment::positions::Marks;
 use crate::{Error, Kind, Log, LogEnd};
 
-/// Read at once.
+/// The number of bytes that each read loads beyond those that are needed. It is also the least
+/// distance between two remembered batch positions.
 const WINDOW_BYTES: u64 = 1 << 20;
 
-/// Nobody waits longer for a walk through a segment.
-const WALK_MAX: Duration = Duration::from_secs(5);
+/// The time limit for scanning one segment.
+const WALK_MAX/*>SCAN_TIMEOUT*/: Duration = Duration::from_secs(5);
 
-/// Batches from the one with the offset `from` on, whatever has become of the maps of this folder.
+/// Fills `collector` with the batches in `dir`, beginning with the one that contains offset `from`.
+/// This works even if the maps are lost.
 ///
 /// # Errors
-/// `Io`; `Corrupt` where something is missing or is no batch.
+/// `Io`. `Corrupt` if a segment is missing, or has bytes that are not a valid batch.
 pub(super) async fn read_unmapped(
     log: &Log,
-    folder: &Path,
+    dir: &Path,
     from: Offset,
-    cut: &mut ByteRange,
+    collector: &mut ByteRange,
 ) -> Result<(), Error> {
-    let files = newest(&list(&log.rt, folder).await?);
-    let first = files.range(..=from).next_back();
-    let first = first.map_or(from, |(base, _)| *base);
-    let mut next = from;
-    for (base, generation) in files.range(first..) {
-        if cut.is_full() {
+    let files = newest(&list(&log.rt, dir).await?);
+    let first_base = files.range(..=from).next_back();
+    let first_base = first_base.map_or(from, |(base_offset, _)| *base_offset);
+    let mut next_offset = from;
+    for (base_offset, generation) in files.range(first_base..) {
+        if collector.is_full() {
             break;
         }
-        if *base > next {
-            return Err(Error::new(Kind::Corrupt, "find segment").at(folder));
+        if *base_offset > next_offset {
+            return Err(Error::new(Kind::Corrupt, "find segment").at(dir));
         }
-        let path = segment_path(folder, *base, *generation);
-        // With what is left of it, nobody has to walk through all of the segment.
-        let map = read_map(&log.rt, folder, *base).await.ok().flatten();
+        let path = segment_path(dir, *base_offset, *generation);
+        // If a part of the map is readable, its index saves scanning the segment from its start.
+        let map = read_map(&log.rt, dir, *base_offset).await.ok().flatten();
         let map = map.filter(|map| map.generation == *generation);
         let opened = log.rt.open(&path, OpenMode::Read).await;
         let opened = opened.map_err(|e| Error::io("open segment", &path, e))?;
-        let known = log.with(|c| c.positions.before(&path, next));
-        let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
-        let walked = match Walk::new(opened, map, bytes_max).await {
-            Ok(mut walk) => {
-                let taking = walk.take(known, &mut next, cut);
-                let walked = timeout(&log.rt, WALK_MAX, taking).await;
-                log.with(|c| c.positions.note(&path, walk.marks));
-                walked.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        let known_position = log.with(|core| core.positions.before(&path, next_offset));
+        let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
+        let scanned = match Walk::new(opened, map, bytes_max).await {
+            Ok(mut scanner) => {
+                let scan = scanner.take(known_position, &mut next_offset, collector);
+                let scanned = timeout(&log.rt, WALK_MAX, scan).await;
+                // Remember the positions even after a timeout, so that a retry gets further.
+                log.with(|core| core.positions.note(&path, scanner.marks));
+                scanned.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             }
             Err(error) => Err(error),
         };
-        let is_whole = walked.map_err(|e| Error::io("read segment", &path, e))?;
-        if !is_whole {
+        let is_valid = scanned.map_err(|e| Error::io("read segment", &path, e))?;
+        if !is_valid {
             return Err(Error::new(Kind::Corrupt, "read segment").at(&path));
         }
     }
     Ok(())
 }
 
-/// The last record of a segment without a map. None if something in it is no batch, or it has none.
-pub(super) async fn end_of_batches(log: &Log, path: &Path) -> Result<Option<LogEnd>, Error> {
-    let failed = |e| Error::io("read segment", path, e);
-    let opened = log.rt.open(path, OpenMode::Read).await.map_err(failed)?;
-    let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
-    let mut walk = Walk::new(opened, None, bytes_max).await.map_err(failed)?;
-    let mut at = 0;
+/// Scans a segment without a map, and returns the end of its last batch. Returns `None` if the
+/// segment has no batch, or has bytes that are not a batch.
+pub(super) async fn end_of_batches/*>scan_log_end*/(log: &Log, path: &Path) -> Result<Option<LogEnd>, Error> {
+    let io_error = |e| Error::io("read segment", path, e);
+    let opened = log.rt.open(path, OpenMode::Read).await.map_err(io_error)?;
+    let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
+    let mut scanner = Walk::new(opened, None, bytes_max).await.map_err(io_error)?;
+    let mut position = 0;
     let mut end = None;
     let header_bytes = count(Framing::Kafka.header_bytes());
-    while let Some(header) = walk.bytes(at, header_bytes).await.map_err(failed)? {
+    while let Some(header) = scanner.bytes(position, header_bytes).await.map_err(io_error)? {
         let Ok(header) = BatchHeader::parse(&header) else {
+            // Zeros are the padding after the last batch. Anything else is corruption.
             return Ok(end.filter(|_| header.iter().all(|byte| *byte == 0)));
         };
-        at += u64::from(header.batch_bytes);
+        position += u64::from(header.batch_bytes);
         end = Some(end_of(&header));
     }
     Ok(end)
 }
 
-/// The last of the large batches that lie behind the end of their segment's map. None if there is none.
-pub(super) async fn end_behind_map(
+/// Returns the end of the last bulk batch that follows the bytes which `map` covers, or `None` if
+/// there is no such batch.
+pub(super) async fn end_behind_map/*>scan_log_end_after_map*/(
     log: &Log,
     path: &Path,
     map: &SegmentMap,
 ) -> Result<Option<LogEnd>, Error> {
-    let failed = |e| Error::io("read segment", path, e);
-    let opened = log.rt.open(path, OpenMode::Read).await.map_err(failed)?;
-    let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
-    let mut walk = Walk::new(opened, None, bytes_max).await.map_err(failed)?;
-    let mut at = map.whole;
-    let mut next = map.settled.next_offset;
+    let io_error = |e| Error::io("read segment", path, e);
+    let opened = log.rt.open(path, OpenMode::Read).await.map_err(io_error)?;
+    let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
+    let mut scanner = Walk::new(opened, None, bytes_max).await.map_err(io_error)?;
+    let mut position = map.whole;
+    let mut next_offset = map.settled.next_offset;
     let mut end = None;
-    while let Some(header) = walk
-        .bytes(at, count(BatchHeader::BYTES))
+    while let Some(header) = scanner
+        .bytes(position, count(BatchHeader::BYTES))
         .await
-        .map_err(failed)?
+        .map_err(io_error)?
         && let Ok(header) = BatchHeader::parse(&header)
-        && header.base_offset == next
+        && header.base_offset == next_offset
     {
-        at += u64::from(header.batch_bytes);
-        (next, end) = (header.next_offset(), Some(end_of(&header)));
+        position += u64::from(header.batch_bytes);
+        next_offset = header.next_offset();
+        end = Some(end_of(&header));
     }
     Ok(end)
 }
 
-fn end_of(header: &BatchHeader) -> LogEnd {
+/// Returns the end of a log whose last batch has this header.
+fn end_of/*>log_end_after*/(header: &BatchHeader) -> LogEnd {
     LogEnd {
         offset: header.next_offset(),
         term: Term(u64::try_from(header.leader_epoch.0).unwrap_or(0)),
     }
 }
 
-/// A segment's bytes, without their sums.
-struct Walk {
+/// Reads a segment's file sequentially, without verifying chunk checksums.
+struct Walk/*>UnmappedScanner*/ {
     file: File,
-    /// Bytes of the file that are the segment's.
-    end: u64,
+    /// The number of bytes in the file that belong to the segment.
+    end/*>file_bytes*/: u64,
+    /// The segment's map, if it is readable.
     map: Option<SegmentMap>,
-    /// What was read last, and where it lies.
-    held: Bytes,
-    position: u64,
-    /// No batch is larger. What seems to be is corrupt.
-    bytes_max: u64,
+    /// The bytes that were read last.
+    held/*>window*/: Bytes,
+    /// The position of the window's first byte in the segment.
+    position/*>window_position*/: u64,
+    /// The largest possible size of a batch. A header with a larger length is corrupt.
+    bytes_max/*>batch_bytes_max*/: u64,
+    /// The positions of some scanned batches by base offset, from which later scans can begin.
     marks: Marks,
 }
 
 impl Walk {
-    async fn new(file: File, map: Option<SegmentMap>, bytes_max: u64) -> io::Result<Self> {
-        let end = match &map {
+    async fn new(file: File, map: Option<SegmentMap>, batch_bytes_max: u64) -> io::Result<Self> {
+        let file_bytes = match &map {
             Some(map) => map.bytes,
             None => file.bytes().await?,
         };
         Ok(Self {
             file,
-            end,
+            end: file_bytes,
             map,
             held: Bytes::new(),
             position: 0,
-            bytes_max,
+            bytes_max: batch_bytes_max,
             marks: Marks::new(),
         })
     }
 
-    /// Takes the batches from `next` on, which moves on; one begins at `known`. False at something that is no batch.
-    async fn take(
+    /// Passes the batches from `next_offset` on to `collector`, and advances `next_offset`. Returns
+    /// false at bytes that are not a valid batch.
+    ///
+    /// Without an index in the map, the scan begins at `known_position`, where a batch must begin.
+    async fn take/*>collect_batches*/(
         &mut self,
-        known: u64,
-        next: &mut Offset,
-        cut: &mut ByteRange,
+        known_position: u64,
+        next_offset: &mut Offset,
+        collector: &mut ByteRange,
     ) -> io::Result<bool> {
-        let mark = self.map.as_ref().and_then(|map| map.mark_for_offset(*next));
-        let mut at = mark.map_or(known, |mark| mark.position);
+        let mark = self.map.as_ref().and_then(|map| map.mark_for_offset(*next_offset));
+        let mut position = mark.map_or(known_position, |mark| mark.position);
         let framing = Framing::Kafka;
-        while !cut.is_full() {
-            let Some(header) = self.bytes(at, count(framing.header_bytes())).await? else {
+        while !collector.is_full() {
+            let Some(header) = self.bytes(position, count(framing.header_bytes())).await? else {
                 break;
             };
             let Some(unit) = framing.parse(&header) else {
-                // Without a map, nobody knows where a segment ends that was still written to.
+                // Without a map, the length of an unsealed segment is not known, so zeros count as
+                // its end.
                 return Ok(self.map.is_none() && header.iter().all(|byte| *byte == 0));
             };
             if unit.bytes > self.bytes_max {
                 return Ok(false);
             }
             let last = self.marks.last_key_value();
-            if last.is_none_or(|(_, last)| at >= last + WINDOW_BYTES) {
-                self.marks.insert(unit.base_offset, at);
+            if last.is_none_or(|(_, last)| position >= last + WINDOW_BYTES) {
+                self.marks.insert(unit.base_offset, position);
             }
-            if unit.next_offset > *next && cut.skip >= unit.bytes {
-                // Nothing of it is given, so its records may be corrupt.
-                cut.skip -= unit.bytes;
-                *next = unit.next_offset;
-            } else if unit.next_offset > *next {
-                let batch = self.bytes(at, unit.bytes).await?;
+            if unit.next_offset > *next_offset && collector.skip >= unit.bytes {
+                // The whole batch is skipped, so it doesn't matter if its records are corrupt.
+                collector.skip -= unit.bytes;
+                *next_offset = unit.next_offset;
+            } else if unit.next_offset > *next_offset {
+                let batch = self.bytes(position, unit.bytes).await?;
                 let Some(batch) = batch.filter(|batch| sound_batch(batch).is_some()) else {
                     return Ok(false);
                 };
-                cut.take(&batch);
-                *next = unit.next_offset;
+                collector.take(&batch);
+                *next_offset = unit.next_offset;
             }
-            at += unit.bytes;
+            position += unit.bytes;
         }
-        if let Some(map) = self.map.as_ref().filter(|_| !cut.is_full()) {
-            // Compaction may have removed the last ones.
-            *next = map.settled.next_offset.max(*next);
+        if let Some(map) = self.map.as_ref().filter(|_| !collector.is_full()) {
+            // Compaction may have removed the segment's last batches.
+            *next_offset = map.settled.next_offset.max(*next_offset);
         }
         Ok(true)
     }
 
-    /// So many bytes from there on; None behind the end.
-    async fn bytes(&mut self, from: u64, length: u64) -> io::Result<Option<Bytes>> {
+    /// Returns `length` bytes at position `from`, including those in the map's tail. Returns `None`
+    /// if they extend beyond the segment's end.
+    async fn bytes/*>read_at*/(&mut self, from: u64, length: u64) -> io::Result<Option<Bytes>> {
         let tail = self
             .map
             .as_ref()
@@ -212,40 +229,43 @@ impl Walk {
             return Ok(None);
         }
         if from < self.position || to > self.position + count(self.held.len()) {
-            let block = u64::from(self.file.alignment());
-            let start = round_down(from.min(self.end), block);
-            let room = round_up(to - start + WINDOW_BYTES, block);
+            let block_bytes = u64::from(self.file.alignment());
+            let start = round_down(from.min(self.end), block_bytes);
+            let capacity = round_up(to - start + WINDOW_BYTES, block_bytes);
             let (result, buf) = self
                 .file
-                .read(AlignedBuf::uncleared(index(room)), start)
+                .read(AlignedBuf::uncleared(index(capacity)), start)
                 .await;
             result?;
-            let mut held = buf.into_bytes();
-            held.truncate(index(self.end - start));
-            if start + count(held.len()) == self.end && !tail.is_empty() {
-                held = [held, tail].concat().into();
+            let mut window = buf.into_bytes();
+            window.truncate(index(self.end - start));
+            if start + count(window.len()) == self.end && !tail.is_empty() {
+                window = [window, tail].concat().into();
             }
-            (self.held, self.position) = (held, start);
+            self.held = window;
+            self.position = start;
         }
         let from = index(from - self.position);
-        let found = from..from + index(length);
-        Ok((found.end <= self.held.len()).then(|| self.held.slice(found)))
+        let range = from..from + index(length);
+        Ok((range.end <= self.held.len()).then(|| self.held.slice(range)))
     }
 }
 
-/// A piece of what batches would be if they lay back to back.
+/// Extracts a range of bytes from a sequence of batches, as if they were stored back to back.
 #[derive(Clone)]
-pub(super) struct ByteRange {
-    /// Still to be left out.
-    skip: u64,
+pub(super) struct ByteRange/*>ByteRangeCollector*/ {
+    /// The number of bytes that are still to be skipped before the range begins.
+    skip/*>skip_bytes*/: u64,
+    /// The length of the range.
     pub(super) bytes_max: usize,
-    pub(super) found: BytesMut,
+    /// The bytes of the range that were collected so far.
+    pub(super) found/*>collected*/: BytesMut,
 }
 
 impl ByteRange {
-    pub(super) fn new(skip: u64, bytes_max: usize) -> Self {
+    pub(super) fn new(skip_bytes: u64, bytes_max: usize) -> Self {
         Self {
-            skip,
+            skip: skip_bytes,
             bytes_max,
             found: BytesMut::new(),
         }
@@ -255,11 +275,12 @@ impl ByteRange {
         self.found.len() >= self.bytes_max
     }
 
-    pub(super) fn take(&mut self, batch: &[u8]) {
+    /// Appends the part of the next batch that lies within the range.
+    pub(super) fn take/*>push_batch*/(&mut self, batch: &[u8]) {
         let skipped = self.skip.min(count(batch.len()));
         self.skip -= skipped;
         let rest = &batch[index(skipped)..];
-        let room = self.bytes_max - self.found.len();
-        self.found.extend_from_slice(&rest[..rest.len().min(room)]);
+        let missing_bytes = self.bytes_max - self.found.len();
+        self.found.extend_from_slice(&rest[..rest.len().min(missing_bytes)]);
     }
 }

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use corelog_base::GroupId;
+use corelog_base::{ColdSort, GroupId};
 use corelog_rt::{File, OpenMode};
 
 use crate::codec::round_down;
@@ -15,10 +15,12 @@ use crate::scheduler::{DiskJob, Operation, Urgency, WorkKind};
 use crate::segment::meta::SegmentMeta;
 use crate::{Error, Log};
 
-/// A smaller file is deleted at once. Pieces would save less than the flush of its folder costs.
-const GRADUAL_BYTES_MIN: u64 = 512 << 10;
-/// No paced trim begins beside this many deletions. Each keeps a file open or a group held.
-const PACED_JOBS_MAX: u32 = 4;
+/// The smallest file that is truncated gradually. For a smaller file, that would save less than the
+/// flush of its directory costs.
+const GRADUAL_BYTES_MIN/*>GRADUAL_DELETION_BYTES_MIN*/: u64 = 512 << 10;
+/// The number of running deletions at which no further paced trim begins. Each keeps a file open or
+/// a group held.
+const PACED_JOBS_MAX/*>PACED_DELETIONS_MAX*/: u32 = 4;
 
 /// The deletion of some segments of a group that the caller holds.
 pub(crate) struct SegmentDeletion<'a> {
@@ -33,6 +35,7 @@ impl<'a> SegmentDeletion<'a> {
         !log.scheduler.is_paced(kind) || log.scheduler.job_count(kind) < PACED_JOBS_MAX
     }
 
+    /// Registers a background job for the deletion of `segments` with the disk scheduler.
     pub(crate) fn begin(log: &'a Log, group: GroupId, segments: &[SegmentMeta]) -> Self {
         let job = log
             .scheduler
@@ -41,8 +44,8 @@ impl<'a> SegmentDeletion<'a> {
         Self { log, job }
     }
 
-    /// Removes the file of a segment that the group no longer lists. Its space may come back later.
-    pub(crate) async fn delete(&self, path: &Path, bytes: u64) {
+    /// Removes the file of a segment that the group no longer lists. Its space may be freed later.
+    pub(crate) async fn delete/*>delete_file*/(&self, path: &Path, bytes: u64) {
         let log = self.log;
         let is_gradual = self.job.is_paced() && bytes >= GRADUAL_BYTES_MIN;
         if is_gradual && let Ok(file) = log.rt.open(path, OpenMode::ReadWrite).await {
@@ -56,8 +59,9 @@ impl<'a> SegmentDeletion<'a> {
         turn.run(remove_unused_file(&log.rt, path)).await;
     }
 
-    /// Frees a file's blocks. If that can be left to another task, the group is not held meanwhile.
-    async fn free(&self, file: File, bytes: u64) {
+    /// Truncates an unlinked file gradually. Unless too many deletions are running, a separate task
+    /// does it, so that the group is not held meanwhile.
+    async fn free/*>free_blocks*/(&self, file: File, bytes: u64) {
         if self.log.scheduler.job_count(WorkKind::Deletion) > PACED_JOBS_MAX {
             return truncate(&self.job, file, bytes).await;
         }
@@ -66,32 +70,34 @@ impl<'a> SegmentDeletion<'a> {
         self.log.start_work(WorkKind::Deletion, async move {
             truncate(&job, file, bytes).await;
             drop(job);
+            // The settler may have postponed a trim until a deletion ends.
             wake_settler.notify();
         });
     }
 }
 
-/// Removes the folder of a group without waiting for the budget. While producers write, its largest
-/// files stay open, and their space comes back later.
-pub(super) async fn delete_folder(log: &Log, folder: &Path) -> Result<(), Error> {
+/// Removes a group's directory without waiting for the disk budget. While producers write, its
+/// largest files stay open, and their space is freed gradually afterwards.
+pub(super) async fn delete_folder/*>delete_group_dir*/(log: &Log, dir: &Path) -> Result<(), Error> {
     let kind = WorkKind::Deletion;
-    let limits = log.with(|c| c.folder_deletions.clone());
+    let limits = log.with(|core| core.folder_deletions.clone());
     let mut open_files = Vec::new();
     if log.scheduler.is_paced(kind) {
-        // A file that can't be listed or opened goes with its folder.
-        let mut entries = list(&log.rt, folder).await.unwrap_or_default();
+        // A file that can't be listed or opened is deleted at once with its directory.
+        let mut entries = list(&log.rt, dir).await.unwrap_or_default();
         entries.retain(|entry| !entry.is_dir && entry.bytes >= GRADUAL_BYTES_MIN);
-        entries.sort_by_key(|entry| entry.bytes);
+        entries.cold_sort_by_key(|entry| entry.bytes);
         while let Some(entry) = entries.pop()
             && let Some(credit) = limits.open_files.try_take(1)
         {
-            let path = folder.join(entry.name);
+            let path = dir.join(entry.name);
             if let Ok(file) = log.rt.open(&path, OpenMode::ReadWrite).await {
                 open_files.push((file, entry.bytes, credit));
             }
         }
     }
-    remove_folder(&log.rt, folder).await?;
+    remove_folder(&log.rt, dir).await?;
+    // A file with another hard link, such as a backup's, must not be truncated.
     open_files.retain(|(file, ..)| file.is_unlinked());
     if open_files.is_empty() {
         return Ok(());
@@ -111,27 +117,28 @@ pub(super) async fn delete_folder(log: &Log, folder: &Path) -> Result<(), Error>
     Ok(())
 }
 
-/// Removes the name of an open file, and returns whether the file may be truncated. It must have no
-/// other name, such as a backup's hard link, and no power loss may bring this one back.
+/// Unlinks an open file, and returns whether it may be truncated. For that it must have no other
+/// name, such as a backup's hard link, and the unlink must survive a power loss.
 async fn unlink_durably(log: &Log, path: &Path, file: &File) -> bool {
     remove_unused_file(&log.rt, path).await;
-    let folder = path.parent().expect("a segment is in a folder");
-    if let Err(error) = log.rt.sync_dir(folder).await {
-        tracing::warn!("flush {} after a deletion: {error}", folder.display());
+    let dir = path.parent().expect("a segment is in a directory");
+    if let Err(error) = log.rt.sync_dir(dir).await {
+        tracing::warn!("cannot flush {} after a deletion: {error}", dir.display());
         return false;
     }
     file.is_unlinked()
 }
 
-/// Shortens a file until it is empty. After an error or a kill, closing it frees the rest.
-async fn truncate(job: &DiskJob, file: File, mut bytes: u64) {
+/// Truncates a file to zero in steps that the scheduler paces. After an error or a crash, closing
+/// the file frees the rest.
+async fn truncate/*>truncate_gradually*/(job: &DiskJob, file: File, mut bytes: u64) {
     while bytes > 0 {
         let turn = job.turn(Operation::Truncate, bytes).await;
         bytes -= turn.bytes();
         // A file system has to rewrite a block that is cut in the middle.
         let length = round_down(bytes, u64::from(file.alignment()));
         if let Err(error) = turn.run(file.set_len(length)).await {
-            tracing::warn!("truncate a deleted segment: {error}");
+            tracing::warn!("cannot truncate a deleted segment: {error}");
             return;
         }
     }

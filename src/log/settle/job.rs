@@ -21,28 +21,29 @@ use crate::state::group::Group;
 use crate::state::holds::Hold;
 use crate::{Error, Log};
 
-/// Cycles of a group before others have their turn.
-const CYCLES_MAX: u32 = 8;
-/// Planning a cycle and freeing its entries are one step each, which takes about 0.1 µs per entry.
-const PACED_ENTRIES_MAX: usize = 2_048;
-/// A job looks at the clock each time it has copied this much. A multiple of every alignment.
+/// The most settle cycles that one group runs before other groups get their turn.
+const CYCLES_MAX/*>CYCLES_PER_JOB_MAX*/: u32 = 8;
+/// The most entries in a paced cycle while settling doesn't lag. Planning a cycle and freeing its
+/// entries each run without yielding, and take about 0.1 µs per entry.
+const PACED_ENTRIES_MAX/*>PACED_CYCLE_ENTRIES_MAX*/: usize = 2_048;
+/// The bytes that a job copies between two checks of its time slice. A multiple of every alignment.
 const COPY_STEP_BYTES: usize = 64 << 10;
 
-/// How many of the settler's jobs still have data to write in their present cycle.
+/// The number of the settler's jobs that still have data to write in their current cycle.
 pub(super) type WriterCount = Shared<u32>;
 
-/// The settling of one group, by a task that has the group's [`Hold`].
+/// Writes one group's committed entries to its segments, in a task that has the group's [`Hold`].
 pub(crate) struct SettleJob {
     log: Log,
-    disk: DiskJob,
-    /// Some if the settler has started this job, so that nobody waits for it. None if it is awaited.
+    disk/*>disk_job*/: DiskJob,
+    /// The settler's count of writing jobs. `None` if a caller has started this job and awaits it.
     writers: Option<WriterCount>,
-    /// This job counts among the `writers` now.
+    /// Whether this job is currently counted in `writers`.
     is_writing: bool,
 }
 
 impl SettleJob {
-    /// A job that runs at full speed, because its caller waits for it.
+    /// Creates a job that runs at full speed, because its caller waits for it.
     pub(crate) fn awaited(log: &Log) -> Self {
         Self {
             log: log.clone(),
@@ -54,7 +55,7 @@ impl SettleJob {
         }
     }
 
-    /// A job that the scheduler paces, until another task needs its group.
+    /// Creates a job that the scheduler paces, until another task needs its group.
     pub(super) fn in_background(log: &Log, hold: &Hold, writers: WriterCount) -> Self {
         let mut job = Self {
             log: log.clone(),
@@ -68,73 +69,75 @@ impl SettleJob {
         job
     }
 
-    /// Settles what has been committed. On a full disk it waits for the monitor's sign; on any
-    /// other failure the log is fenced.
+    /// Writes the group's committed entries to segments. On a full disk, settling stalls until the
+    /// space monitor resumes it. Any other failure fences the log.
     pub(crate) async fn settle(mut self, hold: &Hold) {
         let log = &self.log.clone();
         let group = hold.group();
         if let Err(error) = reflush(log, hold).await {
             return log.failed("settle", &error);
         }
-        let last_due = log.with(|c| c.groups.get(&group).map_or(LogIndex(0), |g| g.committed));
+        let committed_at_start = log.with(|core| core.groups.get(&group).map_or(LogIndex(0), |state| state.committed));
         let mut bytes_min = 0;
         for _ in 0..CYCLES_MAX {
-            while let Some(progress) = log.with(|c| c.run_before_cycle(group)) {
+            while let Some(progress) = log.with(|core| core.run_before_cycle(group)) {
                 progress.await;
             }
             let now = log.stamp();
-            let Some(cycle) = log.with(|c| Cycle::plan_up_to(c, group, now, self.entries_max()))
+            let Some(cycle) = log.with(|core| Cycle::plan_up_to(core, group, now, self.entries_max()))
             else {
                 return;
             };
-            // Entries that came meanwhile wait for more, because any cycle costs two flushes. A paced
-            // job always leaves them, or else one busy group would keep it going for ever.
+            // Entries that arrived during this job wait for more, because each cycle costs two
+            // flushes. A paced job always leaves them, or else one busy group would keep it running
+            // for ever.
             let bytes = cycle.data_bytes();
-            let is_all_new = cycle.map.settled.index >= last_due;
+            let is_all_new = cycle.map.settled.index >= committed_at_start;
             let may_wait = is_all_new && !cycle.seals && !cycle.is_new;
             if may_wait && (bytes < bytes_min || self.disk.is_paced()) {
                 return;
             }
-            bytes_min = (bytes / 2).min(log.with(|c| c.options.settle_bytes));
+            bytes_min = (bytes / 2).min(log.with(|core| core.options.settle_bytes));
             if !self.run_cycle(hold, cycle).await {
                 return;
             }
-            if self.disk.is_paced() && log.with(|c| c.has_hold_waiters(group)) {
+            if self.disk.is_paced() && log.with(|core| core.has_hold_waiters(group)) {
                 break;
             }
         }
-        // What came meanwhile waits its turn.
-        log.with(|c| c.ask(group));
+        // Entries may remain, so queue the group again behind the others.
+        log.with(|core| core.ask(group));
     }
 
-    /// How many entries the next cycle may take. It grows with the lag, as pieces do.
+    /// Returns how many entries the next cycle may take. The limit grows as settling lags, like the
+    /// size of the writes.
     fn entries_max(&self) -> usize {
         let factor = self.log.scheduler.jobs_max(WorkKind::Settling);
         let factor = factor.filter(|_| self.disk.is_paced());
         factor.map_or(usize::MAX, |factor| factor as usize * PACED_ENTRIES_MAX)
     }
 
-    /// Runs one cycle, and returns whether the group may go on. Where a file was missing, another
-    /// one has taken its place, and the cycle is to be planned again.
+    /// Runs one cycle, and returns whether settling may continue. If a file was missing, it is
+    /// recreated, and the caller must plan the cycle again.
     pub(super) async fn run_cycle(&mut self, hold: &Hold, mut cycle: Cycle) -> bool {
         assert_eq!(hold.group(), cycle.group, "only the holder writes");
         let log = &self.log.clone();
-        // A run may have failed meanwhile. No later flush of its file proves anything.
-        if log.with(|c| c.disk.is_fenced()) {
+        // A bulk write may have failed meanwhile. A later flush of its file would prove nothing.
+        if log.with(|core| core.disk.is_fenced()) {
             return false;
         }
         let group = cycle.group;
         self.update_urgency(&cycle);
         if cycle.placed.is_none() {
-            // The segment's end moves, and runs go on from the new one.
-            log.with(|c| c.leave_bulk(group));
+            // This cycle moves the segment's end, and bulk writes must resume from the new end.
+            log.with(|core| core.leave_bulk(group));
         }
-        let checkpoint = log.checkpoints.with(|c| c.checkpoint(group));
+        let checkpoint = log.checkpoints.with(|checkpoints| checkpoints.checkpoint(group));
         cycle.map.checkpoint = checkpoint.or(cycle.map.checkpoint);
         let settled = match self.write_cycle(&mut cycle).await {
             Ok(()) => {
-                log.with(|c| c.apply_cycle(group, cycle.map));
-                if log.with(|c| c.resume_bulk(group, log.stamp())) {
+                log.with(|core| core.apply_cycle(group, cycle.map));
+                if log.with(|core| core.resume_bulk(group, log.stamp())) {
                     log.wake.bulk.notify();
                 }
                 log.wake.events.notify();
@@ -152,102 +155,105 @@ impl SettleJob {
         settled.is_ok()
     }
 
+    /// Writes and flushes a cycle's data and its map. The files stay open in the cache for the next
+    /// cycle, unless the segment is sealed.
     async fn write_cycle(&mut self, cycle: &mut Cycle) -> Result<(), Error> {
         let log = &self.log.clone();
         self.set_writing(true);
         if cycle.is_first {
             make_folder(&log.rt, &cycle.folder).await?;
         }
-        let block = log.with(|c| c.block);
+        let block_bytes = log.with(|core| core.block);
         let id = cycle.map.id();
-        // A cycle that fails closes its files.
-        let map = log.with(|c| c.cache.written.take_map(id));
-        let mut segment = None;
-        let mut is_changed = false;
+        // Take the files out of the cache, so that a cycle that fails closes them.
+        let map_file = log.with(|core| core.cache.written.take_map(id));
+        let mut segment_file = None;
+        let mut changes_segment = false;
         let mut placed_bytes = 0;
         if cycle.placed.is_some() {
             placed_bytes = cycle.data_bytes();
-            cycle.advance_placed(block);
+            cycle.advance_placed(block_bytes);
         } else {
-            is_changed = cycle.is_new || cycle.seals || cycle.file_bytes(block) > 0;
-            let failed = |cycle: &Cycle, e| Error::io("write segment", &cycle.segment(), e);
-            segment = log.with(|c| c.cache.written.take(id).segment);
-            if segment.is_none() && is_changed {
-                segment = Some(
+            changes_segment = cycle.is_new || cycle.seals || cycle.file_bytes(block_bytes) > 0;
+            let io_error = |cycle: &Cycle, e| Error::io("write segment", &cycle.segment(), e);
+            segment_file = log.with(|core| core.cache.written.take(id).segment);
+            if segment_file.is_none() && changes_segment {
+                segment_file = Some(
                     open_segment(log, cycle)
                         .await
-                        .map_err(|e| failed(cycle, e))?,
+                        .map_err(|e| io_error(cycle, e))?,
                 );
             }
-            let written = self.write_data(cycle, segment.as_ref(), block).await;
-            written.map_err(|e| failed(cycle, e))?;
+            let written = self.write_data(cycle, segment_file.as_ref(), block_bytes).await;
+            written.map_err(|e| io_error(cycle, e))?;
         }
-        let disk = self.disk.clone();
-        let turn = disk.turn(Operation::Metadata, placed_bytes).await;
+        let disk_job = self.disk.clone();
+        let turn = disk_job.turn(Operation::Metadata, placed_bytes).await;
+        // Only the flushes remain, so the next job may start to write.
         self.set_writing(false);
-        let changed_segment = segment.as_ref().filter(|_| is_changed);
-        let map = turn
-            .run(flush_cycle(log, cycle, changed_segment, map))
+        let changed_segment = segment_file.as_ref().filter(|_| changes_segment);
+        let map_file = turn
+            .run(flush_cycle(log, cycle, changed_segment, map_file))
             .await?;
         if !cycle.seals {
-            log.with(|c| {
-                c.cache.written.put_map(id, map);
-                if let Some(segment) = segment {
-                    c.cache.written.put_segment(id, segment);
+            log.with(|core| {
+                core.cache.written.put_map(id, map_file);
+                if let Some(segment_file) = segment_file {
+                    core.cache.written.put_segment(id, segment_file);
                 }
             });
         }
         Ok(())
     }
 
-    /// Writes a segment's new bytes piece by piece, without a flush, and brings the map up to them.
+    /// Writes a segment's new bytes in paced steps, without a flush, and adds them to the map.
     async fn write_data(
         &self,
         cycle: &mut Cycle,
         file: Option<&File>,
-        block: u32,
+        block_bytes: u32,
     ) -> io::Result<()> {
         let log = &self.log;
-        let block = file.map_or(block, |file| file.alignment().max(block));
-        let mut position = round_down(cycle.map.bytes, u64::from(block));
-        let file_bytes = cycle.file_bytes(block);
+        let block_bytes = file.map_or(block_bytes, |file| file.alignment().max(block_bytes));
+        let mut position = round_down(cycle.map.bytes, u64::from(block_bytes));
+        let file_bytes = cycle.file_bytes(block_bytes);
         let file_end = cycle.map.bytes + file_bytes;
         let mut data = CycleData::take(cycle);
         while cycle.map.bytes < file_end {
             let file = file.expect("a segment that changes is open");
-            let head = read_head(log, cycle, file, block).await?;
+            let head = read_head(log, cycle, file, block_bytes).await?;
             self.update_urgency(cycle);
             let turn = self.disk.turn(Operation::Write, file_end - position).await;
             let bytes = index(turn.bytes());
-            let mut buf = log.with(|c| c.buffers.take(bytes.next_multiple_of(block as usize)));
+            let mut buf = log.with(|core| core.buffers.take(bytes.next_multiple_of(block_bytes as usize)));
             buf.set_len(0);
             buf.extend_from_slice(&head);
-            let mut slice_began = log.rt.now();
+            let mut slice_start = log.rt.now();
             while buf.len() < bytes {
-                if log.rt.now().since(slice_began) >= TIME_SLICE {
+                if log.rt.now().since(slice_start) >= TIME_SLICE {
                     log.rt.yield_now().await;
-                    slice_began = log.rt.now();
+                    slice_start = log.rt.now();
                 }
                 let step = COPY_STEP_BYTES.min(bytes - buf.len());
                 data.copy_to(&mut buf, step, &mut cycle.map);
             }
-            buf.pad_to(block as usize);
+            buf.pad_to(block_bytes as usize);
             let (result, buf) = turn.run(file.write(buf, position)).await;
-            log.with(|c| c.buffers.give(buf));
+            log.with(|core| core.buffers.give(buf));
             result?;
             position += count(bytes);
         }
-        log.with(|c| c.stats.settled_bytes_written += file_bytes);
+        log.with(|core| core.stats.settled_bytes_written += file_bytes);
         data.finish(cycle);
         Ok(())
     }
 
-    /// Suspends the pacing while the group's batches go around the journal, or wait to do so.
+    /// Suspends the pacing while the group's batches bypass the journal, or wait to do so.
     fn update_urgency(&self, cycle: &Cycle) {
-        let is_for_runs = self
+        let is_for_bulk_writes = self
             .log
-            .with(|c| c.group(cycle.group).is_ok_and(Group::settles_for_runs));
-        let is_awaited = is_for_runs || self.writers.is_none();
+            .with(|core| core.group(cycle.group).is_ok_and(Group::settles_for_runs));
+        let is_awaited = is_for_bulk_writes || self.writers.is_none();
         self.disk.set_urgency(if is_awaited {
             Urgency::Awaited
         } else {
@@ -255,6 +261,7 @@ impl SettleJob {
         });
     }
 
+    /// Adds this job to the settler's count of writers, or removes it and wakes the settler.
     fn set_writing(&mut self, is_writing: bool) {
         let was_writing = std::mem::replace(&mut self.is_writing, is_writing);
         let Some(writers) = self.writers.as_ref().filter(|_| was_writing != is_writing) else {
@@ -288,26 +295,29 @@ async fn flush_cycle(
         None => Ok(()),
     };
     flushed.map_err(|e| Error::io("write segment", &cycle.segment(), e))?;
-    // Before the map, on whose word a start drops these entries from the journal.
+    // Check this before the map is written, because startup drops all entries from the journal that
+    // the map lists.
     if !cycle.is_new {
         check_named(log, &cycle.segment(), cycle.map.bytes).await?;
     }
     let path = cycle.map_path();
-    let is_kept_open = open_map.is_some();
-    let map = write_map(log, cycle, open_map, &path).await;
-    let map = map.map_err(|e| Error::io("write segment map", &path, e))?;
-    if is_kept_open {
+    let was_open = open_map.is_some();
+    let map_file = write_map(log, cycle, open_map, &path).await;
+    let map_file = map_file.map_err(|e| Error::io("write segment map", &path, e))?;
+    if was_open {
         check_named(log, &path, cycle.map.file.end).await?;
     }
-    Ok(map)
+    Ok(map_file)
 }
 
+/// Opens the cycle's segment file for appending, or creates it empty if the segment is new.
 async fn open_segment(log: &Log, cycle: &Cycle) -> io::Result<File> {
     let path = &cycle.segment();
     if !cycle.is_new {
         return open_to_append(&log.rt, path, cycle.map.bytes).await;
     }
-    // A cycle that failed may have left a valid map, which a start would believe after the segment was emptied.
+    // A failed cycle may have left a valid map, which startup would trust after the segment was
+    // emptied.
     let remove_map = async {
         match log.rt.remove_file(&cycle.map_path()).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -317,64 +327,69 @@ async fn open_segment(log: &Log, cycle: &Cycle) -> io::Result<File> {
     create_or_empty(&log.rt, path, remove_map).await
 }
 
-/// Writes to an open file succeed after it was deleted or replaced. The file of that name then lacks the new `bytes`.
-async fn check_named(log: &Log, path: &Path, bytes: u64) -> Result<(), Error> {
+/// Checks that the file at `path` exists and has at least `bytes_min`. Writes to an open file
+/// succeed even after it was deleted or replaced, and would then be lost.
+async fn check_named/*>check_still_linked*/(log: &Log, path: &Path, bytes_min: u64) -> Result<(), Error> {
     let length = async { log.rt.open(path, OpenMode::Read).await?.bytes().await };
     let error = match length.await {
-        Ok(length) if length < bytes => {
+        Ok(length) if length < bytes_min => {
             io::Error::new(io::ErrorKind::NotFound, "a shorter file has replaced it")
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => error,
-        // A lack of descriptors says nothing of the file, and must not fence the log.
+        // Other errors, such as a lack of file descriptors, prove nothing about the file, and must
+        // not fence the log.
         _ => return Ok(()),
     };
     Err(Error::io("find settled file", path, error))
 }
 
-/// What a segment's file has at the start of the block in which its bytes end. They end there if the file
-/// had a smaller alignment when they were written. The same bytes are then written again, which harms
-/// nothing if that is torn. If the file has lost them, that is reported, and zeros take their place.
-async fn read_head(log: &Log, cycle: &Cycle, file: &File, block: u32) -> io::Result<Vec<u8>> {
+/// Returns the bytes in the last, partly filled block of a segment's file, with which the next
+/// write must begin.
+///
+/// Such a block exists if the file was written with a smaller alignment. Rewriting the same bytes
+/// is harmless even if the write is torn. Lost bytes are reported, and replaced by zeros.
+async fn read_head/*>read_partial_block*/(log: &Log, cycle: &Cycle, file: &File, block_bytes: u32) -> io::Result<Vec<u8>> {
     let map = &cycle.map;
-    let head = round_down(map.bytes, u64::from(block))..map.bytes;
+    let head = round_down(map.bytes, u64::from(block_bytes))..map.bytes;
     if head.is_empty() {
         return Ok(Vec::new());
     }
-    let buf = AlignedBuf::uncleared(block as usize);
-    let mut lost = Vec::new();
-    let (result, buf) = read_around(file, buf, head.start, &mut lost).await;
+    let buf = AlignedBuf::uncleared(block_bytes as usize);
+    let mut lost_blocks = Vec::new();
+    let (result, buf) = read_around(file, buf, head.start, &mut lost_blocks).await;
     result?;
     let bytes = index(head.end - head.start);
-    if !lost.is_empty() || buf.len() < bytes {
+    if !lost_blocks.is_empty() || buf.len() < bytes {
         log.report_unreadable(map, map.offsets_in(head.start, head.end));
     }
-    let mut found = buf.get(..bytes).unwrap_or(&buf).to_vec();
-    found.resize(bytes, 0);
-    Ok(found)
+    let mut data = buf.get(..bytes).unwrap_or(&buf).to_vec();
+    data.resize(bytes, 0);
+    Ok(data)
 }
 
-/// Writes and flushes a map's new record, or all of it again. The file that has it.
+/// Appends a record to the map file, or rewrites the whole map, and flushes it. Returns the map's
+/// file.
 async fn write_map(
     log: &Log,
     cycle: &mut Cycle,
-    open: Option<File>,
+    open_file: Option<File>,
     path: &Path,
 ) -> io::Result<File> {
-    let block = log.with(|c| c.block);
+    let block_bytes = log.with(|core| core.block);
     let rt = &log.rt;
     if cycle.seals || !cycle.is_new && cycle.map.is_bloated() {
-        return replace_map(rt, &mut cycle.map, path, block).await;
+        return replace_map(rt, &mut cycle.map, path, block_bytes).await;
     }
-    let file = match open {
+    let file = match open_file {
         Some(file) => file,
         None => open_or_create(rt, path, cycle.is_new).await?,
     };
-    let block = block.max(file.alignment());
-    if !cycle.map.file.end.is_multiple_of(u64::from(block)) {
-        // Its records were written when the file had a smaller alignment.
-        return replace_map(rt, &mut cycle.map, path, block).await;
+    let block_bytes = block_bytes.max(file.alignment());
+    if !cycle.map.file.end.is_multiple_of(u64::from(block_bytes)) {
+        // The map's records were written with a smaller alignment, so none can be appended.
+        return replace_map(rt, &mut cycle.map, path, block_bytes).await;
     }
-    let encoded = cycle.map.encode_delta(block);
+    let encoded = cycle.map.encode_delta(block_bytes);
     let bytes = count(encoded.buf.len());
     let position = encoded.position;
     file.write(encoded.buf, position).await.0?;

@@ -1,4 +1,5 @@
-//! Releasing journal files. See *Release of a journal file* in the formats.
+//! Releases old journal files for reuse. See *Release of a journal file* in
+//! `docs/internals/formats.md`.
 
 use corelog_base::GroupId;
 use corelog_rt::oneshot;
@@ -7,20 +8,20 @@ use super::job::SettleJob;
 use super::reflush::flush_newest;
 use crate::Log;
 
-/// Groups that are settled side by side for a release.
-const SIDE_BY_SIDE: usize = 16;
+/// The most groups that are settled concurrently to release a journal file.
+const SIDE_BY_SIDE/*>CONCURRENT_SETTLES_MAX*/: usize = 16;
 
-/// Releases the oldest journal file whenever it is time, until the journal is closed. While the log
-/// closes, only what waits for room is a reason.
-pub(crate) async fn release_files(log: Log) {
+/// Releases the oldest journal file whenever that is due, until the journal is closed or fenced.
+/// While the log closes, it releases files only for writes that wait for journal space.
+pub(crate) async fn release_files/*>release_journal_files*/(log: Log) {
     loop {
-        let due = log.with(|c| {
-            if c.journal.is_closed() || c.disk.is_fenced() {
+        let due = log.with(|core| {
+            if core.journal.is_closed() || core.disk.is_fenced() {
                 return None;
             }
-            let may =
-                !c.disk.is_settle_stalled() && (!c.disk.is_closing() || c.journal.is_blocked());
-            Some(c.release_due().filter(|_| may))
+            let may_release =
+                !core.disk.is_settle_stalled() && (!core.disk.is_closing() || core.journal.is_blocked());
+            Some(core.release_due().filter(|_| may_release))
         });
         match due {
             None => return,
@@ -30,64 +31,69 @@ pub(crate) async fn release_files(log: Log) {
     }
 }
 
-async fn release(log: &Log, sequence: u64) {
+/// Tries to release the oldest journal file, whose last frame is `last_sequence`. Its live entries
+/// are first settled, or carried into a newer file.
+async fn release/*>release_oldest_file*/(log: &Log, last_sequence: u64) {
     for groups in log
-        .with(|c| c.worth_settling(sequence))
+        .with(|core| core.worth_settling(last_sequence))
         .chunks(SIDE_BY_SIDE)
     {
         settle_all(log, groups).await;
     }
-    for group in log.with(|c| c.unsure()) {
+    // The journal may have the only durable copy of data that these groups' newest files should
+    // have.
+    for group in log.with(|core| core.unsure()) {
         if let Err(error) = flush_newest(log, group).await {
             log.failed("flush segments", &error);
             return;
         }
     }
-    if log.with(|c| c.disk.is_settle_stalled() || c.disk.is_fenced()) {
+    if log.with(|core| core.disk.is_settle_stalled() || core.disk.is_fenced()) {
         return;
     }
-    // A frame that waits for space would hold up whatever frees some.
-    if log.with(|c| c.disk.is_exhausted() && !c.journal.can_carry(c.bytes_to_carry(sequence))) {
+    // A frame that waits for disk space would block the operations that free some.
+    if log.with(|core| core.disk.is_exhausted() && !core.journal.can_carry(core.bytes_to_carry(last_sequence))) {
         return log.wake.release.notified().await;
     }
-    let Some(flushed) = log.with(|c| {
-        c.carry(sequence);
-        c.carry_barrier()
+    let Some(flushed) = log.with(|core| {
+        core.carry(last_sequence);
+        core.carry_barrier()
     }) else {
         return;
     };
     log.wake.write.notify();
-    // None: the log was fenced meanwhile.
+    // The barrier fails if the log was fenced meanwhile.
     if flushed.await.is_none() {
         return;
     }
-    log.with(|c| {
-        if !c.is_live_upto(sequence) {
-            let is_repaired = c.journal.is_oldest_corrupt();
-            c.stats.scrub.repaired += u64::from(is_repaired);
-            c.journal.release(sequence);
+    log.with(|core| {
+        if !core.is_live_upto(last_sequence) {
+            let is_repaired = core.journal.is_oldest_corrupt();
+            core.stats.scrub.repaired += u64::from(is_repaired);
+            core.journal.release(last_sequence);
         }
     });
     log.wake.write.notify();
 }
 
-async fn settle_all(log: &Log, groups: &[GroupId]) {
-    let mut ends = Vec::new();
+/// Settles `groups` at full speed, each in its own task, and waits for all of them.
+async fn settle_all/*>settle_concurrently*/(log: &Log, groups: &[GroupId]) {
+    let mut completions = Vec::new();
     for group in groups {
         let (sender, receiver) = oneshot();
         let log = log.clone();
         let group = *group;
-        let worker = log.clone();
+        let task_log = log.clone();
         log.start_journal(async move {
-            let hold = worker.hold(group).await;
-            SettleJob::awaited(&worker).settle(&hold).await;
-            worker.release_hold(hold);
-            // The one who waits may be gone.
+            let hold = task_log.hold(group).await;
+            SettleJob::awaited(&task_log).settle(&hold).await;
+            task_log.release_hold(hold);
+            // The waiting task may have been dropped.
             let _ = sender.send(());
         });
-        ends.push(receiver);
+        completions.push(receiver);
     }
-    for end in ends {
-        end.await;
+    for completion in completions {
+        completion.await;
     }
 }

@@ -1,7 +1,8 @@
-//! Files of a newest segment that are gone: others take their place, so that the group goes on.
+//! Recreates the missing files of a group's newest segment, so that settling can continue.
 //!
-//! If only the map is gone, nothing is lost. If the segment is, an empty file stands for it: what was settled there
-//! counts as corrupt, and other replicas fill it. What is settled next goes to another segment.
+//! If only the map is missing, nothing is lost. A missing segment is replaced by a file of zeros.
+//! Its settled records then count as corrupt, and other replicas repair them. Later entries are
+//! settled to a new segment.
 
 use std::io;
 use std::path::Path;
@@ -16,61 +17,65 @@ use crate::segment::map_file::replace_map;
 use crate::state::holds::Hold;
 use crate::{Error, Log};
 
-/// Puts files in the place of those of the group's newest segment that are gone; `error` says that one is. The
-/// caller may try again. A segment shorter than `placed_end` lacks large batches, which are written again from memory.
+/// Recreates the files of the group's newest segment, after `error` has shown that one is missing.
+/// The caller may then retry.
+///
+/// A segment shorter than `placed_end` lacks bulk batches, which are rewritten from memory.
 ///
 /// # Errors
-/// The same error if all of the disk is gone; `DiskFull`; `Io`.
-pub(crate) async fn replace_missing(
+/// `error` itself if the whole disk is gone. `DiskFull`, `Io`.
+pub(crate) async fn replace_missing/*>recreate_missing_files*/(
     log: &Log,
     hold: &Hold,
     error: Error,
     placed_end: u64,
 ) -> Result<(), Error> {
     let group = hold.group();
-    // Its task has the file open that is gone.
+    // The bulk writer still has the deleted file open.
     log.end_bulk(group).await;
-    let found = log.with(|c| {
-        let state = c.groups.get(&group)?;
-        let folder = state.segments.folder();
-        Some((folder, state.segments.newest().cloned()?, c.block))
+    let newest = log.with(|core| {
+        let state = core.groups.get(&group)?;
+        let dir = state.segments.folder();
+        Some((dir, state.segments.newest().cloned()?, core.block))
     });
-    let Some((folder, map, block)) = found else {
+    let Some((dir, map, block_bytes)) = newest else {
         return Err(error);
     };
-    // Where the disk is not mounted any more, there is no journal either.
-    let journal = log.with(|c| c.journal.dir().to_path_buf());
-    if list(&log.rt, &journal).await?.is_empty() {
+    // If the journal is missing too, the disk is no longer mounted.
+    let journal_dir = log.with(|core| core.journal.dir().to_path_buf());
+    if list(&log.rt, &journal_dir).await?.is_empty() {
         return Err(error);
     }
-    make_folder(&log.rt, &folder).await?;
-    let segment = folder.segment_of(&map);
-    // The map first: where it finds no room, the segment is still missing when this is tried again.
+    make_folder(&log.rt, &dir).await?;
+    let segment_path = dir.segment_of(&map);
+    // Write the map first. If that fails for lack of space, the retry still finds the segment
+    // missing.
     let mut map = SegmentMap::clone(&map);
-    let path = folder.map(map.base_offset);
-    let written = replace_map(&log.rt, &mut map, &path, block).await;
-    written.map_err(|e| Error::io("replace missing segment map", &path, e))?;
-    log.with(|c| c.apply_replaced(map.clone(), false));
-    let replaced = replace_segment(log, &map, &segment).await;
-    let found = replaced.map_err(|e| Error::io("replace missing segment", &segment, e))?;
+    let map_path = dir.map(map.base_offset);
+    let written = replace_map(&log.rt, &mut map, &map_path, block_bytes).await;
+    written.map_err(|e| Error::io("replace missing segment map", &map_path, e))?;
+    log.with(|core| core.apply_replaced(map.clone(), false));
+    let replaced = replace_segment(log, &map, &segment_path).await;
+    let existing_bytes = replaced.map_err(|e| Error::io("replace missing segment", &segment_path, e))?;
     tracing::warn!(
         "files of {} are gone and were created again: {error}",
-        folder.display()
+        dir.display()
     );
-    if found.is_none_or(|bytes| bytes < placed_end.max(map.bytes)) {
-        log.with(|c| c.apply_replaced(map.clone(), true));
+    if existing_bytes.is_none_or(|bytes| bytes < placed_end.max(map.bytes)) {
+        log.with(|core| core.apply_replaced(map.clone(), true));
     }
-    let lost = match found {
+    let lost_offsets = match existing_bytes {
         None if map.bytes > 0 => map.base_offset..map.settled.next_offset,
         Some(bytes) if bytes < map.bytes => map.offsets_in(bytes, map.bytes),
         _ => return Ok(()),
     };
-    log.report_unreadable(&map, lost);
+    log.report_unreadable(&map, lost_offsets);
     Ok(())
 }
 
-/// The length of the file, or None if it was gone. The new one is as long as the old one was, and empty.
-async fn replace_segment(log: &Log, map: &SegmentMap, path: &Path) -> io::Result<Option<u64>> {
+/// Returns the length of the segment's file if it exists. Otherwise creates a file of zeros with
+/// the old length, and returns `None`.
+async fn replace_segment/*>recreate_segment_if_missing*/(log: &Log, map: &SegmentMap, path: &Path) -> io::Result<Option<u64>> {
     match log.rt.open(path, OpenMode::Read).await {
         Ok(file) => return file.bytes().await.map(Some),
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -82,13 +87,13 @@ async fn replace_segment(log: &Log, map: &SegmentMap, path: &Path) -> io::Result
     } else {
         round_up(map.bytes, u64::from(file.alignment()))
     };
-    let made = match file.set_len(bytes).await {
+    let result = match file.set_len(bytes).await {
         Ok(()) => file.sync_all().await,
         failed => failed,
     };
-    if made.is_err() {
-        // The next try would take it for the segment.
+    if result.is_err() {
+        // Otherwise a retry would mistake this file for the original segment.
         drop(log.rt.remove_file(path).await);
     }
-    made.map(|()| None)
+    result.map(|()| None)
 }

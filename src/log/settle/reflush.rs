@@ -1,9 +1,9 @@
-//! Writes and flushes again what a start has found and that may not be durable.
+//! Rewrites and flushes data that startup has found, and that may not be durable.
 //!
-//! A process may have died after a write and before its flush, or after a flush that failed. What
-//! is read then need not be what a power loss leaves, and a flush that succeeds now does not say
-//! that it is: the kernel or the disk may have dropped what it could not write. So the bytes are
-//! written again, at the same place, and flushed. The same bytes harm nothing if that is torn.
+//! The previous process may have died between a write and its flush, or after a flush that failed.
+//! Such bytes can be read, but may not survive a power loss. A successful flush now proves nothing,
+//! because the kernel or the disk may have dropped the failed write. So the bytes are rewritten in
+//! place, and flushed. Rewriting the same bytes is harmless even if the write is torn.
 
 use std::io;
 use std::path::Path;
@@ -22,28 +22,32 @@ use crate::segment::map_file::replace_map;
 use crate::state::holds::Hold;
 use crate::{Error, Log, Position};
 
-/// Segments are read and written in pieces of this.
-const PIECE_BYTES: u64 = 1 << 20;
+/// The size of each read and write while a segment is rewritten.
+const PIECE_BYTES/*>REWRITE_STEP_BYTES*/: u64 = 1 << 20;
 
-/// What the files hold beyond this may not be durable.
-struct Unsure {
+/// A group's newest segment as startup has found it, whose last entries may not be durable.
+struct Unsure/*>UnflushedSegment*/ {
     map: Arc<SegmentMap>,
-    sure: Position,
-    segment: std::path::PathBuf,
+    /// The last entry that is known to be durable.
+    sure/*>durable_through*/: Position,
+    segment/*>segment_path*/: std::path::PathBuf,
     map_path: std::path::PathBuf,
 }
 
-/// Writes and flushes the newest segment and map of a group again, if they were found at the start
-/// and hold more than the journal knows to be settled. The caller may then release that journal.
-pub(crate) async fn flush_newest(log: &Log, group: GroupId) -> Result<(), Error> {
+/// Takes a group's hold, and rewrites and flushes its newest segment and map where they may not be
+/// durable. The caller may then release the journal files with those entries.
+pub(crate) async fn flush_newest/*>hold_and_reflush*/(log: &Log, group: GroupId) -> Result<(), Error> {
     let hold = log.hold(group).await;
     let result = reflush(log, &hold).await;
     log.release_hold(hold);
     result
 }
 
-/// The same for a caller that holds the group. It must happen before the next cycle adds to these files, because its
-/// flushes say nothing of what was there.
+/// Rewrites and flushes the parts of a held group's newest segment and map that are stale or may
+/// not be durable. Missing files are recreated.
+///
+/// This must happen before the next cycle appends to these files, because the flushes of that cycle
+/// prove nothing about earlier bytes.
 pub(crate) async fn reflush(log: &Log, hold: &Hold) -> Result<(), Error> {
     let flush_all = async || {
         flush_unsure(log, hold.group()).await?;
@@ -58,45 +62,49 @@ pub(crate) async fn reflush(log: &Log, hold: &Hold) -> Result<(), Error> {
     }
 }
 
-async fn flush_unsure(log: &Log, group: GroupId) -> Result<(), Error> {
-    let found = log.with(|c| {
-        let state = c.groups.get(&group)?;
-        let sure = state.segments.flushed_upto()?;
+/// Rewrites the newest segment and map, if startup has found more in them than the journal records
+/// as settled.
+async fn flush_unsure/*>reflush_if_needed*/(log: &Log, group: GroupId) -> Result<(), Error> {
+    let candidate = log.with(|core| {
+        let state = core.groups.get(&group)?;
+        let durable_through = state.segments.flushed_upto()?;
         let map = state.segments.newest().cloned()?;
-        let folder = state.segments.folder();
+        let dir = state.segments.folder();
         Some(Unsure {
-            sure,
-            segment: folder.segment_of(&map),
-            map_path: folder.map(map.base_offset),
+            sure: durable_through,
+            segment: dir.segment_of(&map),
+            map_path: dir.map(map.base_offset),
             map,
         })
     });
-    match found {
-        Some(unsure) => flush(log, group, unsure).await,
+    match candidate {
+        Some(unflushed) => flush(log, group, unflushed).await,
         None => Ok(()),
     }
 }
 
-async fn flush(log: &Log, group: GroupId, unsure: Unsure) -> Result<(), Error> {
-    let path = &unsure.segment;
-    let lost = rewrite_segment(&log.rt, &unsure, path)
+/// Rewrites and flushes a segment's uncertain bytes and its map. Unreadable blocks are reported,
+/// and the segment is then rolled.
+async fn flush/*>rewrite_segment_and_map*/(log: &Log, group: GroupId, unflushed: Unsure) -> Result<(), Error> {
+    let path = &unflushed.segment;
+    let lost_blocks = rewrite_segment(&log.rt, &unflushed, path)
         .await
-        .map_err(|e| Error::io("write segment again", path, e))?;
-    let has_lost = !lost.is_empty();
-    for at in lost {
-        let range = unsure.map.offsets_in(at, at + 1);
-        log.report_unreadable(&unsure.map, range);
+        .map_err(|e| Error::io("rewrite segment", path, e))?;
+    let has_lost_blocks = !lost_blocks.is_empty();
+    for position in lost_blocks {
+        let range = unflushed.map.offsets_in(position, position + 1);
+        log.report_unreadable(&unflushed.map, range);
     }
-    let block = log.with(|c| c.block);
-    let path = &unsure.map_path;
-    let mut map = SegmentMap::clone(&unsure.map);
-    replace_map(&log.rt, &mut map, path, block)
+    let block_bytes = log.with(|core| core.block);
+    let path = &unflushed.map_path;
+    let mut map = SegmentMap::clone(&unflushed.map);
+    replace_map(&log.rt, &mut map, path, block_bytes)
         .await
-        .map_err(|e| Error::io("write segment map again", path, e))?;
-    log.with(|c| {
-        if let Some(state) = c.groups.get_mut(&group) {
+        .map_err(|e| Error::io("rewrite segment map", path, e))?;
+    log.with(|core| {
+        if let Some(state) = core.groups.get_mut(&group) {
             state.segments.reflushed(map);
-            if has_lost {
+            if has_lost_blocks {
                 state.segments.roll_corrupt();
             }
         }
@@ -104,53 +112,55 @@ async fn flush(log: &Log, group: GroupId, unsure: Unsure) -> Result<(), Error> {
     Ok(())
 }
 
-/// Positions of blocks that the disk has lost: they stay as they are.
-async fn rewrite_segment(rt: &Runtime, unsure: &Unsure, path: &Path) -> io::Result<Vec<u64>> {
-    let map = &unsure.map;
+/// Rewrites the bytes of a segment that may not be durable, and flushes the file. Returns the
+/// positions of unreadable blocks, which are left untouched.
+async fn rewrite_segment(rt: &Runtime, unflushed: &Unsure, path: &Path) -> io::Result<Vec<u64>> {
+    let map = &unflushed.map;
     let file = match rt.open(path, OpenMode::ReadWrite).await {
-        // Nothing is settled in it, and its name may be lost where its map's is not.
+        // The file has no settled bytes yet. A crash may have lost its name and kept that of the
+        // map.
         Err(error) if error.kind() == io::ErrorKind::NotFound && map.bytes == 0 => {
             rt.open(path, OpenMode::CreateNew).await?
         }
         other => other?,
     };
-    let block = u64::from(file.alignment());
+    let block_bytes = u64::from(file.alignment());
     let from = map
-        .mark_for_index(unsure.sure.index)
+        .mark_for_index(unflushed.sure.index)
         .map_or(0, |mark| round_down(mark.position, CHUNK_BYTES));
-    let mut at = from;
-    let mut lost = Vec::new();
-    while at < map.bytes {
-        let bytes = PIECE_BYTES.min(round_up(map.bytes - at, block));
+    let mut position = from;
+    let mut lost_blocks = Vec::new();
+    while position < map.bytes {
+        let bytes = PIECE_BYTES.min(round_up(map.bytes - position, block_bytes));
         let buf = AlignedBuf::with_capacity(index(bytes));
-        let known = lost.len();
-        let (result, mut buf) = read_around(&file, buf, at, &mut lost).await;
+        let lost_before = lost_blocks.len();
+        let (result, mut buf) = read_around(&file, buf, position, &mut lost_blocks).await;
         result?;
         // The end of a sealed segment lies within a block.
-        buf.pad_to(index(block));
-        match &lost[known..] {
-            [] => file.write(buf, at).await.0?,
-            lost => write_others(&file, &buf, at, lost).await?,
+        buf.pad_to(index(block_bytes));
+        match &lost_blocks[lost_before..] {
+            [] => file.write(buf, position).await.0?,
+            lost_blocks => write_others(&file, &buf, position, lost_blocks).await?,
         }
-        at += bytes;
+        position += bytes;
     }
     if map.sealed {
         seal(&file, map.bytes).await?
     } else {
         file.sync_all().await?
     }
-    Ok(lost)
+    Ok(lost_blocks)
 }
 
-/// Writes all blocks but those that are lost.
-async fn write_others(file: &File, bytes: &[u8], at: u64, lost: &[u64]) -> io::Result<()> {
-    let block = index(u64::from(file.alignment()));
-    for (number, bytes) in (0..).zip(bytes.chunks(block)) {
-        let at = at + number * count(block);
-        if !lost.contains(&at) {
-            let mut buf = AlignedBuf::uncleared(block);
+/// Writes `bytes` at `position` block by block, and skips the positions in `lost_blocks`.
+async fn write_others/*>write_readable_blocks*/(file: &File, bytes: &[u8], position: u64, lost_blocks: &[u64]) -> io::Result<()> {
+    let block_bytes = index(u64::from(file.alignment()));
+    for (block_index, bytes) in (0..).zip(bytes.chunks(block_bytes)) {
+        let position = position + block_index * count(block_bytes);
+        if !lost_blocks.contains(&position) {
+            let mut buf = AlignedBuf::uncleared(block_bytes);
             buf.extend_from_slice(bytes);
-            file.write(buf, at).await.0?;
+            file.write(buf, position).await.0?;
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Removes a group: first its last record in the journal, then its files.
+//! Removes a group: writes its final record to the journal, and then deletes its files.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,8 @@ use crate::disk::layout::{beside, folder, former};
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log};
 
-/// The last record stays live until the folder is gone for good.
+/// Removes a held group from the journal, the disk and memory. Its final record stays live in the
+/// journal until the directory is durably deleted.
 pub(crate) async fn remove_held_group(
     log: &Log,
     hold: &Hold,
@@ -18,36 +19,38 @@ pub(crate) async fn remove_held_group(
     partition: PartitionIndex,
 ) -> Result<(), Error> {
     let group = hold.group();
-    // A group of the same id may follow, which is to hear nothing of this one's runs.
+    // A new group may reuse the id, and must not receive the results of this group's bulk writes.
     log.end_bulk(group).await;
     if !write_last_record(log, group).await {
         return Err(Error::new(Kind::Fenced, "remove group").group(group));
     }
-    let path: PathBuf = log.with(|c| {
-        c.cache.forget_group(group);
-        folder(&c.options.dir, topic, partition)
+    let dir: PathBuf = log.with(|core| {
+        core.cache.forget_group(group);
+        folder(&core.options.dir, topic, partition)
     });
-    // What was to take its place, and what had it before.
-    remove_unused_dir(&log.rt, &beside(&path)).await?;
-    remove_unused_dir(&log.rt, &former(&path)).await?;
-    delete_folder(log, &path).await?;
-    log.with(|c| {
-        c.remove(group);
-        c.compaction.forget(group);
+    // Remove the staging directory of a snapshot, and the log from before the last one.
+    remove_unused_dir(&log.rt, &beside(&dir)).await?;
+    remove_unused_dir(&log.rt, &former(&dir)).await?;
+    delete_folder(log, &dir).await?;
+    log.with(|core| {
+        core.remove(group);
+        core.compaction.forget(group);
     });
     Ok(())
 }
 
-/// Writes the last record of a group: from now on nothing of it counts. Fine if it is unknown.
-pub(crate) async fn write_last_record(log: &Log, group: GroupId) -> bool {
-    let flushed = log.with(|c| {
-        let Some(state) = c.groups.get_mut(&group) else {
+/// Flushes a group record that invalidates all of the group's earlier entries. Returns false if the
+/// log stops before that. An unknown group counts as success.
+pub(crate) async fn write_last_record/*>write_removal_record*/(log: &Log, group: GroupId) -> bool {
+    let flushed = log.with(|core| {
+        let Some(state) = core.groups.get_mut(&group) else {
             return Some(None);
         };
         state.mark_removed();
-        // Ahead of what waits for room: a release may wait for this group.
-        c.queue_record(group);
-        c.carry_barrier().map(Some)
+        // The record overtakes writes that wait for journal space, because the release that frees
+        // the space may be waiting for this group.
+        core.queue_record(group);
+        core.carry_barrier().map(Some)
     });
     log.wake.write.notify();
     match flushed {

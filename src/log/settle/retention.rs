@@ -1,4 +1,4 @@
-//! Retention: where the log start may move. `trim.rs` deletes the segments below it.
+//! Retention: computes how far the log start may advance. `trim.rs` deletes the segments below it.
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
@@ -7,15 +7,16 @@ use crate::Position;
 use crate::segment::framing::{Framing, is_bare, max_timestamp};
 use crate::state::group::Group;
 
-/// What the leader knows of the time when it asks for retention.
+/// The times by which a leader judges the age of its records for retention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Ages {
-    /// A wall clock that does not jump ahead.
+pub struct Ages/*>RetentionTimes*/ {
+    /// The current time, from a wall clock that does not jump ahead.
     pub now: TimestampMs,
-    /// Records from here on were written a moment ago: none of them goes by its age.
-    pub fresh: Offset,
-    /// Nothing was written after this.
-    pub quiet: TimestampMs,
+    /// The first offset that was written only recently. No record from here on is deleted for its
+    /// age.
+    pub fresh/*>recent_from*/: Offset,
+    /// A time after which nothing was written. It dates the newest records that have no timestamp.
+    pub quiet/*>idle_since*/: TimestampMs,
 }
 
 /// Applies a group's limits on size and age to its segments.
@@ -28,13 +29,13 @@ impl<'a> RetentionPolicy<'a> {
         Self { state }
     }
 
-    /// Returns the log start that the limits call for, if it lies beyond the present one.
-    pub(crate) fn next_start(&self, id: GroupId, ages: &Ages) -> Option<LogStart> {
+    /// Returns the log start that the retention limits call for, if it lies beyond the current one.
+    pub(crate) fn next_start/*>next_log_start*/(&self, group: GroupId, times: &Ages) -> Option<LogStart> {
         let by_size = self.retention_by_size();
-        let by_age = self.retention_by_age(id, ages);
+        let by_age = self.retention_by_age(group, times);
         let position = match (by_size, by_age) {
-            (Some(a), Some(b)) if a.index < b.index => b,
-            (a, b) => a.or(b)?,
+            (Some(size_end), Some(age_end)) if size_end.index < age_end.index => age_end,
+            (size_end, age_end) => size_end.or(age_end)?,
         };
         (position.next_offset > self.state.start.offset).then_some(LogStart {
             index: position.index.next(),
@@ -43,45 +44,48 @@ impl<'a> RetentionPolicy<'a> {
         })
     }
 
-    /// Whole segments go while what is left is still enough; the newest stays.
-    fn retention_by_size(&self) -> Option<Position> {
-        let keep = self.state.config.retention_bytes?;
-        let mut left = self.state.segments.bytes() + self.state.settleable_bytes;
-        let mut found = None;
+    /// Returns the end of the last segment that can be deleted while `retention.bytes` remain. The
+    /// newest segment is never deleted for size.
+    fn retention_by_size/*>deletable_by_size*/(&self) -> Option<Position> {
+        let retention_bytes = self.state.config.retention_bytes?;
+        let mut remaining_bytes = self.state.segments.bytes() + self.state.settleable_bytes;
+        let mut deletable_end = None;
         for segment in self.state.segments.older() {
-            left -= segment.bytes;
-            if left < keep {
+            remaining_bytes -= segment.bytes;
+            if remaining_bytes < retention_bytes {
                 break;
             }
-            found = segment.end.map(|end| end.last).or(found);
+            deletable_end = segment.end.map(|end| end.last).or(deletable_end);
         }
-        found
+        deletable_end
     }
 
-    /// Whole segments go when their youngest record is too old; the newest too, together with
-    /// what is committed behind it.
-    fn retention_by_age(&self, id: GroupId, ages: &Ages) -> Option<Position> {
-        let old = before(ages.now, self.state.config.retention_age?);
-        let goes = |time: TimestampMs, end: Offset| time < old && end <= ages.fresh;
-        let mut found = None;
-        for (at, segment) in self.state.segments.list().iter().enumerate() {
-            // Without its map, nobody knows how old it is.
+    /// Returns the end of the leading segments whose newest record is older than `retention.ms`.
+    /// This may include the newest segment, and the committed entries after it.
+    fn retention_by_age/*>deletable_by_age*/(&self, group: GroupId, times: &Ages) -> Option<Position> {
+        let cutoff = before(times.now, self.state.config.retention_age?);
+        let is_expired = |time: TimestampMs, end: Offset| time < cutoff && end <= times.fresh;
+        let mut deletable_end = None;
+        for (segment_index, segment) in self.state.segments.list().iter().enumerate() {
+            // The age of a segment is unknown until its map is read.
             let Some(end) = segment.end else {
-                return found;
+                return deletable_end;
             };
 
             let time = match end.max_timestamp {
-                TimestampMs::NONE => self.written_before(at, ages),
+                TimestampMs::NONE => self.written_before(segment_index, times),
                 time => time,
             };
-            // An emptied log has one without offsets, behind which others may be old. One of which
-            // compaction has left nothing is another matter: a consumer may stand in it.
+            // An emptied log has a segment without offsets, which must not protect the old segments
+            // after it. A segment that compaction has emptied is different: a consumer's position
+            // may lie in it.
             let has_offsets = end.last.next_offset > segment.base_offset;
-            if has_offsets && !goes(time, end.last.next_offset) {
-                return found;
+            if has_offsets && !is_expired(time, end.last.next_offset) {
+                return deletable_end;
             }
-            found = Some(end.last);
+            deletable_end = Some(end.last);
         }
+        // All segments have expired. The committed entries in memory expire only all together.
         let from = self.state.place(self.state.settled.index.next());
         let to = self.state.place(self.state.committed.next());
         let last = self
@@ -89,37 +93,38 @@ impl<'a> RetentionPolicy<'a> {
             .tail
             .range(from..to)
             .next_back()
-            .map(|t| &t.entry);
-        let Some(last) = last.filter(|last| last.next_offset <= ages.fresh) else {
-            return found;
+            .map(|tail_entry| &tail_entry.entry);
+        let Some(last) = last.filter(|last| last.next_offset <= times.fresh) else {
+            return deletable_end;
         };
-        let framing = Framing::of(id);
-        for t in self
+        let framing = Framing::of(group);
+        for tail_entry in self
             .state
             .tail
             .range(from..to)
-            .filter(|t| !is_bare(&t.entry))
+            .filter(|tail_entry| !is_bare(&tail_entry.entry))
         {
-            let time = match max_timestamp(framing, &t.entry) {
-                TimestampMs::NONE => ages.quiet,
+            let time = match max_timestamp(framing, &tail_entry.entry) {
+                TimestampMs::NONE => times.quiet,
                 time => time,
             };
-            if !goes(time, t.entry.next_offset) {
-                return found;
+            if !is_expired(time, tail_entry.entry.next_offset) {
+                return deletable_end;
             }
         }
         Some(Position::of(last))
     }
 
-    /// Of records without a time: when the last one in a segment was written, at the latest.
-    fn written_before(&self, at: usize, ages: &Ages) -> TimestampMs {
+    /// Returns the latest time at which a segment can have been written. It dates records that have
+    /// no timestamp.
+    fn written_before/*>last_write_bound*/(&self, segment_index: usize, times: &Ages) -> TimestampMs {
         let next = self
             .state
             .segments
             .list()
-            .get(at + 1)
+            .get(segment_index + 1)
             .and_then(|next| next.end);
-        next.map_or(ages.quiet, |next| next.begun)
+        next.map_or(times.quiet, |next| next.begun)
     }
 }
 

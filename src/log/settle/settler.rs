@@ -21,8 +21,8 @@ pub(crate) struct Settler {
     log: Log,
     writers: WriterCount,
     /// The last frame of the latest journal file whose groups were queued ahead of its release.
-    prepared_release: u64,
-    /// The groups that have segments to delete, and wait for others to end their deletions.
+    prepared_release/*>prepared_release_sequence*/: u64,
+    /// The groups that have segments to delete, and wait for other deletions to finish.
     postponed_trims: Shared<VecDeque<GroupId>>,
 }
 
@@ -36,63 +36,68 @@ impl Settler {
         }
     }
 
-    /// Runs until the log closes or fails.
+    /// Starts settle jobs as groups become due, until the log closes or fails.
     pub(crate) async fn run(mut self) {
         let log = &self.log.clone();
         loop {
             log.update_scheduler(log.rt.now());
-            if log.with(|c| c.disk.is_stopping()) {
+            if log.with(|core| core.disk.is_stopping()) {
                 return;
             }
             self.prepare_release();
             if SegmentDeletion::may_begin(log)
                 && let Some(group) = self.postponed_trims.with(VecDeque::pop_front)
             {
-                log.with(|c| c.ask(group));
+                log.with(|core| core.ask(group));
             }
             while let Some(hold) = self.next_group() {
                 self.start_job(hold);
             }
-            if log.with(|c| c.journal.release_due().is_some()) {
+            if log.with(|core| core.journal.release_due().is_some()) {
                 log.wake.release.notify();
             }
             let woken = log.wake.settle.notified();
-            if !log.scheduler.is_paced(WorkKind::Settling) || log.with(|c| c.due_count() == 0) {
+            if !log.scheduler.is_paced(WorkKind::Settling) || log.with(|core| core.due_count() == 0) {
                 woken.await;
             } else {
-                // The lag grows without any event.
+                // The lag grows without any event, and may allow another job. So poll it.
                 let _ = timeout(&log.rt, LAG_STEP, woken).await;
             }
         }
     }
 
     /// Queues the groups that the journal's next release would have to settle at full speed.
-    fn prepare_release(&mut self) {
+    fn prepare_release/*>prepare_journal_release*/(&mut self) {
         let is_paced = self.log.scheduler.is_paced(WorkKind::Settling);
-        self.log.with(|c| {
-            let soon = c.journal.release_soon().filter(|_| is_paced);
-            if let Some(sequence) = soon.filter(|sequence| *sequence > self.prepared_release) {
+        self.log.with(|core| {
+            let upcoming_release = core.journal.release_soon().filter(|_| is_paced);
+            if let Some(sequence) = upcoming_release.filter(|sequence| *sequence > self.prepared_release) {
                 self.prepared_release = sequence;
-                for group in c.worth_settling(sequence) {
-                    c.ask(group);
+                for group in core.worth_settling(sequence) {
+                    core.ask(group);
                 }
             }
         });
     }
 
-    fn has_room_for_writer(&self) -> bool {
+    /// Whether the scheduler allows one more job to write its data now.
+    fn has_room_for_writer/*>may_start_writer*/(&self) -> bool {
         let writers_max = self.log.scheduler.jobs_max(WorkKind::Settling);
         writers_max.is_none_or(|max| self.writers.with(|writers| *writers < max))
     }
 
-    fn next_group(&self) -> Option<Hold> {
-        let has_room = self.has_room_for_writer();
-        self.log.with(|c| {
-            c.ask_under_pressure();
-            c.pop_due(|group| has_room || group.settles_for_runs())
+    /// Takes the hold of the next queued group that may be settled now. A group that settles for
+    /// its bulk writes is exempt from the limit on writers.
+    fn next_group/*>hold_next_due_group*/(&self) -> Option<Hold> {
+        let may_start = self.has_room_for_writer();
+        self.log.with(|core| {
+            core.ask_under_pressure();
+            core.pop_due(|group| may_start || group.settles_for_runs())
         })
     }
 
+    /// Spawns a task that settles the held group, deletes its segments below the log start or
+    /// postpones that, and releases the hold.
     fn start_job(&self, hold: Hold) {
         let log = self.log.clone();
         let job = SettleJob::in_background(&log, &hold, self.writers.clone());
@@ -102,7 +107,7 @@ impl Settler {
             let group = hold.group();
             if SegmentDeletion::may_begin(&log) {
                 SegmentTrim::new(&log, &hold).run().await;
-            } else if log.with(|c| c.group(group).is_ok_and(|g| g.segments.is_trim_due())) {
+            } else if log.with(|core| core.group(group).is_ok_and(|state| state.segments.is_trim_due())) {
                 postponed_trims.with(|groups| {
                     if !groups.contains(&group) {
                         groups.push_back(group);

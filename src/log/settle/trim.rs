@@ -12,9 +12,11 @@ use crate::read::group_reader::GroupReader;
 use crate::state::core::Core;
 use crate::state::holds::Hold;
 
-/// Writes that are under way have failed by then. Otherwise they take the loan, and the trim asks for another one.
-const WRITES_END_WITHIN: Duration = Duration::from_millis(100);
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+/// How long a trim lets pending writes fail on the full disk, before it borrows space from the
+/// journal. A slower write may use up that space, and the trim then borrows again.
+const WRITES_END_WITHIN/*>PENDING_WRITES_WAIT*/: Duration = Duration::from_millis(100);
+/// How often a trim checks whether the journal has freed the requested space.
+const LOOK_EVERY/*>LOAN_POLL_INTERVAL*/: Duration = Duration::from_millis(1);
 
 /// The deletion of the segments below one group's log start, by the task that holds the group.
 pub(super) struct SegmentTrim<'a> {
@@ -27,72 +29,78 @@ impl<'a> SegmentTrim<'a> {
         Self { log, hold }
     }
 
-    /// Unlinks segments below the flushed start. What fails is tried again when the broker asks for
-    /// retention.
+    /// Deletes the segments below the flushed log start, if a trim is due. A failed trim is retried
+    /// at the broker's next retention check.
     pub(super) async fn run(&self) {
         let group = self.hold.group();
-        let due = self.log.with(|c| {
-            let state = c.groups.get_mut(&group);
-            state.is_some_and(|g| g.segments.begin_trim())
+        let is_due = self.log.with(|core| {
+            let state = core.groups.get_mut(&group);
+            state.is_some_and(|state| state.segments.begin_trim())
         });
-        if !due {
+        if !is_due {
             return;
         }
-        // First what takes no room: on a full disk the next step needs some.
+        // Delete the older segments first. That needs no space, and on a full disk the next step
+        // needs some.
         self.unlink_below().await;
         if self.replace_newest().await || self.replace_newest_on_loan().await {
             self.unlink_below().await;
             return;
         }
-        self.log.with(|c| {
-            if let Some(state) = c.groups.get_mut(&group) {
+        self.log.with(|core| {
+            if let Some(state) = core.groups.get_mut(&group) {
                 state.segments.ask_to_trim();
             }
         });
     }
 
-    async fn unlink_below(&self) {
+    /// Removes the segments below the flushed log start from the group and the disk, except the
+    /// newest.
+    async fn unlink_below/*>delete_segments_below_start*/(&self) {
         let group = self.hold.group();
         if let Err(error) = GroupReader::new(self.log, group).load_ends().await {
             tracing::warn!(
                 partition = self.log.name(group),
-                "look at old segments: {error}"
+                "cannot read the maps of older segments: {error}"
             );
         }
-        let Some((folder, below)) = self.log.with(|c| {
-            let state = c.groups.get(&group)?;
-            let folder = state.segments.folder();
-            Some((folder, state.below_start()))
+        let Some((dir, obsolete_segments)) = self.log.with(|core| {
+            let state = core.groups.get(&group)?;
+            let dir = state.segments.folder();
+            Some((dir, state.below_start()))
         }) else {
             return;
         };
-        let deletion = SegmentDeletion::begin(self.log, group, &below);
-        for segment in below {
-            self.log.with(|c| {
-                c.cache.forget(segment.id(group));
-                if let Some(state) = c.groups.get_mut(&group) {
+        let deletion = SegmentDeletion::begin(self.log, group, &obsolete_segments);
+        for segment in obsolete_segments {
+            self.log.with(|core| {
+                core.cache.forget(segment.id(group));
+                if let Some(state) = core.groups.get_mut(&group) {
                     state.segments.trimmed(segment.base_offset);
                 }
             });
             let base_offset = segment.base_offset;
-            remove_unused_file(&self.log.rt, &folder.map(base_offset)).await;
-            let path = folder.segment(base_offset, segment.generation);
+            // The map goes first. After a crash, startup removes a segment below the log start that
+            // has no map.
+            remove_unused_file(&self.log.rt, &dir.map(base_offset)).await;
+            let path = dir.segment(base_offset, segment.generation);
             deletion.delete(&path, segment.bytes).await;
         }
     }
 
-    /// If everything in the newest segment lies below the start, seals it and begins an empty one.
-    async fn replace_newest(&self) -> bool {
+    /// Seals the newest segment and begins an empty one, if all of its records lie below the log
+    /// start. Returns false if a write has failed.
+    async fn replace_newest/*>roll_obsolete_newest*/(&self) -> bool {
         let group = self.hold.group();
-        let seals = self.log.with(|c| {
-            let Some(state) = c.groups.get_mut(&group) else {
+        let seals = self.log.with(|core| {
+            let Some(state) = core.groups.get_mut(&group) else {
                 return false;
             };
-            let is_below = state
+            let is_below_start = state
                 .segments
                 .active()
                 .is_some_and(|map| state.is_below_start(map.settled));
-            state.segments.roll_if(|_| is_below)
+            state.segments.roll_if(|_| is_below_start)
         });
         if let Err(error) = reflush(self.log, self.hold).await {
             self.log.failed("trim", &error);
@@ -100,14 +108,14 @@ impl<'a> SegmentTrim<'a> {
         }
         let now = self.log.stamp();
         if seals
-            && let Some(cycle) = self.log.with(|c| Cycle::plan(c, group, now))
+            && let Some(cycle) = self.log.with(|core| Cycle::plan(core, group, now))
             && !SettleJob::awaited(self.log)
                 .run_cycle(self.hold, cycle)
                 .await
         {
             return false;
         }
-        match self.log.with(|c| Cycle::plan_successor(c, group, now)) {
+        match self.log.with(|core| Cycle::plan_successor(core, group, now)) {
             Some(cycle) => {
                 SettleJob::awaited(self.log)
                     .run_cycle(self.hold, cycle)
@@ -117,45 +125,48 @@ impl<'a> SegmentTrim<'a> {
         }
     }
 
-    /// Retries [`Self::replace_newest`] on a disk without a free byte.
+    /// Retries [`Self::replace_newest`] on a disk without a free byte, and returns whether it
+    /// succeeded.
     ///
-    /// The last segment goes only when it is sealed and has a successor, and both take a little
-    /// space. So the journal lends some of its headroom to the file system. Meanwhile no core takes
-    /// up other work that waits for space.
-    async fn replace_newest_on_loan(&self) -> bool {
-        let may_borrow = self.log.with(|c| {
-            c.disk.is_exhausted() && c.is_worth_a_loan(self.hold.group()) && c.claim_all_space()
+    /// The last segment can be deleted only when it is sealed and has a successor, and both need a
+    /// little space. So the journal lends some of its headroom to the file system. Meanwhile no
+    /// core resumes other work that waits for space.
+    async fn replace_newest_on_loan/*>roll_with_borrowed_space*/(&self) -> bool {
+        let may_borrow = self.log.with(|core| {
+            core.disk.is_exhausted() && core.is_worth_a_loan(self.hold.group()) && core.claim_all_space()
         });
         if !may_borrow {
             return false;
         }
         let is_replaced =
             self.borrow().await && self.settle_placed().await && self.replace_newest().await;
-        self.log.with(|c| c.release_all_space());
+        self.log.with(|core| core.release_all_space());
         is_replaced
     }
 
-    /// False if the log stops meanwhile.
-    async fn borrow(&self) -> bool {
+    /// Requests the journal to return some of its headroom to the file system, and waits for that.
+    /// Returns false if the log stops meanwhile.
+    async fn borrow/*>borrow_journal_headroom*/(&self) -> bool {
         self.log.rt.sleep(WRITES_END_WITHIN).await;
-        self.log.with(|c| c.journal.ask_to_lend());
+        self.log.with(|core| core.journal.ask_to_lend());
         self.log.wake.grow.notify();
         while self
             .log
-            .with(|c| c.journal.is_lending() && !c.disk.is_stopping())
+            .with(|core| core.journal.is_lending() && !core.disk.is_stopping())
         {
             self.log.rt.sleep(LOOK_EVERY).await;
         }
-        self.log.with(|c| !c.disk.is_stopping())
+        self.log.with(|core| !core.disk.is_stopping())
     }
 
-    /// A segment can't be sealed before its map has the large batches that lie in it.
-    async fn settle_placed(&self) -> bool {
+    /// Adds the bulk batches in the newest segment to its map, without which the segment can't be
+    /// sealed. Returns false if a write has failed.
+    async fn settle_placed/*>settle_placed_batches*/(&self) -> bool {
         if let Err(error) = reflush(self.log, self.hold).await {
             self.log.failed("trim", &error);
             return false;
         }
-        let plan = |c: &mut Core| Cycle::plan(c, self.hold.group(), self.log.rt.wall());
+        let plan = |core: &mut Core| Cycle::plan(core, self.hold.group(), self.log.rt.wall());
         while let Some(cycle) = self.log.with(plan).filter(|cycle| cycle.placed.is_some()) {
             if !SettleJob::awaited(self.log)
                 .run_cycle(self.hold, cycle)
